@@ -9,6 +9,7 @@ use super::configs::{Changes, Input, Target};
 use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
 use crate::api::keys::lookup::Owner;
+use crate::api::types::states::CapabilityState;
 use crate::api::types::{ClusterRow, CreateCluster, UpdateCluster};
 
 const EXAMPLE: &str = "\
@@ -187,8 +188,9 @@ fn list(remote: &Remote) -> Result<(), Failure> {
             let entry = row.configs.iter().find(|entry| entry.name == "bootstrap.servers");
             or_dash(entry.map(|entry| &entry.value))
         };
-        let cells =
-            rows.iter().map(|r| vec![r.name.clone(), r.cluster_id.clone(), r.state.clone(), bootstrap(r)]);
+        let cells = rows
+            .iter()
+            .map(|r| vec![r.name.clone(), r.cluster_id.clone(), r.state.to_string(), bootstrap(r)]);
         output::table(&["NAME", "CLUSTER ID", "STATE", "BOOTSTRAP SERVERS"], cells)
     })
 }
@@ -197,7 +199,7 @@ fn describe(row: &ClusterRow) -> String {
     let mut fields = vec![
         ("Name", row.name.clone()),
         ("Cluster id", row.cluster_id.clone()),
-        ("State", row.state.clone()),
+        ("State", row.state.to_string()),
     ];
     fields.extend(row.state_message.clone().map(|message| ("Reason", message)));
     let configs = row.configs.iter().map(|entry| ("Config", format!("{}={}", entry.name, entry.value)));
@@ -214,7 +216,7 @@ fn capabilities(row: &ClusterRow) -> Vec<(&'static str, String)> {
         (None, Some(false)) => "none yet; the cluster does not look like Apache Kafka".to_owned(),
     };
     let mut fields = vec![("Last trial", trial)];
-    for (label, state) in [("Confirmed", "CONFIRMED"), ("Offered", "OFFERED")] {
+    for (label, state) in [("Confirmed", CapabilityState::Confirmed), ("Offered", CapabilityState::Offered)] {
         let names: Vec<&str> =
             row.capabilities.iter().filter(|one| one.state == state).map(|one| &*one.name).collect();
         fields.extend(names.chunks(CAPABILITIES_PER_LINE).map(|names| (label, names.join(", "))));

@@ -137,7 +137,7 @@ fn show(report: &DoctorReport) -> String {
 fn capabilities(report: &DoctorReport) -> String {
     let mut by_state: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for row in &report.capabilities {
-        by_state.entry(&row.state).or_default().push(&row.name);
+        by_state.entry(row.state.name()).or_default().push(&row.name);
     }
     by_state
         .iter()

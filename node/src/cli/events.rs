@@ -7,6 +7,7 @@ use super::failure::Failure;
 use super::output::{self, or_dash};
 use super::{Remote, Scope};
 use crate::api::types::EventRow;
+use crate::api::types::states::EventInitiator;
 
 const EXAMPLE: &str = "\
 Examples:
@@ -78,7 +79,7 @@ pub fn table(rows: &[EventRow]) -> String {
         let words: Vec<String> = cause.into_iter().flatten().collect();
         vec![
             output::time(row.time_ms),
-            row.kind.clone(),
+            row.kind.to_string(),
             subject(row),
             or_dash(row.from.as_ref()),
             or_dash(row.to.as_ref()),
@@ -101,12 +102,12 @@ fn initiator(row: &EventRow) -> String {
         None if row.attempts.is_some() => "unknown caller".to_owned(),
         None => "operator".to_owned(),
     };
-    match (row.asked_by.as_str(), &row.asked_at) {
-        ("OPERATOR", Some(node)) => format!("{caller} at {node}"),
-        ("OPERATOR", None) => caller,
-        ("NODE", Some(node)) => node.clone(),
-        ("NODE", None) => "a node".into(),
-        ("LINK", _) => "the link".into(),
-        (other, _) => other.to_lowercase(),
+    match (&row.asked_by, &row.asked_at) {
+        (EventInitiator::Operator, Some(node)) => format!("{caller} at {node}"),
+        (EventInitiator::Operator, None) => caller,
+        (EventInitiator::Node, Some(node)) => node.clone(),
+        (EventInitiator::Node, None) => "a node".into(),
+        (EventInitiator::Link, _) => "the link".into(),
+        (other, _) => other.name().to_lowercase(),
     }
 }

@@ -1,50 +1,49 @@
 //! Recovery hints for mirror errors. Each hint summarizes an entry of `docs/operations/failed-mirrors.md`.
 
-use catalog::MirrorError;
+use crate::api::types::states::MirrorTopicError;
 
 /// The hint for a mirror whose setup failed, regardless of the error.
 pub const SETUP_FAILED_HINT: &str = "run 'lockstep mirror resume' to retry (not possible for an adoption), or run 'lockstep mirror delete' \
      to remove the mirror and keep the topic.";
 
-/// Returns the recovery hint for an error name from the API.
-pub fn recovery_hint(error: &str) -> Option<&'static str> {
-    MirrorError::ALL.into_iter().find(|known| known.name() == error).map(hint_for)
-}
-
-fn hint_for(error: MirrorError) -> &'static str {
+/// Returns the recovery hint for an error that this version knows.
+pub fn recovery_hint(error: &MirrorTopicError) -> Option<&'static str> {
     const FAIL_OVER_OR_RECREATE: &str = "to keep the mirrored records as an ordinary topic, run 'lockstep mirror failover'. To mirror the \
          source again from scratch, run 'lockstep mirror delete --delete-topic' and then 'lockstep mirror \
          create'.";
-    match error {
-        MirrorError::SourceTopicMayBeDeleted => {
+    Some(match error {
+        MirrorTopicError::NoError | MirrorTopicError::Unknown(_) => return None,
+        MirrorTopicError::SourceTopicMayBeDeleted => {
             "run 'lockstep mirror resume' when the source topic is back. To keep the mirrored records as \
              an ordinary topic, run 'lockstep mirror failover'."
         }
-        MirrorError::SourceTopicIdChanged
-        | MirrorError::SourcePartitionsDecreased
-        | MirrorError::UnexpectedTruncation
-        | MirrorError::UnsupportedMessageFormat
-        | MirrorError::ForeignWrite
-        | MirrorError::DestinationLogDiverged => FAIL_OVER_OR_RECREATE,
-        MirrorError::DestinationTopicChanged => {
+        MirrorTopicError::SourceTopicIdChanged
+        | MirrorTopicError::SourcePartitionsDecreased
+        | MirrorTopicError::UnexpectedTruncation
+        | MirrorTopicError::UnsupportedMessageFormat
+        | MirrorTopicError::ForeignWrite
+        | MirrorTopicError::DestinationLogDiverged => FAIL_OVER_OR_RECREATE,
+        MirrorTopicError::DestinationTopicChanged => {
             "the destination topic was deleted or recreated. Delete it if it exists, then run 'lockstep \
              mirror delete' and 'lockstep mirror create' to mirror the source again."
         }
-        MirrorError::RetentionGap | MirrorError::GapFillRefused => {
+        MirrorTopicError::RetentionGap | MirrorTopicError::GapFillRefused => {
             "run 'lockstep link update --config gap.fill=auto', then 'lockstep mirror resume'. A mirror that \
              was created with its own gap.fill must be deleted and created again instead."
         }
-        MirrorError::RecordTooLarge | MirrorError::AuthorizationError | MirrorError::MissingCapability => {
+        MirrorTopicError::RecordTooLarge
+        | MirrorTopicError::AuthorizationError
+        | MirrorTopicError::MissingCapability => {
             "fix the error above. Lockstep retries automatically. To retry now, run 'lockstep mirror resume'."
         }
-        MirrorError::HeldForReaders => {
+        MirrorTopicError::HeldForReaders => {
             "stop the named consumers until the mirror is ACTIVE, or run 'lockstep link update --config \
              gap.fill.prefix=record' to let them receive the fillers. Lockstep retries automatically."
         }
-        MirrorError::IllegalState | MirrorError::Unknown => {
+        MirrorTopicError::IllegalState | MirrorTopicError::Undetermined => {
             "fix the error above, then run 'lockstep mirror resume'."
         }
-    }
+    })
 }
 
 #[cfg(test)]
@@ -54,10 +53,10 @@ mod tests {
     #[test]
     fn every_error_has_its_row_in_the_documentation() {
         let page = include_str!("../../../docs/operations/failed-mirrors.md");
-        for error in MirrorError::ALL {
+        for error in catalog::MirrorError::ALL {
             assert!(page.contains(&format!("| `{}` |", error.name())), "{}", error.name());
-            assert_eq!(recovery_hint(error.name()), Some(hint_for(error)));
+            assert!(recovery_hint(&error.name().into()).is_some(), "{}", error.name());
         }
-        assert_eq!(recovery_hint("NO_ERROR"), None);
+        assert_eq!(recovery_hint(&MirrorTopicError::NoError), None);
     }
 }

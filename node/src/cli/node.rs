@@ -199,9 +199,9 @@ fn table(rows: &[NodeRow]) -> String {
         vec![
             node.name.clone(),
             node.node_id.clone(),
-            node.state.clone(),
-            node.duty.clone(),
-            node.raft_role.clone(),
+            node.state.to_string(),
+            node.duty.to_string(),
+            node.raft_role.to_string(),
             partitions,
             node.version.clone(),
             or_dash(node.address.as_ref()),
@@ -216,14 +216,14 @@ fn table(rows: &[NodeRow]) -> String {
 fn description(node: &NodeRow) -> String {
     let state = match &node.state_message {
         Some(message) => format!("{}: {message}", node.state),
-        None => node.state.clone(),
+        None => node.state.to_string(),
     };
     output::fields(&[
         ("Name", node.name.clone()),
         ("Id", node.node_id.clone()),
         ("State", state),
-        ("Duty", node.duty.clone()),
-        ("Raft", node.raft_role.clone()),
+        ("Duty", node.duty.to_string()),
+        ("Raft", node.raft_role.to_string()),
         ("Peer address", or_dash(node.address.as_ref())),
         ("Version", node.version.clone()),
         ("Starts", node.starts.to_string()),

@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::failure::Failure;
 use super::terminal::{self, fit, progress};
+use crate::api::types::states::Health;
 use crate::doctor::shell::{is_unprintable, printable};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -157,7 +158,7 @@ pub fn or_unknown(value: Option<impl ToString>) -> String {
 }
 
 /// Returns a health value followed by its reason. An older node sends neither.
-pub fn health(health: Option<&String>, reason: Option<&String>) -> String {
+pub fn health(health: Option<&Health>, reason: Option<&String>) -> String {
     match reason {
         Some(reason) => format!("{}: {reason}", or_unknown(health)),
         None => or_unknown(health),

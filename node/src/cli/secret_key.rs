@@ -89,7 +89,7 @@ fn table(rows: &[SecretKeyRow]) -> String {
     let row = |row: &SecretKeyRow| {
         vec![
             row.key_id.clone(),
-            row.state.clone(),
+            row.state.to_string(),
             output::or_dash(row.current_since_ms.map(output::time)),
             row.secrets.len().to_string(),
             names(&row.held_by),

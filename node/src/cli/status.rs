@@ -41,8 +41,8 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     ];
     fields.extend(fleet.stopped.clone().map(|reason| ("Stopped", reason)));
     let nodes = fleet.nodes.iter().map(|node| {
-        let (id, state) = (node.node_id.clone(), node.state.clone());
-        vec![node.name.clone(), id, state, node.raft_role.clone(), node.assignments.to_string()]
+        let (id, state) = (node.node_id.clone(), node.state.to_string());
+        vec![node.name.clone(), id, state, node.raft_role.to_string(), node.assignments.to_string()]
     });
     let nodes = output::table(&["NODE", "ID", "STATE", "RAFT", "MIRROR PARTITIONS"], nodes);
     let links = links.iter().map(|link| {
@@ -52,7 +52,7 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
         vec![
             name,
             to,
-            link.link_state.clone(),
+            link.link_state.to_string(),
             counts.collect::<Vec<_>>().join(", "),
             health_counts(link),
             health,

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::clusters::Clusters;
+use super::{NODES, TOPIC};
+use crate::api::types::states::{MirrorStatus, RaftRole};
 use crate::api::types::{
     AlterMirrorRow, AlterMirrors, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow,
 };
 use crate::cli::{Client, Failure, typed, typed_all};
-
-use super::clusters::Clusters;
-use super::{NODES, TOPIC};
 
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
 /// Longer than a node waits for other nodes to report the status of their partitions.
@@ -42,7 +42,7 @@ impl Operator {
         let deadline = Instant::now() + FLEET_MAX;
         loop {
             let nodes = self.nodes().await;
-            let voters = nodes.iter().filter(|node| node.raft_role != "LEARNER").count();
+            let voters = nodes.iter().filter(|node| node.raft_role != RaftRole::Learner).count();
             if voters == usize::from(NODES) {
                 return Ok(());
             }
@@ -92,7 +92,7 @@ impl Operator {
                 }
             }
             match self.get_mirror().await {
-                Some(row) if row.mirror_status == "STOPPED" => return Ok(row),
+                Some(row) if row.mirror_status == MirrorStatus::Stopped => return Ok(row),
                 Some(MirrorRow { waiting_for: Some(waits_for), .. }) => {
                     why = format!("it is waiting for {waits_for}")
                 }
@@ -109,7 +109,7 @@ impl Operator {
 
     /// Returns the name of the Raft leader.
     pub async fn raft_leader(&mut self) -> Option<String> {
-        self.nodes().await.into_iter().find(|node| node.raft_role == "LEADER").map(|node| node.name)
+        self.nodes().await.into_iter().find(|node| node.raft_role == RaftRole::Leader).map(|node| node.name)
     }
 
     async fn nodes(&mut self) -> Vec<NodeRow> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::TOPIC;
 use super::operator::Mirror;
 use crate::api::types::LagRow;
+use crate::api::types::states::PartitionState;
 
 /// How long the fleet keeps running without the lost node after it has recovered.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -145,8 +146,9 @@ fn rows(mirror: &Mirror) -> impl Iterator<Item = &LagRow> {
 
 /// Returns true if every partition is running, has a known lag, and has an owner that `at` accepts.
 fn all_running(mirror: &Mirror, at: impl Fn(&String) -> bool) -> bool {
-    let runs =
-        |row: &LagRow| row.state == "RUNNING" && row.lag.is_some() && row.node.as_ref().is_some_and(&at);
+    let runs = |row: &LagRow| {
+        row.state == PartitionState::Running && row.lag.is_some() && row.node.as_ref().is_some_and(&at)
+    };
     rows(mirror).next().is_some() && rows(mirror).all(runs)
 }
 

@@ -121,7 +121,7 @@ impl Screen {
         let rows = produced.iter().zip(verified).enumerate().map(|(index, (produced, verified))| {
             let row = mirror.as_ref().and_then(|mirror| mirror.mirror_lags.get(index));
             let node = output::or_dash(row.and_then(|row| row.node.as_ref()));
-            let state = row.map_or("-", |row| row.state.as_str()).to_owned();
+            let state = row.map_or("-", |row| row.state.name()).to_owned();
             // Compute the lag here, because no node reports the growing lag of a partition without an owner.
             let lag = (produced - verified).max(0).to_string();
             vec![format!("{TOPIC}-{index}"), node, state, lag, verified.to_string()]

@@ -11,16 +11,17 @@ use std::fmt::Write as _;
 
 use actors::status::flow::{Budget, ClientActivity, PacerStatus, ThrottleReason};
 use actors::status::registry::StatusRegistry;
-use catalog::{Catalog, Link, MirrorStatus};
+use catalog::{Catalog, Link};
 use consensus::Status;
 use relay::hub::HubStatus;
 use runtime::declared_metric::{Declared, Gauge, Metric};
 
+use crate::api::types::states::{Health, LinkState, MirrorStatus};
 use crate::api::types::{LagRow, MirrorRow, Protection};
 use crate::api::views;
 use crate::metrics::{process, table};
 use crate::protection::Facts;
-use crate::status::health::{self, Health};
+use crate::status::health;
 use crate::status::snapshot::{FleetSnapshot, node_name};
 
 /// The samples of one scrape, keyed by metric name and then by label text.
@@ -75,14 +76,14 @@ pub fn render(
     for link in catalog.links.values() {
         let observed = snapshot.link(link);
         let state = views::link_state(link, observed.as_ref());
-        gauges.add(table::LINK_COUNT, [state], 1.0);
+        gauges.add(table::LINK_COUNT, [state.name()], 1.0);
         // Links on different destinations can have the same name.
         let labels = [&*link.name, &*link.destination];
         link_health(&mut gauges, labels, catalog, link, snapshot);
         protection(&mut gauges, labels, &Facts { catalog, link, snapshot }.of_link().to_row(link));
         for task in views::TASKS {
             let state = views::task(task, link, observed.as_ref()).state;
-            let labels = [labels[0], labels[1], task, &*state];
+            let labels = [labels[0], labels[1], task, state.name()];
             gauges.add(table::LINK_TASK_COUNT, labels, 1.0);
         }
         if let Some(bytes) = registry.and_then(|o| o.credit_in_use_bytes(&link.id)) {
@@ -122,7 +123,7 @@ fn link_health(
     for (node, view) in snapshot.link_views.get(&link.id).into_iter().flatten() {
         let node = node_name(catalog, *node);
         let labels = [labels[0], labels[1], node.as_str()];
-        gauges.set(table::LINK_NODE_AVAILABLE, labels, f64::from(u8::from(view.state == "ACTIVE")));
+        gauges.set(table::LINK_NODE_AVAILABLE, labels, f64::from(u8::from(view.state == LinkState::Active)));
     }
 }
 
@@ -184,14 +185,14 @@ fn throttle(gauges: &mut Gauges, labels: [&str; 2], pace: &dyn PacerStatus) {
 /// Adds the gauges for a mirror topic. Partition gauges cover the partitions that this node owns and those
 /// without an owner.
 fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow, node: &NodeFacts) {
-    let state = row.mirror_status.as_str();
+    let state = row.mirror_status.name();
     gauges.add(table::TOPIC_COUNT, [link, cluster, state], 1.0);
-    if row.mirror_status == MirrorStatus::Stopped.name() {
+    if row.mirror_status == MirrorStatus::Stopped {
         // A stopped mirror is an ordinary topic. It has no owner and no lag.
         return;
     }
     let topic = [link, cluster, row.mirror_topic_name.as_str()];
-    let health = row.health.as_deref().map_or(Health::Unknown, Health::from_name);
+    let health = Health::reported(row.health.as_ref());
     gauges.set(table::TOPIC_HEALTH, [link, cluster, topic[2], health.name()], 1.0);
     gauges.set(table::TOPIC_HEALTHY, topic, f64::from(u8::from(!health.needs_attention())));
     let local: Vec<&LagRow> = row
@@ -200,7 +201,7 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow
         .filter(|lag| lag.node.as_deref().is_none_or(|owner| owner == node.raft.node_name))
         .collect();
     for lag in &local {
-        gauges.add(table::PARTITION_COUNT, [link, cluster, lag.state.as_str()], 1.0);
+        gauges.add(table::PARTITION_COUNT, [link, cluster, lag.state.name()], 1.0);
         if !node.partition_metrics {
             continue;
         }

@@ -13,6 +13,7 @@ use super::{ChangeOptions, rebuilt_cluster};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery, SelectedPage};
+use crate::api::types::states::ClusterState;
 use crate::api::types::{ClusterRow, ConfigChange, CreateCluster, Resource};
 use crate::api::{Api, alter, find_cluster, keys, views};
 
@@ -98,13 +99,18 @@ pub async fn delete(api: &Api, name: &str, validate_only: bool) -> ApiResult<Res
     let applied = api.catalog();
     let cluster = find_cluster(&applied.catalog, name)?;
     api.submit(Action::DeleteCluster { name: cluster.name.clone() }, validate_only).await?;
-    Ok(views::cluster(cluster, applied.catalog.capabilities_of(&cluster.cluster_id), "UNKNOWN", None))
+    Ok(views::cluster(
+        cluster,
+        applied.catalog.capabilities_of(&cluster.cluster_id),
+        ClusterState::Undetermined,
+        None,
+    ))
 }
 
 /// Returns the state to show after a change: `ACTIVE` if the brokers have just responded, `UNKNOWN` if they
 /// were not contacted.
-fn state_after_change(was_probed: bool) -> &'static str {
-    if was_probed { "ACTIVE" } else { "UNKNOWN" }
+fn state_after_change(was_probed: bool) -> ClusterState {
+    if was_probed { ClusterState::Active } else { ClusterState::Undetermined }
 }
 
 /// Checks that the expected cluster id, if there is one, equals the id that the brokers reported.
@@ -128,7 +134,12 @@ pub async fn list(api: &Api, page: &PageQuery) -> ApiResult<SelectedPage<Resourc
     let mut rows = probe_all(api, page.items.iter().map(|cluster| (*cluster).clone())).await;
     Ok(page.map(|cluster| {
         rows.remove(&cluster.name).unwrap_or_else(|| {
-            views::cluster(cluster, applied.catalog.capabilities_of(&cluster.cluster_id), "UNKNOWN", None)
+            views::cluster(
+                cluster,
+                applied.catalog.capabilities_of(&cluster.cluster_id),
+                ClusterState::Undetermined,
+                None,
+            )
         })
     }))
 }
@@ -169,15 +180,18 @@ async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resourc
     let (state, message) = match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
         Ok(Ok(info)) if info.cluster_id == *cluster.cluster_id => {
             probed = Some(info.capabilities);
-            ("ACTIVE", None)
+            (ClusterState::Active, None)
         }
-        Ok(Ok(facts)) => ("FAILED", Some(rebuilt_cluster::explain(cluster, &facts.cluster_id))),
-        Ok(Err(error)) => ("UNAVAILABLE", Some(error.to_string())),
+        Ok(Ok(facts)) => (ClusterState::Failed, Some(rebuilt_cluster::explain(cluster, &facts.cluster_id))),
+        Ok(Err(error)) => (ClusterState::Unavailable, Some(error.to_string())),
         Err(_) => {
             let route = relay_of(&cluster.configs)
                 .map(|relay| format!(" through relay '{relay}'"))
                 .unwrap_or_default();
-            ("UNAVAILABLE", Some(format!("no response{route} within {} s", PROBE_TIMEOUT.as_secs())))
+            (
+                ClusterState::Unavailable,
+                Some(format!("no response{route} within {} s", PROBE_TIMEOUT.as_secs())),
+            )
         }
     };
     views::cluster(cluster, &api.current_capabilities(&cluster.cluster_id, probed), state, message)

@@ -9,6 +9,7 @@ use super::clusters::check_cluster_id;
 use super::{ChangeOptions, links};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::keys::{self, Dialect, spelling};
+use crate::api::types::states::ConfigSource;
 use crate::api::types::{ConfigChange, LinkConfigRow, Resource};
 use crate::api::{Api, alter, find_link, secrets, views};
 
@@ -117,7 +118,7 @@ pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resour
         is_default: !was_set,
         is_read_only: read_only,
         is_sensitive: sensitive,
-        source: if was_set { "DYNAMIC_CLUSTER_LINK_CONFIG" } else { "DEFAULT_CONFIG" }.to_owned(),
+        source: if was_set { ConfigSource::DynamicClusterLinkConfig } else { ConfigSource::DefaultConfig },
         synonyms: Vec::new(),
     };
     views::resource(KIND, format!("{}/configs/{name}", views::link_path(link)), row)

@@ -9,6 +9,7 @@ use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::names::check_topic;
 use crate::api::paging::{self, PageQuery, SelectedPage};
+use crate::api::types::states::MirrorStatus;
 use crate::api::types::{
     CreateMirror, MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, Resource,
 };
@@ -162,7 +163,7 @@ pub async fn list(
     api: &Api,
     cluster: &str,
     link: &str,
-    status: Option<&str>,
+    status: Option<MirrorStatus>,
     page: &PageQuery,
 ) -> ApiResult<SelectedPage<Resource<MirrorRow>>> {
     let applied = api.catalog();
@@ -180,7 +181,8 @@ pub async fn list(
         let seen = &snapshot;
         link.mirrors.values().map(move |mirror| (link, mirror, views::status(link, seen, mirror)))
     });
-    let wanted = mirrors.filter(|(_, _, mirror_status)| status.is_none_or(|wanted| wanted == *mirror_status));
+    let wanted =
+        mirrors.filter(|(_, _, mirror_status)| status.as_ref().is_none_or(|wanted| wanted == mirror_status));
     let keyed = wanted.map(|(link, mirror, _)| {
         (format!("{} {} {}", link.name, link.destination, mirror.name), (&**link, &**mirror))
     });

@@ -9,15 +9,12 @@ use consensus::Status;
 
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
+use crate::api::types::states::{self, RaftRole};
 use crate::api::types::{JoinTokenBody, NodeRow};
 use crate::status::FleetSnapshot;
 
 const TOKEN_LIFETIME_DEFAULT: Duration = Duration::from_secs(60 * 60);
 const TOKEN_LIFETIME_MAX: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-
-const LIVE: &str = "LIVE";
-const STARTING: &str = "STARTING";
-const SILENT: &str = "SILENT";
 
 /// Returns the row of one node.
 pub async fn describe(api: &Api, node: &str) -> ApiResult<NodeRow> {
@@ -36,7 +33,7 @@ pub async fn set_state(api: &Api, name: &str, state: NodeState) -> ApiResult<Nod
 pub async fn remove(api: &Api, node: &str, lost: bool, validate_only: bool) -> ApiResult<NodeRow> {
     let (id, _) = find(&api.catalog().catalog, node)?;
     let before = describe_node(api, id, node).await?;
-    if lost && before.state != SILENT {
+    if lost && before.state != states::NodeState::Silent {
         let message = format!(
             "node '{node}' still responds, so it cannot be removed as lost; drain it, then remove it"
         );
@@ -102,24 +99,24 @@ pub fn node_rows(catalog: &Catalog, status: &Status, snapshot: &FleetSnapshot) -
     let row = |(id, node): (&NodeId, &Node)| {
         let error = snapshot.unresponsive.get(id);
         let role = match status.leader == Some(*id) {
-            true => "LEADER",
-            false if status.settled_voters.contains(id) => "VOTER",
-            false => "LEARNER",
+            true => RaftRole::Leader,
+            false if status.settled_voters.contains(id) => RaftRole::Voter,
+            false => RaftRole::Learner,
         };
         let state = match error {
-            Some(_) => SILENT,
-            None if snapshot.starting.contains(id) => STARTING,
-            None => LIVE,
+            Some(_) => states::NodeState::Silent,
+            None if snapshot.starting.contains(id) => states::NodeState::Starting,
+            None => states::NodeState::Live,
         };
         NodeRow {
             node_id: id.to_string(),
             name: node.name.to_string(),
             address: node.address.as_ref().map(ToString::to_string),
             version: node.version.to_string(),
-            state: state.to_owned(),
+            state,
             state_message: error.cloned(),
-            duty: node.state.name().to_owned(),
-            raft_role: role.to_owned(),
+            duty: node.state.name().into(),
+            raft_role: role,
             starts: node.starts,
             assignments: count(&assignments, id),
             leaving: count(&leaving, id),

@@ -13,6 +13,7 @@ use kafka::config::secret::KeyId;
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::types::SecretKeyRow;
+use crate::api::types::states::SecretKeyState;
 use crate::secrets::HeldKeys;
 
 /// The Raft leader continues with the secrets that remain after this time.
@@ -50,13 +51,13 @@ fn key_row(catalog: &Catalog, held: &BTreeMap<NodeId, HeldKeys>, id: KeyId) -> S
         catalog.stored_secrets().filter(|value| value.key == id.0).map(|value| value.to_string()).collect();
     let is_needed = current.is_some() || !secrets.is_empty();
     let state = match (current, is_needed) {
-        (Some(_), _) => "CURRENT",
-        (None, true) => "RETIRING",
-        (None, false) => "UNUSED",
+        (Some(_), _) => SecretKeyState::Current,
+        (None, true) => SecretKeyState::Retiring,
+        (None, false) => SecretKeyState::Unused,
     };
     let mut row = SecretKeyRow {
         key_id: id.to_string(),
-        state: state.to_owned(),
+        state,
         current_since_ms: current.map(|current| current.since_ms),
         secrets,
         held_by: Vec::new(),

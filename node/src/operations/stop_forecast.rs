@@ -17,6 +17,7 @@ use kafka::{Client, Metadata};
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::Api;
+use crate::api::types::states::PartitionState;
 use crate::status::FleetSnapshot;
 
 /// A failover is urgent, and its source may be silent.
@@ -40,7 +41,7 @@ impl Observations {
         for (key, by_node) in &mut snapshot.mirrors {
             let Some(mirror) = link.mirrors.get(&key.topic) else { continue };
             let rows = by_node.values_mut().flat_map(|report| &mut report.partitions);
-            for row in rows.filter(|row| row.state == "STOPPED") {
+            for row in rows.filter(|row| row.state == PartitionState::Stopped) {
                 let at =
                     TopicPartition { topic: mirror.source_topic.clone(), partition: row.partition as i32 };
                 if let Some((end, known)) =

@@ -21,6 +21,7 @@ use super::finding::Finding;
 use super::kinds::Effect;
 use crate::api::types::ErrorRow;
 use crate::api::types::RiskSeverity::{Notice, Warning};
+use crate::api::types::states::LinkState;
 
 type Configs = BTreeMap<String, String>;
 
@@ -61,7 +62,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
 /// Returns the errors of each task, unless a pause or an outage keeps all tasks from working.
 fn running_tasks(facts: Facts<'_>) -> Option<&BTreeMap<String, BTreeMap<String, ErrorRow>>> {
     let Facts { link, snapshot, .. } = facts;
-    snapshot.link_view(link).filter(|(_, view)| view.state == "ACTIVE" && !link.is_paused())?;
+    snapshot.link_view(link).filter(|(_, view)| view.state == LinkState::Active && !link.is_paused())?;
     Some(&snapshot.links.get(&link.id)?.tasks)
 }
 
@@ -100,7 +101,7 @@ pub(super) fn sync_errors_of(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Find
 pub(super) fn not_checked(Facts { catalog, link, snapshot }: Facts<'_>) -> impl Iterator<Item = Finding> {
     let outage = match snapshot.link_view(link) {
         None => Some("no node has checked the link's clusters yet"),
-        Some((_, view)) if view.state == "ACTIVE" => None,
+        Some((_, view)) if view.state == LinkState::Active => None,
         Some((_, view)) if !view.source_available => Some("the source is unavailable"),
         Some(_) => Some("the nodes cannot use both clusters"),
     };

@@ -103,7 +103,7 @@ impl Case {
         let row = views::link(&self.catalog, &self.link, &self.snapshot(), false).body;
         let found = row.protection.unwrap();
         assert_eq!(
-            (found.level, &*row.health.unwrap(), found.loss.offsets),
+            (found.level, row.health.unwrap().name(), found.loss.offsets),
             (level, health, offsets),
             "{found:#?}"
         );

@@ -11,8 +11,9 @@ use peers::tls::Trust;
 use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
 
-use super::health::{self, Health};
+use super::health;
 use super::measures::{FleetMeasures, NodeMeasures};
+use crate::api::types::states::{Health, LinkError, LinkState, PartitionState};
 use crate::api::types::{ErrorRow, LagRow, LeftOutConfig};
 use crate::api::views;
 
@@ -71,8 +72,8 @@ impl From<Trust> for ObservedTrust {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ObservedLink {
-    pub state: String,
-    pub error: String,
+    pub state: LinkState,
+    pub error: LinkError,
     pub error_message: Option<String>,
     pub source_available: bool,
     /// The reason why the destination is unavailable. An older node does not send it.
@@ -153,7 +154,7 @@ impl StatusResponse {
             let (healthy, others): (Vec<_>, Vec<_>) = views.partition(|view| {
                 request.brief
                     && view.lag.is_some()
-                    && has_compared_logs(view.state)
+                    && has_compared_logs(&view.state.into())
                     && health::of_view(view).health == Health::Ok
             });
             let seen = ObservedMirror {
@@ -217,7 +218,7 @@ fn released_group_states(link: &ObservedLink) -> GroupStates {
 impl From<LinkView> for ObservedLink {
     fn from(view: LinkView) -> Self {
         let LinkView { state, error, error_message, source_available, destination_error, since_ms } = view;
-        let (state, error) = (state.to_owned(), error.to_owned());
+        let (state, error) = (state.into(), error.into());
         Self {
             state,
             error,
@@ -235,10 +236,10 @@ impl From<LinkView> for ObservedLink {
 impl ObservedLink {
     /// Ranks the link's state. A higher value needs more attention from an operator.
     fn severity(&self) -> u8 {
-        match self.state.as_str() {
-            "FAILED" => 3,
-            "UNAVAILABLE" => 2,
-            "ACTIVE" => 1,
+        match self.state {
+            LinkState::Failed => 3,
+            LinkState::Unavailable => 2,
+            LinkState::Active => 1,
             _ => 0,
         }
     }
@@ -360,8 +361,8 @@ impl FleetSnapshot {
 
 /// Returns true if a partition in this state has compared the end of its log with the source, so that its lag counts
 /// no foreign record as mirrored.
-pub fn has_compared_logs(state: &str) -> bool {
-    matches!(state, "RUNNING" | "FILLING" | "STOPPED")
+pub fn has_compared_logs(state: &PartitionState) -> bool {
+    matches!(state, PartitionState::Running | PartitionState::Filling | PartitionState::Stopped)
 }
 
 /// Returns the nodes that own partitions of a mirror topic.

@@ -90,7 +90,7 @@ fn log_change(key: Option<&str>, event: &EventKind, outcome: &str) {
     tracing::info!(
         target: LOG_TARGET,
         key,
-        kind = row.kind.as_str(),
+        kind = row.kind.name(),
         cluster = row.cluster.as_deref(),
         link = row.link.as_deref(),
         topic = row.topic.as_deref(),

@@ -8,23 +8,24 @@ use catalog::audit::{Change, ConfigNames, RefusedRequest};
 use catalog::events::LinkName;
 
 use crate::api::types::EventRow;
+use crate::api::types::states::EventKind;
 
-pub(crate) fn change_kind(change: &Change) -> &'static str {
+pub(crate) fn change_kind(change: &Change) -> EventKind {
     match change {
-        Change::ClusterCreated { .. } => "CLUSTER_CREATED",
-        Change::ClusterUpdated { .. } => "CLUSTER_UPDATED",
-        Change::ClusterDeleted { .. } => "CLUSTER_DELETED",
-        Change::LinkConfigsChanged { .. } => "LINK_CONFIGS_CHANGED",
-        Change::GroupReset { .. } => "GROUP_OFFSETS_RESET",
-        Change::TopicDeletionRequested { .. } => "TOPIC_DELETION_ASKED",
-        Change::ForeignConfigDismissed { .. } => "FOREIGN_CONFIG_DISMISSED",
-        Change::JoinTokenCreated { .. } => "JOIN_TOKEN_CREATED",
-        Change::AuthorityAdded { .. } => "AUTHORITY_ADDED",
-        Change::AuthorityRemoved { .. } => "AUTHORITY_REMOVED",
-        Change::SecretKeyRotated => "SECRET_KEY_ROTATED",
-        Change::RelayCreated { .. } => "RELAY_CREATED",
-        Change::RelayDeleted { .. } => "RELAY_DELETED",
-        Change::TrialRequested { .. } => "TRIAL_REQUESTED",
+        Change::ClusterCreated { .. } => EventKind::ClusterCreated,
+        Change::ClusterUpdated { .. } => EventKind::ClusterUpdated,
+        Change::ClusterDeleted { .. } => EventKind::ClusterDeleted,
+        Change::LinkConfigsChanged { .. } => EventKind::LinkConfigsChanged,
+        Change::GroupReset { .. } => EventKind::GroupOffsetsReset,
+        Change::TopicDeletionRequested { .. } => EventKind::TopicDeletionAsked,
+        Change::ForeignConfigDismissed { .. } => EventKind::ForeignConfigDismissed,
+        Change::JoinTokenCreated { .. } => EventKind::JoinTokenCreated,
+        Change::AuthorityAdded { .. } => EventKind::AuthorityAdded,
+        Change::AuthorityRemoved { .. } => EventKind::AuthorityRemoved,
+        Change::SecretKeyRotated => EventKind::SecretKeyRotated,
+        Change::RelayCreated { .. } => EventKind::RelayCreated,
+        Change::RelayDeleted { .. } => EventKind::RelayDeleted,
+        Change::TrialRequested { .. } => EventKind::TrialRequested,
     }
 }
 

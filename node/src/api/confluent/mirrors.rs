@@ -76,7 +76,7 @@ pub async fn list(
     let page = mirrors::list(&api, &cluster, &link, None, &PageQuery::default()).await?;
     let rows =
         page.items.into_iter().map(|row| address.resource(row, |row| Mirror::of(row, address.statuses)));
-    let rows = rows.filter(|row| wanted.is_none_or(|wanted| row.body.mirror_status == wanted));
+    let rows = rows.filter(|row| wanted.as_ref().is_none_or(|wanted| row.body.mirror_status == *wanted));
     Ok(Json(address.list("KafkaMirrorDataList", rows.collect())))
 }
 

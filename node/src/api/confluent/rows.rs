@@ -7,6 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
 
+use crate::api::types::states::{MirrorStatus, MirrorTopicError};
 use crate::api::types::{
     AlterMirrorRow, CategoryCount, LagRow, LinkRow, MirrorRow, TransitionErrorRow, TruncatedPartition,
 };
@@ -37,12 +38,19 @@ impl Statuses {
 
     /// Returns the status to show. A mirror that resumes automatically counts as ACTIVE, also because Terraform
     /// fails over only a mirror that is ACTIVE or PAUSED.
-    pub fn show(self, status: &str) -> &str {
+    pub fn show(self, status: &MirrorStatus) -> MirrorStatus {
         match (self, status) {
-            (Self::All, _) | (_, "FAILED" | "PAUSED" | "STOPPED" | "PENDING_STOPPED") => status,
-            (Self::Five, "LINK_PAUSED") => "PAUSED",
-            (Self::Five, "LINK_FAILED") => "FAILED",
-            (Self::Five, _) => "ACTIVE",
+            (Self::All, _)
+            | (
+                _,
+                MirrorStatus::Failed
+                | MirrorStatus::Paused
+                | MirrorStatus::Stopped
+                | MirrorStatus::PendingStopped,
+            ) => status.clone(),
+            (Self::Five, MirrorStatus::LinkPaused) => MirrorStatus::Paused,
+            (Self::Five, MirrorStatus::LinkFailed) => MirrorStatus::Failed,
+            (Self::Five, _) => MirrorStatus::Active,
         }
     }
 }
@@ -57,7 +65,7 @@ pub fn link(mut row: LinkRow, is_bidirectional: bool) -> LinkRow {
     for status in &row.category_counts {
         *counts.entry(category(&status.state_category)).or_default() += status.count;
     }
-    let count = |(category, count): (&str, u64)| CategoryCount { state_category: category.to_owned(), count };
+    let count = |(category, count): (&str, u64)| CategoryCount { state_category: category.into(), count };
     LinkRow { category_counts: counts.into_iter().map(count).collect(), ..row }
 }
 
@@ -68,12 +76,13 @@ fn shared_link_id(name: &str, mut cluster_ids: [&str; 2]) -> String {
     URL_SAFE_NO_PAD.encode(&hash.as_ref()[..16])
 }
 
-fn category(status: &str) -> &'static str {
+/// Returns the name of Confluent's category for a status. Only this address shows categories.
+fn category(status: &MirrorStatus) -> &'static str {
     match status {
-        "ACTIVE" => "ACTIVE",
-        "PAUSED" | "LINK_PAUSED" => "PAUSED",
-        "FAILED" | "LINK_FAILED" | "SOURCE_UNAVAILABLE" => "IN_ERROR",
-        "STOPPED" => "NOT_APPLICABLE",
+        MirrorStatus::Active => "ACTIVE",
+        MirrorStatus::Paused | MirrorStatus::LinkPaused => "PAUSED",
+        MirrorStatus::Failed | MirrorStatus::LinkFailed | MirrorStatus::SourceUnavailable => "IN_ERROR",
+        MirrorStatus::Stopped => "NOT_APPLICABLE",
         _ => "PENDING",
     }
 }
@@ -108,10 +117,10 @@ pub struct Mirror {
     source_topic_name: String,
     num_partitions: u32,
     mirror_lags: Vec<Lag>,
-    pub mirror_status: String,
+    pub mirror_status: MirrorStatus,
     /// The status that `/kafka/v3` shows.
-    lockstep_mirror_status: String,
-    mirror_topic_error: String,
+    lockstep_mirror_status: MirrorStatus,
+    mirror_topic_error: MirrorTopicError,
     state_time_ms: i64,
     mirror_state_transition_errors: Vec<TransitionErrorRow>,
 }
@@ -124,7 +133,7 @@ impl Mirror {
             source_topic_name: row.source_topic_name,
             num_partitions: row.num_partitions,
             mirror_lags: row.mirror_lags.iter().map(Lag::of).collect(),
-            mirror_status: statuses.show(&row.mirror_status).to_owned(),
+            mirror_status: statuses.show(&row.mirror_status),
             lockstep_mirror_status: row.mirror_status,
             mirror_topic_error: row.mirror_topic_error,
             state_time_ms: row.state_time_ms,
@@ -160,15 +169,16 @@ impl ActionResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::routes::mirrors::STATUSES;
 
     #[test]
     fn every_status_has_a_word_that_the_oldest_sdk_knows() {
-        let shown = STATUSES.map(|status| Statuses::Five.show(status)).join(" ");
+        let shown = |statuses: Statuses| -> Vec<String> {
+            MirrorStatus::NAMES.iter().map(|name| statuses.show(&(*name).into()).to_string()).collect()
+        };
         let expected =
             "ACTIVE PAUSED PAUSED FAILED ACTIVE PENDING_STOPPED STOPPED FAILED ACTIVE ACTIVE ACTIVE ACTIVE";
-        assert_eq!(shown, expected);
-        assert_eq!(STATUSES.map(|status| Statuses::All.show(status)), STATUSES);
+        assert_eq!(shown(Statuses::Five).join(" "), expected);
+        assert_eq!(shown(Statuses::All), MirrorStatus::NAMES);
     }
 
     #[test]

@@ -85,8 +85,8 @@ pub async fn topics(
             mirror_topic_name: mirror.name.to_string(),
             source_topic_name: mirror.source_topic.to_string(),
             num_partitions: mirror.partitions.len() as u32,
-            mirror_status: views::status(link, &snapshot, mirror).to_owned(),
-            health: assessed.health.name().to_owned(),
+            mirror_status: views::status(link, &snapshot, mirror),
+            health: assessed.health,
             health_reason: assessed.reason,
             protection_level: Facts { catalog, link, snapshot: &snapshot }.of_mirror(mirror).level(),
             lag: (mirror.status != MirrorStatus::Stopped)

@@ -11,6 +11,7 @@ use utoipa::IntoParams;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::ApiQuery;
+use crate::api::types::states::EventInitiator;
 use crate::api::types::{EventRow, Page};
 use crate::api::views::events::describe;
 use crate::api::views::resource;
@@ -114,7 +115,8 @@ impl EventsQuery {
         let matches_filter = |wanted: &Option<String>, value: &Option<String>| {
             wanted.is_none() || wanted.as_deref() == Some(ALL) || wanted == value
         };
-        let initiated_by_node = row.asked_by == "NODE" && matches_filter(&self.node, &row.asked_at);
+        let initiated_by_node =
+            row.asked_by == EventInitiator::Node && matches_filter(&self.node, &row.asked_at);
         matches_filter(&self.cluster, &row.cluster)
             && matches_filter(&self.link, &row.link)
             && matches_filter(&self.topic, &row.topic)
@@ -125,16 +127,18 @@ impl EventsQuery {
 
 fn row(event: &Event) -> EventRow {
     let (asked_by, asked_at, key) = match &event.initiator {
-        Initiator::Operator { via_node } => ("OPERATOR", via_node.as_ref(), None),
-        Initiator::Key { name, via_node } => ("OPERATOR", via_node.as_ref(), Some(name.to_string())),
-        Initiator::Node(node) => ("NODE", node.as_ref(), None),
-        Initiator::Coordinator => ("COORDINATOR", None, None),
-        Initiator::Link => ("LINK", None, None),
+        Initiator::Operator { via_node } => (EventInitiator::Operator, via_node.as_ref(), None),
+        Initiator::Key { name, via_node } => {
+            (EventInitiator::Operator, via_node.as_ref(), Some(name.to_string()))
+        }
+        Initiator::Node(node) => (EventInitiator::Node, node.as_ref(), None),
+        Initiator::Coordinator => (EventInitiator::Coordinator, None, None),
+        Initiator::Link => (EventInitiator::Link, None, None),
     };
     EventRow {
         number: event.number,
         time_ms: event.at_ms,
-        asked_by: asked_by.to_owned(),
+        asked_by,
         asked_at: asked_at.map(ToString::to_string),
         key,
         ..describe(&event.kind)

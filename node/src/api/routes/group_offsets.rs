@@ -67,6 +67,6 @@ fn row(OutOfSyncOffset { group, mirror, wanted, found, state }: OutOfSyncOffset)
         partition: mirror.partition,
         source_offset: wanted.unwrap_or(NO_OFFSET),
         destination_offset: found,
-        state: state.name().to_owned(),
+        state: state.name().into(),
     }
 }

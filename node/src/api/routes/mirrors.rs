@@ -10,24 +10,9 @@ use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use crate::api::paging::PageQuery;
+use crate::api::types::states::MirrorStatus;
 use crate::api::types::{CreateMirror, MirrorPlanBody, MirrorRow, Page, Resource};
 use crate::operations::mirrors::{self, Creation};
-
-/// The valid values of the `mirror_status` filter.
-pub const STATUSES: [&str; 12] = [
-    "ACTIVE",
-    "PAUSED",
-    "LINK_PAUSED",
-    "LINK_FAILED",
-    "SOURCE_UNAVAILABLE",
-    "PENDING_STOPPED",
-    "STOPPED",
-    "FAILED",
-    "PENDING_MIRROR",
-    "PENDING_SYNCHRONIZE",
-    "PENDING_SETUP_FOR_RESTORE",
-    "PENDING_RESTORE",
-];
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -65,7 +50,7 @@ pub async fn create(
 #[into_params(parameter_in = Query)]
 pub struct ListQuery {
     /// Returns only the mirror topics with this status. Letter case is ignored.
-    #[param(value_type = Option<crate::api::types::vocabulary::MirrorStatus>)]
+    #[param(value_type = Option<MirrorStatus>)]
     mirror_status: Option<String>,
     /// The number of rows per page, from 1 to 1000. Without it, the response has the whole list.
     #[param(minimum = 1, maximum = 1000)]
@@ -96,12 +81,15 @@ pub async fn list(
 }
 
 /// Parses the `mirror_status` filter.
-pub fn parse_status(text: &str) -> ApiResult<&'static str> {
-    let status = text.to_ascii_uppercase();
-    STATUSES.into_iter().find(|known| *known == status).ok_or_else(|| {
-        let message = format!("'{status}' is not a mirror status; use one of {}", STATUSES.join(", "));
-        ApiError::invalid("mirror_status", message)
-    })
+pub fn parse_status(text: &str) -> ApiResult<MirrorStatus> {
+    match text.to_ascii_uppercase().as_str().into() {
+        MirrorStatus::Unknown(status) => {
+            let message =
+                format!("'{status}' is not a mirror status; use one of {}", MirrorStatus::NAMES.join(", "));
+            Err(ApiError::invalid("mirror_status", message))
+        }
+        known => Ok(known),
+    }
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -33,7 +33,7 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
     );
     let rows = views::link(&Catalog::default(), &link, &seen, true).body.tasks;
     assert_eq!(rows.len(), views::TASKS.len() + 1);
-    let in_error = rows.iter().filter(|row| row.state == "IN_ERROR");
+    let in_error = rows.iter().filter(|row| row.state.name() == "IN_ERROR");
     let in_error: Vec<_> = in_error.map(|row| (&*row.task_name, &*row.errors[0].error_code)).collect();
     assert_eq!(in_error, [("TopicConfigsSync", "INTERNAL_ERROR"), ("MetadataRefresh", "INTERNAL_ERROR")]);
 }

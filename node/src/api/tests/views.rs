@@ -136,7 +136,7 @@ fn the_worst_link_state_is_shown_with_the_reporting_node() {
     snapshot.add(NodeId(3), Some("c"), response(link("ACTIVE", None)));
     let merged = &snapshot.links[&id];
     assert_eq!(
-        (merged.state.as_str(), merged.error_message.as_deref()),
+        (merged.state.name(), merged.error_message.as_deref()),
         ("UNAVAILABLE", Some("source: cut off (seen by node b)"))
     );
 }
@@ -160,7 +160,7 @@ fn a_partition_is_shown_as_observed_and_unknown_otherwise() {
 #[test]
 fn a_mirror_shows_its_first_failure_and_waits_only_while_pending() {
     let row = mirror_row(None);
-    assert_eq!(row.mirror_topic_error, "FOREIGN_WRITE");
+    assert_eq!(row.mirror_topic_error.name(), "FOREIGN_WRITE");
     assert_eq!(row.mirror_topic_error_message.as_deref(), Some("partition 2 at offset 7: not ours"));
     assert_eq!(row.waiting_for, None);
 }
@@ -172,8 +172,8 @@ fn mirror_status_reflects_a_failed_link_or_an_unavailable_source() {
         source_available,
         ..ObservedLink::default()
     };
-    assert_eq!(mirror_row(Some(view("FAILED", false))).mirror_status, "LINK_FAILED");
-    assert_eq!(mirror_row(Some(view("UNAVAILABLE", false))).mirror_status, "SOURCE_UNAVAILABLE");
+    assert_eq!(mirror_row(Some(view("FAILED", false))).mirror_status.name(), "LINK_FAILED");
+    assert_eq!(mirror_row(Some(view("UNAVAILABLE", false))).mirror_status.name(), "SOURCE_UNAVAILABLE");
     let since = |state, source_available| {
         mirror_row(Some(ObservedLink { since_ms: 1_900, ..view(state, source_available) })).state_time_ms
     };
@@ -182,7 +182,7 @@ fn mirror_status_reflects_a_failed_link_or_an_unavailable_source() {
         (1_900, mirror_row(None).state_time_ms)
     );
     // Here the destination is unavailable, not the source.
-    assert_eq!(mirror_row(Some(view("UNAVAILABLE", true))).mirror_status, "ACTIVE");
+    assert_eq!(mirror_row(Some(view("UNAVAILABLE", true))).mirror_status.name(), "ACTIVE");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_clusters_secrets_are_never_shown() {
         cluster_id: "e".into(),
         configs: secret.into_iter().map(|(k, v)| (k.into(), v.into())).collect(),
     };
-    let row = views::cluster(&Arc::new(cluster), &Default::default(), "ACTIVE", None).body;
+    let row = views::cluster(&Arc::new(cluster), &Default::default(), "ACTIVE".into(), None).body;
     let values: Vec<&str> = row.configs.iter().map(|c| c.value.as_str()).collect();
     assert_eq!(values, ["file:/run/jaas", HIDDEN]);
 }

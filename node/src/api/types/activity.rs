@@ -3,6 +3,8 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::states::{Health, MirrorStatus};
+
 /// The lag of several partitions. A failover can lose more, which a link's `protection` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct LagSum {
@@ -87,10 +89,10 @@ pub struct TopicSummary {
     pub mirror_topic_name: String,
     pub source_topic_name: String,
     pub num_partitions: u32,
-    #[schema(value_type = super::vocabulary::MirrorStatus)]
-    pub mirror_status: String,
-    #[schema(value_type = super::vocabulary::Health)]
-    pub health: String,
+    #[schema(value_type = MirrorStatus)]
+    pub mirror_status: MirrorStatus,
+    #[schema(value_type = Health)]
+    pub health: Health,
     #[schema(required = true)]
     pub health_reason: Option<String>,
     pub protection_level: super::ProtectionLevel,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::vocabulary;
+use super::states::{EventInitiator, EventKind, MirrorStatus};
 
 /// One event in the fleet. Names are those at the time of the event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -12,8 +12,7 @@ pub struct EventRow {
     pub number: u64,
     /// The time in milliseconds since the Unix epoch, by the clock of the node that was the Raft leader.
     pub time_ms: i64,
-    #[schema(value_type = vocabulary::EventKind)]
-    pub kind: String,
+    pub kind: EventKind,
     /// The registered name of the link's destination, or of the cluster that the event concerns.
     #[schema(required = true)]
     pub cluster: Option<String>,
@@ -26,11 +25,11 @@ pub struct EventRow {
     #[schema(required = true)]
     pub node: Option<String>,
     /// The mirror topic's status before the event.
-    #[schema(value_type = Option<vocabulary::MirrorStatus>, required = true)]
-    pub from: Option<String>,
+    #[schema(required = true)]
+    pub from: Option<MirrorStatus>,
     /// The mirror topic's status after the event.
-    #[schema(value_type = Option<vocabulary::MirrorStatus>, required = true)]
-    pub to: Option<String>,
+    #[schema(required = true)]
+    pub to: Option<MirrorStatus>,
     /// For a mirror topic, the request, milestone or error that caused the event. For a link, its error.
     #[schema(required = true)]
     pub cause: Option<String>,
@@ -38,8 +37,7 @@ pub struct EventRow {
     pub cause_message: Option<String>,
     /// The initiator: `OPERATOR`, `NODE` (an automatic action of a node), `COORDINATOR` (partition
     /// assignment) or `LINK` (auto-create).
-    #[schema(value_type = vocabulary::EventInitiator)]
-    pub asked_by: String,
+    pub asked_by: EventInitiator,
     /// For `OPERATOR`, the node that received the API call. For `NODE`, the node that acted. Null if unknown.
     #[schema(required = true)]
     pub asked_at: Option<String>,

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::vocabulary;
+use super::states::{NodeDuty, NodeState, RaftRole};
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct FleetBody {
@@ -44,17 +44,14 @@ pub struct NodeRow {
     pub version: String,
     /// `LIVE` if the node responds to the node that handled the request, `STARTING` if it responds but runs
     /// no mirrors yet, and `SILENT` if it does not respond.
-    #[schema(value_type = vocabulary::NodeState)]
-    pub state: String,
+    pub state: NodeState,
     /// The error that caused the state `SILENT`.
     #[schema(required = true)]
     pub state_message: Option<String>,
     /// `MIRRORS` (active), `DRAINS` (drained by an operator) or `STOPS` (shutting down).
-    #[schema(value_type = vocabulary::NodeDuty)]
-    pub duty: String,
+    pub duty: NodeDuty,
     /// `LEADER`, `VOTER` or `LEARNER`.
-    #[schema(value_type = vocabulary::RaftRole)]
-    pub raft_role: String,
+    pub raft_role: RaftRole,
     /// The number of times that the node has started.
     pub starts: u64,
     /// The number of mirror partitions assigned to the node.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::vocabulary;
+use super::states::GroupOffsetState;
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffsets {
@@ -35,8 +35,7 @@ pub struct GroupOffsetRow {
     /// metadata differs. `BEHIND` if the policy keeps the group's own, lower offset. `OBSOLETE` if the source no longer
     /// has the synced offset. `PENDING_BACK` if the destination's offset will be synced to the source.
     /// `NOT_SYNCED_BACK` if the topic is an opposite link's mirror, and that link does not copy the offset.
-    #[schema(value_type = vocabulary::GroupOffsetState)]
-    pub state: String,
+    pub state: GroupOffsetState,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::states::{GapFillMethod, Health, MirrorStatus, MirrorTopicError, PartitionState};
 use super::{
     ConfigEntry, DeletedEarlyRow, DivergentPartition, EstimatedGaps, FillersRow, KeylessRecordsRow,
     LeftOutConfig, PageMetadata, Protection, Resource, StopResult, TransitionErrorRow, TruncatedPartition,
-    vocabulary,
 };
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -143,8 +143,7 @@ pub struct MirrorRow {
     pub source_topic_name: String,
     pub num_partitions: u32,
     pub mirror_lags: Vec<LagRow>,
-    #[schema(value_type = vocabulary::MirrorStatus)]
-    pub mirror_status: String,
+    pub mirror_status: MirrorStatus,
     /// What a failover of this topic would lose, or what its stop has lost.
     #[serde(default)]
     #[schema(value_type = Protection, required = true)]
@@ -152,14 +151,13 @@ pub struct MirrorRow {
     /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
     /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
     #[serde(default)]
-    #[schema(value_type = vocabulary::Health, required = true)]
-    pub health: Option<String>,
+    #[schema(value_type = Health, required = true)]
+    pub health: Option<Health>,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
     #[serde(default)]
     #[schema(required = true)]
     pub health_reason: Option<String>,
-    #[schema(value_type = vocabulary::MirrorTopicError)]
-    pub mirror_topic_error: String,
+    pub mirror_topic_error: MirrorTopicError,
     #[schema(required = true)]
     pub mirror_topic_error_message: Option<String>,
     /// True if the error occurred during setup. Nothing was mirrored, so there is nothing to fail over.
@@ -215,8 +213,8 @@ pub struct MirrorRow {
     /// The method that fills offsets without a record: `control`, `record`, `cleaner` or `fail`. Offsets before the
     /// mirror's first record are filled and then deleted, regardless of this value.
     #[serde(default)]
-    #[schema(value_type = vocabulary::GapFillMethod, required = true)]
-    pub gap_fill: String,
+    #[schema(required = true)]
+    pub gap_fill: GapFillMethod,
     /// The partitions whose leader may hold fillers of `gap.fill=cleaner`, which consumers read as tombstones. For
     /// a STOPPED mirror, this is the state at the stop.
     #[serde(default)]
@@ -329,12 +327,11 @@ pub struct LagRow {
     /// The name of the node that owns the partition.
     #[schema(required = true)]
     pub node: Option<String>,
-    #[schema(value_type = vocabulary::PartitionState)]
-    pub state: String,
+    pub state: PartitionState,
     /// The partition's health. The values are those of a mirror topic.
     #[serde(default)]
-    #[schema(value_type = vocabulary::Health, required = true)]
-    pub health: Option<String>,
+    #[schema(value_type = Health, required = true)]
+    pub health: Option<Health>,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
     #[serde(default)]
     #[schema(required = true)]

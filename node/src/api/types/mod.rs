@@ -16,16 +16,20 @@ mod group_offsets;
 mod link_requests;
 mod mirrors;
 mod omissions;
+mod open_enum;
 mod protection;
 mod relays;
 mod secret_keys;
+pub mod states;
 mod stop;
 mod topic_configs;
-pub mod vocabulary;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::states::{
+    CapabilityState, ClusterState, ConfigSource, Health, LinkError, LinkState, MirrorStatus, TaskState,
+};
 pub use activity::{
     LagSum, LinkHistory, LinkLag, LinkLags, LinkSample, LinkTopics, NodeThrottle, TopicSummary,
     UnmirroredTopic, UnmirroredTopics,
@@ -117,8 +121,7 @@ pub struct ClusterRow {
     pub cluster_id: String,
     /// `ACTIVE`, `UNAVAILABLE`, or `FAILED` if the bootstrap servers belong to another cluster. `UNKNOWN` if
     /// the brokers were not contacted.
-    #[schema(value_type = vocabulary::ClusterState)]
-    pub state: String,
+    pub state: ClusterState,
     #[schema(required = true)]
     pub state_message: Option<String>,
     /// The cluster's configs. Secrets are hidden, but references to secrets are shown.
@@ -145,8 +148,7 @@ pub struct ClusterRow {
 pub struct CapabilityRow {
     pub name: String,
     /// `OFFERED` if the brokers have the requests, `CONFIRMED` if a trial has shown the behaviour, or `MISSING`.
-    #[schema(value_type = vocabulary::CapabilityState)]
-    pub state: String,
+    pub state: CapabilityState,
     /// For a missing capability, the evidence and the consequence.
     #[schema(required = true)]
     pub detail: Option<String>,
@@ -180,10 +182,8 @@ pub struct LinkRow {
     pub destination_cluster: String,
     pub destination_cluster_id: String,
     pub topic_names: Vec<String>,
-    #[schema(value_type = vocabulary::LinkState)]
-    pub link_state: String,
-    #[schema(value_type = vocabulary::LinkError)]
-    pub link_error: String,
+    pub link_state: LinkState,
+    pub link_error: LinkError,
     #[schema(required = true)]
     pub link_error_message: Option<String>,
     /// How well the link protects its topics.
@@ -192,8 +192,8 @@ pub struct LinkRow {
     pub protection: Option<Protection>,
     /// The most urgent health of the link and its mirror topics. The values are those of a mirror topic.
     #[serde(default)]
-    #[schema(value_type = vocabulary::Health, required = true)]
-    pub health: Option<String>,
+    #[schema(value_type = Health, required = true)]
+    pub health: Option<Health>,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
     #[serde(default)]
     #[schema(required = true)]
@@ -212,8 +212,7 @@ pub struct LinkRow {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TaskRow {
     pub task_name: String,
-    #[schema(value_type = vocabulary::TaskState)]
-    pub state: String,
+    pub state: TaskState,
     pub errors: Vec<ErrorRow>,
     /// Notices that are not errors, such as consumer groups that are ahead of the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -228,16 +227,14 @@ pub struct ErrorRow {
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCount {
-    #[schema(value_type = vocabulary::Health)]
-    pub health: String,
+    pub health: Health,
     pub count: u64,
 }
 
 /// The number of a link's mirror topics that have one status.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct CategoryCount {
-    #[schema(value_type = vocabulary::MirrorStatus)]
-    pub state_category: String,
+    pub state_category: MirrorStatus,
     pub count: u64,
 }
 
@@ -262,8 +259,7 @@ pub struct LinkConfigRow {
     #[schema(required = true)]
     pub is_sensitive: bool,
     /// `DYNAMIC_CLUSTER_LINK_CONFIG` if the key was set, and `DEFAULT_CONFIG` otherwise.
-    #[schema(value_type = vocabulary::ConfigSource)]
-    pub source: String,
+    pub source: ConfigSource,
     pub synonyms: Vec<String>,
 }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::vocabulary;
+use super::states::SecretKeyState;
 
 /// A key that encrypts stored secrets. The key itself is never returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -11,8 +11,7 @@ pub struct SecretKeyRow {
     pub key_id: String,
     /// `CURRENT` for the key that encrypts new secrets, `RETIRING` for an older key that still encrypts a secret,
     /// and `UNUSED` for any other key that a node still holds.
-    #[schema(value_type = vocabulary::SecretKeyState)]
-    pub state: String,
+    pub state: SecretKeyState,
     /// The time at which the key became current, in milliseconds since 1970. Only the current key has it.
     #[schema(required = true)]
     pub current_since_ms: Option<i64>,

@@ -1,10 +1,10 @@
 //! Topic configs that a mirror topic does not get.
 
-use actors::config::topic::left_out::{Effect, LeftOut};
+use actors::config::topic::left_out::LeftOut;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::vocabulary;
+use super::states::LeftOutEffect;
 
 /// A synced or held config that the destination refuses or ignores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -18,8 +18,7 @@ pub struct LeftOutConfig {
     pub value: Option<String>,
     /// `SAME_VALUE`, `OTHER_VALUE`, `DELETES_RECORDS` (the mirror topic deletes records that its source keeps) or
     /// `NOT_EXACT` (an exact copy needs the wanted value).
-    #[schema(value_type = vocabulary::LeftOutEffect)]
-    pub effect: String,
+    pub effect: LeftOutEffect,
     /// The key, both values, the cause and the next step.
     pub message: String,
 }
@@ -30,7 +29,7 @@ impl From<&LeftOut> for LeftOutConfig {
             name: config.key.clone(),
             wanted_value: config.wanted.clone(),
             value: config.actual.clone(),
-            effect: config.effect.name().to_owned(),
+            effect: config.effect.name().into(),
             message: actors::config::topic::left_out::explain([config]),
         }
     }
@@ -39,12 +38,12 @@ impl From<&LeftOut> for LeftOutConfig {
 impl LeftOutConfig {
     /// Returns true if the mirror topic loses records or exactness without this config.
     pub fn needs_attention(&self) -> bool {
-        [Effect::DeletesRecords, Effect::NotExact].iter().any(|effect| self.effect == effect.name())
+        matches!(self.effect, LeftOutEffect::DeletesRecords | LeftOutEffect::NotExact)
     }
 
     /// Returns the label and the text of this config's line in the CLI.
     pub fn line(&self) -> (&'static str, String) {
-        let deletes = self.effect == Effect::DeletesRecords.name();
+        let deletes = self.effect == LeftOutEffect::DeletesRecords;
         (if deletes { "Retention too short" } else { "Config left out" }, self.message.clone())
     }
 }

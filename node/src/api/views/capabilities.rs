@@ -4,17 +4,18 @@ use catalog::capabilities::Support;
 use catalog::{Capabilities, Capability, Catalog, Link, MirrorStatus, MirrorTopic};
 
 use crate::api::types::CapabilityRow;
+use crate::api::types::states::CapabilityState;
 
 pub fn rows(capabilities: &Capabilities) -> Vec<CapabilityRow> {
     let row = |(capability, support): (&Capability, &Support)| {
         let (state, detail) = match support {
-            Support::Offered => ("OFFERED", None),
-            Support::Confirmed => ("CONFIRMED", None),
+            Support::Offered => (CapabilityState::Offered, None),
+            Support::Confirmed => (CapabilityState::Confirmed, None),
             Support::NotOffered(evidence) | Support::FailedTrial(evidence) => {
-                ("MISSING", Some(format!("{evidence}: {}", capability.consequence())))
+                (CapabilityState::Missing, Some(format!("{evidence}: {}", capability.consequence())))
             }
         };
-        CapabilityRow { name: capability.name().to_owned(), state: state.to_owned(), detail }
+        CapabilityRow { name: capability.name().to_owned(), state, detail }
     };
     capabilities.support.iter().map(row).collect()
 }

@@ -9,11 +9,11 @@ use catalog::events::{
 use catalog::{Catalog, Link, MirrorStatus};
 
 use crate::api::audit::rows;
-use crate::api::types::{EventRow, TransitionErrorRow};
+use crate::api::types::{EventRow, TransitionErrorRow, states};
 
 /// Returns a row with the kind, subject and cause of an event. Its number, time and initiator are not set.
 pub fn describe(what: &EventKind) -> EventRow {
-    let row = EventRow { kind: kind(what).to_owned(), ..EventRow::default() };
+    let row = EventRow { kind: kind(what), ..EventRow::default() };
     let cluster_and_name =
         |link: &LinkName| (Some(link.destination.to_string()), Some(link.name.to_string()));
     match what {
@@ -37,7 +37,7 @@ pub fn describe(what: &EventKind) -> EventRow {
         }
         EventKind::Mirror { link, topic, change: step @ StatusChange { from, to, cause } } => {
             let (cluster, link) = cluster_and_name(link);
-            let name = |status: MirrorStatus| status.name().to_owned();
+            let name = |status: MirrorStatus| status.name().into();
             EventRow {
                 cluster,
                 link,
@@ -57,31 +57,31 @@ pub fn describe(what: &EventKind) -> EventRow {
     }
 }
 
-fn kind(what: &EventKind) -> &'static str {
+fn kind(what: &EventKind) -> states::EventKind {
     match what {
-        EventKind::Link { change: LinkChange::Created, .. } => "LINK_CREATED",
-        EventKind::Link { change: LinkChange::Paused, .. } => "LINK_PAUSED",
-        EventKind::Link { change: LinkChange::Resumed, .. } => "LINK_RESUMED",
-        EventKind::Link { change: LinkChange::Deleted, .. } => "LINK_DELETED",
+        EventKind::Link { change: LinkChange::Created, .. } => states::EventKind::LinkCreated,
+        EventKind::Link { change: LinkChange::Paused, .. } => states::EventKind::LinkPaused,
+        EventKind::Link { change: LinkChange::Resumed, .. } => states::EventKind::LinkResumed,
+        EventKind::Link { change: LinkChange::Deleted, .. } => states::EventKind::LinkDeleted,
         EventKind::Link { change: LinkChange::StateReported(report), .. } => match report.state {
-            LinkState::Active => "LINK_AVAILABLE",
-            LinkState::Unavailable => "LINK_UNAVAILABLE",
-            LinkState::Failed => "LINK_FAILED",
+            LinkState::Active => states::EventKind::LinkAvailable,
+            LinkState::Unavailable => states::EventKind::LinkUnavailable,
+            LinkState::Failed => states::EventKind::LinkFailed,
         },
-        EventKind::Mirror { change: StatusChange { from: None, .. }, .. } => "MIRROR_CREATED",
-        EventKind::Mirror { change: StatusChange { to: None, .. }, .. } => "MIRROR_DELETED",
-        EventKind::Mirror { .. } => "MIRROR_CHANGED",
+        EventKind::Mirror { change: StatusChange { from: None, .. }, .. } => states::EventKind::MirrorCreated,
+        EventKind::Mirror { change: StatusChange { to: None, .. }, .. } => states::EventKind::MirrorDeleted,
+        EventKind::Mirror { .. } => states::EventKind::MirrorChanged,
         EventKind::Node { change, .. } => match change {
-            NodeChange::Joined => "NODE_JOINED",
-            NodeChange::Started { .. } => "NODE_STARTED",
-            NodeChange::Draining => "NODE_DRAINS",
-            NodeChange::Undrained => "NODE_UNDRAINED",
-            NodeChange::Stopping => "NODE_STOPS",
-            NodeChange::Lost { .. } => "NODE_LOST",
-            NodeChange::Removed { .. } => "NODE_REMOVED",
+            NodeChange::Joined => states::EventKind::NodeJoined,
+            NodeChange::Started { .. } => states::EventKind::NodeStarted,
+            NodeChange::Draining => states::EventKind::NodeDrains,
+            NodeChange::Undrained => states::EventKind::NodeUndrained,
+            NodeChange::Stopping => states::EventKind::NodeStops,
+            NodeChange::Lost { .. } => states::EventKind::NodeLost,
+            NodeChange::Removed { .. } => states::EventKind::NodeRemoved,
         },
         EventKind::Change(change) => rows::change_kind(change),
-        EventKind::Refused { .. } => "REQUEST_REFUSED",
+        EventKind::Refused { .. } => states::EventKind::RequestRefused,
     }
 }
 

@@ -30,6 +30,9 @@ use super::types::{
     CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,
     Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
 };
+use crate::api::types::states::{
+    self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,
+};
 use crate::protection::{self, Facts};
 use crate::status::health::{self, LinkHealth, MirrorHealth};
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
@@ -53,15 +56,15 @@ pub fn task(name: &str, link: &Link, observed: Option<&ObservedLink>) -> TaskRow
         LOG_START_SYNC => log_starts::is_enabled(&link.configs),
         _ => errors.is_some(),
     };
-    let state = match (observed.map(|link| link.state.as_str()), errors) {
-        _ if !is_configured => "NOT_CONFIGURED",
-        (Some("FAILED"), _) => "LINK_FAILED",
-        _ if link.is_paused() => "LINK_PAUSED",
-        (Some("UNAVAILABLE"), _) => "LINK_UNAVAILABLE",
-        (_, Some(errors)) if !errors.is_empty() => "IN_ERROR",
-        (_, Some(_)) => "ACTIVE",
+    let state = match (observed.map(|link| &link.state), errors) {
+        _ if !is_configured => TaskState::NotConfigured,
+        (Some(LinkState::Failed), _) => TaskState::LinkFailed,
+        _ if link.is_paused() => TaskState::LinkPaused,
+        (Some(LinkState::Unavailable), _) => TaskState::LinkUnavailable,
+        (_, Some(errors)) if !errors.is_empty() => TaskState::InError,
+        (_, Some(_)) => TaskState::Active,
         // The task has not completed its first round.
-        (_, None) => "UNKNOWN",
+        (_, None) => TaskState::Undetermined,
     };
     let error = |(topic, error): (&String, &ErrorRow)| match topic.is_empty() {
         true => error.clone(),
@@ -78,7 +81,7 @@ pub fn task(name: &str, link: &Link, observed: Option<&ObservedLink>) -> TaskRow
         false => format!("'{subject}': {remark}"),
     };
     let remarks = truncate_list(remarks.map(remark), |count| format!("and {count} more remarks"));
-    TaskRow { task_name: name.to_owned(), state: state.to_owned(), errors, remarks }
+    TaskRow { task_name: name.to_owned(), state, errors, remarks }
 }
 
 /// Returns at most [`LIST_ITEMS_MAX`] items, followed by a summary item if more were omitted.
@@ -124,13 +127,13 @@ pub fn redacted_configs(configs: &BTreeMap<String, String>) -> Vec<ConfigEntry> 
 pub fn cluster(
     cluster: &Cluster,
     known: &Capabilities,
-    state: &str,
+    state: ClusterState,
     state_message: Option<String>,
 ) -> Resource<ClusterRow> {
     let row = ClusterRow {
         name: cluster.name.to_string(),
         cluster_id: cluster.cluster_id.to_string(),
-        state: state.to_owned(),
+        state,
         state_message,
         configs: redacted_configs(&cluster.configs),
         capabilities: capabilities::rows(known),
@@ -147,16 +150,17 @@ pub fn link(
     snapshot: &FleetSnapshot,
     include_tasks: bool,
 ) -> Resource<LinkRow> {
-    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    // The counts are listed in the order of their names.
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for mirror in link.mirrors.values() {
-        *counts.entry(status(link, snapshot, mirror)).or_default() += 1;
+        *counts.entry(status(link, snapshot, mirror).to_string()).or_default() += 1;
     }
     let LinkHealth { link: assessed, counts: health_counts } = health::of_link(catalog, link, snapshot);
-    let health_count =
-        |(health, count): (health::Health, u64)| HealthCount { health: health.name().to_owned(), count };
+    let health_count = |(health, count)| HealthCount { health, count };
     let observed = snapshot.link(link);
     let seen = observed.as_ref();
-    let (error, message) = seen.map_or(("NO_ERROR", None), |seen| (&seen.error, seen.error_message.clone()));
+    let (error, message) =
+        seen.map_or((LinkError::NoError, None), |seen| (seen.error.clone(), seen.error_message.clone()));
     let row = LinkRow {
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),
@@ -166,11 +170,11 @@ pub fn link(
         destination_cluster: link.destination.to_string(),
         destination_cluster_id: link.destination_cluster_id.to_string(),
         topic_names: link.mirrors.keys().map(ToString::to_string).collect(),
-        link_state: link_state(link, seen).to_owned(),
-        link_error: error.to_owned(),
+        link_state: link_state(link, seen),
+        link_error: error,
         link_error_message: message,
         protection: Some(Facts { catalog, link, snapshot }.of_link().to_row(link)),
-        health: Some(assessed.health.name().to_owned()),
+        health: Some(assessed.health),
         health_reason: assessed.reason,
         health_counts: health_counts.into_iter().rev().map(health_count).collect(),
         tasks: if include_tasks {
@@ -183,7 +187,7 @@ pub fn link(
         },
         category_counts: counts
             .into_iter()
-            .map(|(status, count)| CategoryCount { state_category: status.to_owned(), count })
+            .map(|(status, count)| CategoryCount { state_category: status.as_str().into(), count })
             .collect(),
         warnings: Vec::new(),
     };
@@ -191,11 +195,11 @@ pub fn link(
 }
 
 /// Returns the link state that the API reports.
-pub fn link_state<'a>(link: &Link, observed: Option<&'a ObservedLink>) -> &'a str {
-    match observed.map(|seen| seen.state.as_str()) {
-        Some("FAILED") => "FAILED",
-        _ if link.is_paused() => "PAUSED",
-        state => state.unwrap_or("UNKNOWN"),
+pub fn link_state(link: &Link, observed: Option<&ObservedLink>) -> LinkState {
+    match observed.map(|seen| seen.state.clone()) {
+        Some(LinkState::Failed) => LinkState::Failed,
+        _ if link.is_paused() => LinkState::Paused,
+        state => state.unwrap_or(LinkState::Undetermined),
     }
 }
 
@@ -203,12 +207,12 @@ pub fn link_state<'a>(link: &Link, observed: Option<&'a ObservedLink>) -> &'a st
 ///
 /// This is the status in the catalog, unless the mirror is active and its link has failed, is paused or
 /// cannot reach the source.
-pub fn status(link: &Link, snapshot: &FleetSnapshot, mirror: &MirrorTopic) -> &'static str {
+pub fn status(link: &Link, snapshot: &FleetSnapshot, mirror: &MirrorTopic) -> states::MirrorStatus {
     match (mirror.status == MirrorStatus::Active).then(|| snapshot.mirror_view(link, mirror)).flatten() {
-        Some(view) if view.state == "FAILED" => "LINK_FAILED",
-        _ if mirror.status == MirrorStatus::Active && link.is_paused() => "LINK_PAUSED",
-        Some(seen) if !seen.source_available => "SOURCE_UNAVAILABLE",
-        _ => mirror.display_status(),
+        Some(view) if view.state == LinkState::Failed => states::MirrorStatus::LinkFailed,
+        _ if mirror.status == MirrorStatus::Active && link.is_paused() => states::MirrorStatus::LinkPaused,
+        Some(seen) if !seen.source_available => states::MirrorStatus::SourceUnavailable,
+        _ => mirror.display_status().into(),
     }
 }
 
@@ -239,14 +243,14 @@ pub fn mirror(
             (row.last_known_lag, row.last_known_at) = (Some(lag), rfc3339(at_ms));
         }
         let is_paused = mirror.status == MirrorStatus::Paused || (link.is_paused() && mirror.is_mirrored());
-        if row.state == "STOPPED" && is_paused {
-            row.state = "PAUSED".into();
+        if row.state == PartitionState::Stopped && is_paused {
+            row.state = PartitionState::Paused;
         }
-        (row.health, row.health_reason) = (Some(assessed.health.name().to_owned()), assessed.reason);
+        (row.health, row.health_reason) = (Some(assessed.health), assessed.reason);
         row.node = node.map(|node| node.name.to_string());
         row.unclean = partition.assignment.as_ref().is_some_and(|a| a.unclean);
         if let Some(failure) = &partition.failure {
-            row.state = "FAILED".into();
+            row.state = PartitionState::Failed;
             row.error = Some(failure.error.name().to_owned());
             row.error_message = Some(format!("at offset {}: {}", failure.offset, failure.message));
             row.since = rfc3339(failure.at_ms);
@@ -260,9 +264,11 @@ pub fn mirror(
     // A status that replaces ACTIVE starts when the link entered its current state. ACTIVE starts again when
     // the link leaves that state.
     let link_since_ms = match status {
-        "LINK_FAILED" | "SOURCE_UNAVAILABLE" => snapshot.mirror_view(link, mirror).map(|link| link.since_ms),
-        "LINK_PAUSED" => events::paused_at(catalog, link),
-        "ACTIVE" => events::resumed_at(catalog, link),
+        states::MirrorStatus::LinkFailed | states::MirrorStatus::SourceUnavailable => {
+            snapshot.mirror_view(link, mirror).map(|link| link.since_ms)
+        }
+        states::MirrorStatus::LinkPaused => events::paused_at(catalog, link),
+        states::MirrorStatus::Active => events::resumed_at(catalog, link),
         _ => None,
     };
     let failure = mirror.first_failure();
@@ -283,7 +289,7 @@ pub fn mirror(
         source_layout: mirror.facts.source.map(Into::into),
         mirror_layout: mirror.facts.destination.map(Into::into),
         creation_configs: creation::configs(link, mirror),
-        gap_fill: gaps::method(link, mirror).name().to_owned(),
+        gap_fill: gaps::method(link, mirror).name().into(),
         uncleaned_fillers,
         follower_fillers,
         compacted_early: mirror.has_had_fillers(),
@@ -301,11 +307,11 @@ pub fn mirror(
         promotion_waits: (mirror.status == MirrorStatus::PendingStopped).then(|| !mirror.is_fenced()),
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
-        mirror_status: status.to_owned(),
+        mirror_status: status,
         protection: Some(Facts { catalog, link, snapshot }.of_mirror(mirror).to_row(link)),
-        health: Some(assessed.health.name().to_owned()),
+        health: Some(assessed.health),
         health_reason: assessed.reason,
-        mirror_topic_error: failure.map_or("NO_ERROR", |(_, f)| f.error.name()).to_owned(),
+        mirror_topic_error: failure.map_or(MirrorTopicError::NoError, |(_, f)| f.error.name().into()),
         mirror_topic_error_message: failure.map(|(index, f)| match mirror.producer {
             Some(_) => format!("partition {index} at offset {}: {}", f.offset, f.message),
             // A setup failure belongs to the whole topic, not to one partition.
@@ -330,7 +336,7 @@ fn with_blocking_error(waits_for: String, lags: &[LagRow]) -> String {
     let partition_error =
         |lag: &LagRow| Some((lag.partition, lag.error.clone()?, lag.error_message.clone()?));
     // A failed partition does not block a failover.
-    match lags.iter().filter(|lag| lag.state != "FAILED").find_map(partition_error) {
+    match lags.iter().filter(|lag| lag.state != PartitionState::Failed).find_map(partition_error) {
         Some((partition, error, message)) => {
             format!("{waits_for}; partition {partition}: {error}: {message}")
         }

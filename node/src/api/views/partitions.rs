@@ -4,6 +4,7 @@ use actors::status::registry::{FilledCounts, PartitionView};
 use catalog::MirrorStatus;
 
 use super::rfc3339;
+use crate::api::types::states::PartitionState;
 use crate::api::types::{FilledOffsets, LagRow};
 use crate::status::health;
 
@@ -23,8 +24,8 @@ pub fn observed(view: PartitionView) -> LagRow {
         source_last_stable_offset: view.source_last_stable_offset,
         mirror_end_offset: view.mirror_end_offset,
         node: None,
-        state: view.state.to_owned(),
-        health: Some(assessed.health.name().to_owned()),
+        state: view.state.into(),
+        health: Some(assessed.health),
         health_reason: assessed.reason,
         guarded: view.guarded,
         unclean: false,
@@ -46,12 +47,12 @@ pub(super) fn unobserved(
     owner_error: Option<String>,
 ) -> LagRow {
     let state = match status {
-        MirrorStatus::PendingMirror => "PENDING",
-        MirrorStatus::Paused => "PAUSED",
-        MirrorStatus::Stopped => "STOPPED",
-        _ if paused => "PAUSED",
-        _ if !assigned => "UNASSIGNED",
-        _ => "UNKNOWN",
+        MirrorStatus::PendingMirror => PartitionState::Pending,
+        MirrorStatus::Paused => PartitionState::Paused,
+        MirrorStatus::Stopped => PartitionState::Stopped,
+        _ if paused => PartitionState::Paused,
+        _ if !assigned => PartitionState::Unassigned,
+        _ => PartitionState::Undetermined,
     };
     LagRow {
         partition,
@@ -64,7 +65,7 @@ pub(super) fn unobserved(
         source_last_stable_offset: None,
         mirror_end_offset: None,
         node: None,
-        state: state.to_owned(),
+        state,
         health: None,
         health_reason: None,
         guarded: None,

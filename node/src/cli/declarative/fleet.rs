@@ -4,6 +4,7 @@ use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState
 use super::model::{Configs, Link, LinkName, Mirror, State};
 use crate::api::keys::SOURCE_CLUSTER;
 use crate::api::secrets::HIDDEN;
+use crate::api::types::states::{ConfigSource, MirrorStatus};
 use crate::api::types::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
 use crate::cli::client::{Client, typed_all};
 use crate::cli::failure::Failure;
@@ -20,8 +21,9 @@ pub fn read(client: &Client) -> Result<State, Failure> {
     for row in typed_all::<LinkRow>(&client.list("/kafka/v3/clusters/-/links")?)? {
         let name = LinkName { name: row.link_name, destination: row.destination_cluster };
         let configs = typed_all::<LinkConfigRow>(&client.list(&format!("{}/configs", name.path()))?)?;
-        let configs =
-            configs.into_iter().filter(|row| row.source != "DEFAULT_CONFIG" && row.name != SOURCE_CLUSTER);
+        let configs = configs
+            .into_iter()
+            .filter(|row| row.source != ConfigSource::DefaultConfig && row.name != SOURCE_CLUSTER);
         let configs = configs.map(|row| (row.name, row.value)).collect();
         let cluster_ids = Some((row.source_cluster_id, row.destination_cluster_id));
         let mut link = Link { source: row.source_cluster, cluster_ids, configs, ..Link::default() };
@@ -30,12 +32,14 @@ pub fn read(client: &Client) -> Result<State, Failure> {
                 source_topic: row.source_topic_name,
                 replication_factor: row.replication_factor,
                 configs: to_map(row.creation_configs),
-                state: match row.mirror_status.as_str() {
-                    "FAILED" => None,
-                    "PAUSED" => Some(MirrorState::Paused),
-                    "PENDING_STOPPED" if row.promotion_waits == Some(false) => Some(MirrorState::FailedOver),
-                    "PENDING_STOPPED" => Some(MirrorState::Promoted),
-                    "STOPPED" => Some(MirrorState::Stopped),
+                state: match row.mirror_status {
+                    MirrorStatus::Failed => None,
+                    MirrorStatus::Paused => Some(MirrorState::Paused),
+                    MirrorStatus::PendingStopped if row.promotion_waits == Some(false) => {
+                        Some(MirrorState::FailedOver)
+                    }
+                    MirrorStatus::PendingStopped => Some(MirrorState::Promoted),
+                    MirrorStatus::Stopped => Some(MirrorState::Stopped),
                     _ => Some(MirrorState::Active),
                 },
             };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message, typed, typed_all};
+use crate::api::types::states::MirrorStatus;
 use crate::api::types::{LinkRow, MirrorRow};
 use crate::cli::mirror::stop;
 
@@ -49,7 +50,8 @@ impl Delete {
             true => typed_all(&client.list(&format!("{path}/mirrors"))?)?,
             false => vec![],
         };
-        let not_stopped: Vec<&MirrorRow> = rows.iter().filter(|row| row.mirror_status != "STOPPED").collect();
+        let not_stopped: Vec<&MirrorRow> =
+            rows.iter().filter(|row| row.mirror_status != MirrorStatus::Stopped).collect();
         if !not_stopped.is_empty() {
             crate::cli::protection::print(typed::<LinkRow>(&client.get(&path)?)?.protection.as_ref());
         }
@@ -94,7 +96,8 @@ fn abandon(remote: &Remote, client: &Client, path: &str, yes: bool, dry_run: boo
 /// Returns true if the mirror is set up and can be failed over. The node decides what happens to the other
 /// mirrors.
 fn is_set_up(row: &MirrorRow) -> bool {
-    !["PENDING_MIRROR", "PENDING_RESTORE", "PENDING_SETUP_FOR_RESTORE"].contains(&row.mirror_status.as_str())
+    ![MirrorStatus::PendingMirror, MirrorStatus::PendingRestore, MirrorStatus::PendingSetupForRestore]
+        .contains(&row.mirror_status)
 }
 
 pub fn prompt(link: &str, cluster: &str, not_stopped: &[&MirrorRow]) -> String {

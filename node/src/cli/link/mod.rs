@@ -16,6 +16,7 @@ use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
 use super::{Remote, Scope};
 use crate::api::keys::lookup::Owner;
+use crate::api::types::states::{ConfigSource, LinkError};
 use crate::api::types::{AlterConfigs, AlteredConfigs, LinkConfigRow, LinkRow, TaskRow};
 
 const EXAMPLE: &str = "\
@@ -262,7 +263,7 @@ pub(super) fn deletes_foreign_acls(configs: impl Iterator<Item = (String, String
 
 fn config_table(rows: &[LinkConfigRow]) -> String {
     let cells = rows.iter().map(|config| {
-        let origin = if config.source == "DEFAULT_CONFIG" { "default" } else { "set" };
+        let origin = if config.source == ConfigSource::DefaultConfig { "default" } else { "set" };
         vec![config.name.clone(), config.value.clone(), origin.to_owned()]
     });
     output::table(&["CONFIG", "VALUE", "ORIGIN"], cells)
@@ -274,7 +275,7 @@ fn task_table(rows: &[TaskRow]) -> String {
     let cells = rows.iter().flat_map(|task| {
         let errors = task.errors.iter().map(|error| format!("{}: {}", error.error_code, error.error_message));
         let mut messages = errors.chain(task.remarks.iter().cloned());
-        let first = vec![task.task_name.clone(), task.state.clone(), or_dash(messages.next())];
+        let first = vec![task.task_name.clone(), task.state.to_string(), or_dash(messages.next())];
         let more = messages.map(|message| vec![String::new(), String::new(), message]);
         std::iter::once(first).chain(more).collect::<Vec<_>>()
     });
@@ -297,12 +298,12 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
             row.link_name.clone(),
             source(row).to_owned(),
             row.destination_cluster.clone(),
-            row.link_state.clone(),
+            row.link_state.to_string(),
             match include_topics && !row.topic_names.is_empty() {
                 true => row.topic_names.join(","),
                 false => row.topic_names.len().to_string(),
             },
-            if row.link_error == "NO_ERROR" { "-".to_owned() } else { row.link_error.clone() },
+            if row.link_error == LinkError::NoError { "-".to_owned() } else { row.link_error.to_string() },
             output::health(row.health.as_ref(), row.health_reason.as_ref()),
         ]
     });
@@ -329,7 +330,7 @@ fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Resu
                 "Destination",
                 format!("{} (Kafka cluster id {})", row.destination_cluster, row.destination_cluster_id),
             ),
-            ("State", row.link_state.clone()),
+            ("State", row.link_state.to_string()),
             ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
             ("Error", format!("{} {}", row.link_error, row.link_error_message.clone().unwrap_or_default())),
             ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),

@@ -6,11 +6,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use actors::config::link_keys::OFFSET_SYNC_BACK_ENABLE;
-use actors::sync::group_offsets::report::OffsetState;
 use clap::Args;
 use serde_json::json;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message, typed};
+use crate::api::types::states::GroupOffsetState;
 use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use crate::cli::terminal::progress::{ProgressBar, Share};
 use crate::doctor::shell::{printable, quote};
@@ -69,12 +69,12 @@ impl SyncOffsets {
 /// The first offset to copy that this command saw for each group, partition and state. The command waits for these
 /// offsets, because the sync always trails a group that is still consuming.
 #[derive(Default)]
-struct TargetOffsets(BTreeMap<(GroupPartition, String), i64>);
+struct TargetOffsets(BTreeMap<(GroupPartition, GroupOffsetState), i64>);
 
 impl TargetOffsets {
     fn is_reached(&mut self, row: &GroupOffsetRow) -> bool {
         let (leading, following) = match row.destination_offset {
-            Some(offset) if row.state == OffsetState::PendingBack.name() => (offset, Some(row.source_offset)),
+            Some(offset) if row.state == GroupOffsetState::PendingBack => (offset, Some(row.source_offset)),
             offset => (row.source_offset, offset),
         };
         let target = *self.0.entry((group_partition(row), row.state.clone())).or_insert(leading);
@@ -108,29 +108,29 @@ impl MetadataWaits {
 }
 
 /// The states that waiting does not change, each with its description.
-const LASTING: [(OffsetState, &str); 4] = [
-    (OffsetState::Ahead, "committed offsets ahead of the source, left unchanged"),
-    (OffsetState::Behind, "committed offsets that the policy keeps behind the source"),
-    (OffsetState::Obsolete, "synced offsets that the source no longer has"),
+const LASTING: [(GroupOffsetState, &str); 4] = [
+    (GroupOffsetState::Ahead, "committed offsets ahead of the source, left unchanged"),
+    (GroupOffsetState::Behind, "committed offsets that the policy keeps behind the source"),
+    (GroupOffsetState::Obsolete, "synced offsets that the source no longer has"),
     (
-        OffsetState::NotSyncedBack,
+        GroupOffsetState::NotSyncedBack,
         "committed offsets on the opposite link's mirrors that do not reach the originals",
     ),
 ];
 
 fn stays(row: &GroupOffsetRow) -> bool {
-    LASTING.iter().any(|(state, _)| row.state == state.name())
+    LASTING.iter().any(|(state, _)| row.state == *state)
 }
 
-fn hint(link: &str, state: OffsetState, group: &str) -> String {
+fn hint(link: &str, state: &GroupOffsetState, group: &str) -> String {
     let reset = format!("run 'lockstep link sync-offsets {link} --reset {}'", quote(group));
     match state {
-        OffsetState::NotSyncedBack => format!(
+        GroupOffsetState::NotSyncedBack => format!(
             "to copy the offsets of '{}', set {OFFSET_SYNC_BACK_ENABLE}=true on the opposite link",
             printable(group)
         ),
-        OffsetState::Obsolete => format!("to remove a group's obsolete offsets, {reset}"),
-        OffsetState::Behind => format!("to let a group skip to the source's offsets, {reset}"),
+        GroupOffsetState::Obsolete => format!("to remove a group's obsolete offsets, {reset}"),
+        GroupOffsetState::Behind => format!("to let a group skip to the source's offsets, {reset}"),
         _ => format!("to rewind a group to the source's offsets, {reset}"),
     }
 }
@@ -146,7 +146,7 @@ fn table(rows: &[GroupOffsetRow]) -> String {
             row.partition.to_string(),
             output::or_dash(Some(row.source_offset).filter(|offset| *offset >= 0)),
             output::or_dash(row.destination_offset),
-            row.state.clone(),
+            row.state.to_string(),
         ]
     });
     output::table(&["GROUP", "MIRROR TOPIC", "PARTITION", "SOURCE", "DESTINATION", "STATE"], cells)
@@ -169,9 +169,9 @@ fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
         );
         return Err(Failure::new(message).hint(hint));
     }
-    let describe = |(state, description): &(OffsetState, &str)| {
-        let mut rows = lasting.iter().filter(|row| row.state == state.name());
-        let hint = hint(link, *state, &rows.next()?.consumer_group_id);
+    let describe = |(state, description): &(GroupOffsetState, &str)| {
+        let mut rows = lasting.iter().filter(|row| row.state == *state);
+        let hint = hint(link, state, &rows.next()?.consumer_group_id);
         Some((format!("{description}: {}", 1 + rows.count()), hint))
     };
     let (messages, hints): (Vec<_>, Vec<_>) = LASTING.iter().filter_map(describe).unzip();

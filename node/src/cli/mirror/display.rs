@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::{Scope, link, watch};
+use crate::api::types::states::{GapFillMethod, Health, MirrorTopicError};
 use crate::api::types::{FilledOffsets, LagRow, MirrorRow};
-use crate::cli::Remote;
 use crate::cli::client::{Client, escaped, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::hints::{SETUP_FAILED_HINT, recovery_hint};
 use crate::cli::output::{self, or_dash, or_unknown};
-use crate::cli::{protection, terminal};
+use crate::cli::{Remote, protection, terminal};
 
 pub fn list(
     remote: &Remote,
@@ -48,13 +48,13 @@ pub fn table(rows: &[MirrorRow]) -> String {
         "HEALTH",
     ];
     let cells = rows.iter().map(|row| {
-        let error = Some(&row.mirror_topic_error).filter(|error| *error != "NO_ERROR");
+        let error = Some(&row.mirror_topic_error).filter(|error| **error != MirrorTopicError::NoError);
         vec![
             row.mirror_topic_name.clone(),
             row.source_topic_name.clone(),
             row.link_name.clone(),
             row.destination_cluster.clone(),
-            row.mirror_status.clone(),
+            row.mirror_status.to_string(),
             // Scripts split a piped list at spaces.
             if terminal::stdout_size().is_some() {
                 super::layout::partitions(row)
@@ -94,12 +94,12 @@ pub fn describe(row: &MirrorRow) -> String {
         ("Mirror topic", format!("{} on {}", row.mirror_topic_name, row.destination_cluster)),
         ("Source topic", row.source_topic_name.clone()),
         ("Link", row.link_name.clone()),
-        ("Status", row.mirror_status.clone()),
+        ("Status", row.mirror_status.to_string()),
         ("Since", output::time(row.state_time_ms)),
         ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
         ("Lag", or_unknown(total_lag(&row.mirror_lags))),
     ];
-    if row.mirror_topic_error != "NO_ERROR" {
+    if row.mirror_topic_error != MirrorTopicError::NoError {
         let message = row.mirror_topic_error_message.clone().unwrap_or_default();
         fields.push(("Error", format!("{}: {message}", row.mirror_topic_error)));
         let hint =
@@ -138,7 +138,7 @@ pub fn describe(row: &MirrorRow) -> String {
     let cells = row.mirror_lags.iter().map(|lag| {
         vec![
             lag.partition.to_string(),
-            lag.state.clone(),
+            lag.state.to_string(),
             or_unknown(lag.source_end_offset),
             or_unknown(lag.mirror_end_offset),
             or_unknown(lag.lag),
@@ -154,12 +154,12 @@ pub fn describe(row: &MirrorRow) -> String {
 
 /// Describes how the mirror fills offsets that have no record, and how many it has filled.
 fn gaps(row: &MirrorRow) -> String {
-    let method = match row.gap_fill.as_str() {
-        "control" => "filled with control batches, which consumers do not see",
-        "record" => "filled with empty records",
-        "cleaner" => "filled with tombstones, which the destination's log cleaner removes",
-        "fail" => "not filled; a gap fails the mirror",
-        other => other,
+    let method = match &row.gap_fill {
+        GapFillMethod::Control => "filled with control batches, which consumers do not see",
+        GapFillMethod::Record => "filled with empty records",
+        GapFillMethod::Cleaner => "filled with tombstones, which the destination's log cleaner removes",
+        GapFillMethod::Fail => "not filled; a gap fails the mirror",
+        GapFillMethod::Unknown(name) => name,
     };
     let Some(FilledOffsets { control, record, .. }) = row.gap_offsets_filled else {
         return method.to_owned();
@@ -198,7 +198,7 @@ fn partition_details(lag: &LagRow) -> String {
     let health = lag
         .health_reason
         .as_ref()
-        .filter(|_| error.is_none() && (open.is_none() || lag.health.as_deref() != Some("WAITING")));
+        .filter(|_| error.is_none() && (open.is_none() || lag.health != Some(Health::Waiting)));
     let health = health.map(|reason| output::health(lag.health.as_ref(), Some(reason)));
     let parts: Vec<String> =
         error.into_iter().chain(health).chain(retry).chain(filling).chain(open).collect();

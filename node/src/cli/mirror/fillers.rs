@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::omissions::list;
+use crate::api::types::states::MirrorStatus;
 use crate::api::types::{FillersRow, MirrorRow};
 
 /// Returns the line about the fillers before the first record, if the mirror has written any or may do so.
@@ -12,7 +13,7 @@ pub fn prefix(row: &MirrorRow) -> Option<(&'static str, String)> {
         "{written} written before the first record since the nodes started; consumers can read such records until they \
          are deleted, and can skip them by the header __lockstep.filler"
     );
-    (written > 0 || row.mirror_status == "PENDING_SYNCHRONIZE").then_some(("Prefix fillers", text))
+    (written > 0 || row.mirror_status == MirrorStatus::PendingSynchronize).then_some(("Prefix fillers", text))
 }
 
 /// Returns one line for each group of partitions that wait for the same thing.

@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Client, Failure, MirrorRow, print_message, typed};
+use crate::api::types::states::MirrorStatus;
 use crate::api::types::{LagRow, PlannedPartition};
 use crate::cli::output;
 use crate::cli::terminal::progress::{ProgressBar, Share};
@@ -62,8 +63,16 @@ pub fn wait(
 }
 
 fn assess(row: &MirrorRow, plan: &[PlannedPartition]) -> FirstCopy {
-    let status = row.mirror_status.as_str();
-    if ["FAILED", "LINK_FAILED", "PAUSED", "LINK_PAUSED", "STOPPED"].contains(&status) {
+    let status = &row.mirror_status;
+    if [
+        MirrorStatus::Failed,
+        MirrorStatus::LinkFailed,
+        MirrorStatus::Paused,
+        MirrorStatus::LinkPaused,
+        MirrorStatus::Stopped,
+    ]
+    .contains(status)
+    {
         let why = row.mirror_topic_error_message.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         return FirstCopy::Ended(format!("is {status}{why}"));
     }
@@ -82,7 +91,7 @@ fn assess(row: &MirrorRow, plan: &[PlannedPartition]) -> FirstCopy {
         copy.total += to_copy;
     }
     let (share, verb) = if fill.done < fill.total { (fill, "filled") } else { (copy, "mirrored") };
-    if share.done == share.total && status == "ACTIVE" {
+    if share.done == share.total && *status == MirrorStatus::Active {
         return FirstCopy::Done;
     }
     let reason = row.health_reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::stop::{StartedStops, get_mirror, stop_summary, with_transition_errors};
 use super::{Client, Failure, MirrorRow, print_message, typed};
+use crate::api::types::states::MirrorStatus;
 use crate::cli::terminal::progress::{ProgressBar, Share};
 use crate::doctor::shell::printable;
 
@@ -101,9 +102,9 @@ enum StopProgress {
 
 impl StopProgress {
     fn from_row(row: MirrorRow) -> Self {
-        match row.mirror_status.as_str() {
-            "STOPPED" => Self::Done(format!("is STOPPED; {}", stop_summary(&row))),
-            "PENDING_STOPPED" => {
+        match row.mirror_status {
+            MirrorStatus::Stopped => Self::Done(format!("is STOPPED; {}", stop_summary(&row))),
+            MirrorStatus::PendingStopped => {
                 let unknown = || "its owner node, which has not reported a reason".to_owned();
                 Self::Waiting(row.waiting_for.unwrap_or_else(unknown))
             }
@@ -133,18 +134,18 @@ impl StopProgress {
             (Err(_), own) => return own,
         };
         let name = format!("'{}' on {}", new.mirror_topic_name, new.destination_cluster);
-        Ok(match new.mirror_status.as_str() {
-            "ACTIVE" | "PAUSED" => Self::Done(with_transition_errors(
+        Ok(match new.mirror_status {
+            MirrorStatus::Active | MirrorStatus::Paused => Self::Done(with_transition_errors(
                 format!("is now the source, and its mirror {name} is {}", new.mirror_status),
                 &new,
             )),
-            "FAILED" => {
+            MirrorStatus::Failed => {
                 let why = new.mirror_topic_error_message.unwrap_or_default();
                 Self::Failed(format!("'{topic}' is STOPPED, but its new mirror {name} is FAILED: {why}"))
             }
             _ => Self::Waiting(format!(
                 "{name} to become its mirror: {}",
-                new.waiting_for.unwrap_or(new.mirror_status)
+                new.waiting_for.unwrap_or_else(|| new.mirror_status.to_string())
             )),
         })
     }

@@ -9,13 +9,13 @@ use serde_json::Value;
 
 use super::display;
 use crate::api::types::MirrorRow;
+use crate::api::types::states::Health;
 use crate::cli::client::{Client, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal::progress::Share;
 use crate::cli::terminal::{self, Size, fit};
 use crate::doctor::shell::printable;
-use crate::status::health::Health;
 
 /// Each list makes the node query the whole fleet.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -79,7 +79,7 @@ fn document(format: Format, rows: Vec<Value>) -> Result<String, Failure> {
 /// Formats the topics that need attention first, so that a short screen shows them. A bar for each running fill
 /// follows.
 fn worst_first(mut rows: Vec<MirrorRow>, size: Size) -> String {
-    let health = |row: &MirrorRow| row.health.as_deref().map_or(Health::Unknown, Health::from_name);
+    let health = |row: &MirrorRow| Health::reported(row.health.as_ref());
     rows.sort_by_key(|row| !health(row).needs_attention());
     let fills = rows.iter().filter_map(|row| {
         let line = format!("{} filling {}", fill(row)?.bar(), printable(&row.mirror_topic_name));

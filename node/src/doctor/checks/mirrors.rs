@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::filters::Filters;
-use catalog::{MirrorError, MirrorStatus, MirrorTopic, NodeState};
+use catalog::{MirrorError, MirrorTopic, NodeState};
 use kafka::PartitionMetadata;
 
 use super::{NAMES_MAX, count, named, or_ok};
 use crate::api::types::Severity::{Error, NotChecked, Warning};
+use crate::api::types::states::{Health, MirrorStatus};
 use crate::api::types::{Finding, MirrorRow};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::doctor::shell::flag;
 use crate::protection::BEHIND_FROM_MS;
-use crate::status::health::Health;
 use crate::status::snapshot::ObservedLink;
 
 const MIRRORS: &str = "mirrors";
@@ -119,8 +119,8 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     }
     let mut alike: BTreeMap<_, Vec<&MirrorRow>> = BTreeMap::new();
     for row in &facts.mirrors {
-        let health = Health::from_name(row.health.as_deref().unwrap_or_default());
-        if health > Health::Ok || row.mirror_status == MirrorStatus::Paused.name() {
+        let health = Health::reported(row.health.as_ref());
+        if health > Health::Ok || row.mirror_status == MirrorStatus::Paused {
             let worst = row
                 .mirror_lags
                 .iter()
@@ -134,7 +134,7 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     }
     findings.splice(
         0..0,
-        alike.iter().rev().map(|((health, error), rows)| unhealthy(scope, *health, *error, rows)),
+        alike.iter().rev().map(|((health, error), rows)| unhealthy(scope, health.clone(), *error, rows)),
     );
     if facts.source.is_another_cluster() || facts.destination.is_another_cluster() {
         let advice = "Follow the findings about the connection first.";
@@ -163,7 +163,7 @@ fn unhealthy(scope: &Scope<'_>, health: Health, error: Option<MirrorError>, rows
     let finding = severity.of(MIRRORS, format!("{subject} {}{example}: {reason}", health.name()));
     match (health, error) {
         (Health::SourceUnavailable | Health::DestinationUnavailable, _) => finding.fix("Restore the connection. Mirroring then continues by itself.", []),
-        (Health::Unknown, _) => finding.fix("Check the nodes.", ["lockstep node list".to_owned()]),
+        (Health::Undetermined, _) => finding.fix("Check the nodes.", ["lockstep node list".to_owned()]),
         (_, Some(SourceTopicIdChanged | SourcePartitionsDecreased | UnexpectedTruncation | UnsupportedMessageFormat | ForeignWrite | DestinationLogDiverged)) => finding.fix(
             "Mirroring cannot continue. A failover keeps the records as an ordinary topic, and cannot be undone. To copy the source again instead, run 'mirror delete --delete-topic' and 'mirror create'.",
             each("mirror failover"),
@@ -261,7 +261,7 @@ fn too_few_for_nodes(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let nodes = scope.catalog.nodes.values().filter(|node| node.state == NodeState::Active).count();
     let is_limited = |row: &&MirrorRow| {
         (row.num_partitions as usize) < nodes
-            && row.health.as_deref() == Some(Health::Ok.name())
+            && row.health == Some(Health::Ok)
             && row.mirror_lags.iter().any(|lag| lag.lag_ms >= Some(BEHIND_FROM_MS))
     };
     let finding = |row: &MirrorRow| {

@@ -14,63 +14,16 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
 use crate::api::types::LagRow;
+use crate::api::types::states::{Health, LinkState};
 use crate::protection::Facts;
-
 pub use partition::of_view;
 
-/// The health values, from the least to the most urgent. [`Health::Degraded`] and above need attention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Health {
-    Off,
-    Ok,
-    Waiting,
-    Degraded,
-    Unknown,
-    Stalled,
-    Parked,
-    SourceUnavailable,
-    DestinationUnavailable,
-    Failed,
+/// Adds a reason to a health value.
+trait Because {
+    fn because(self, reason: impl Into<String>) -> Assessment;
 }
 
-impl Health {
-    pub const ALL: [Self; 10] = [
-        Self::Off,
-        Self::Ok,
-        Self::Waiting,
-        Self::Degraded,
-        Self::Unknown,
-        Self::Stalled,
-        Self::Parked,
-        Self::SourceUnavailable,
-        Self::DestinationUnavailable,
-        Self::Failed,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Off => "OFF",
-            Self::Ok => "OK",
-            Self::Waiting => "WAITING",
-            Self::Degraded => "DEGRADED",
-            Self::Unknown => "UNKNOWN",
-            Self::Stalled => "STALLED",
-            Self::Parked => "PARKED",
-            Self::SourceUnavailable => "SOURCE_UNAVAILABLE",
-            Self::DestinationUnavailable => "DESTINATION_UNAVAILABLE",
-            Self::Failed => "FAILED",
-        }
-    }
-
-    /// Returns [`Health::Unknown`] for a name that only a newer version knows.
-    pub fn from_name(name: &str) -> Self {
-        Self::ALL.into_iter().find(|health| health.name() == name).unwrap_or(Self::Unknown)
-    }
-
-    pub fn needs_attention(self) -> bool {
-        self >= Self::Degraded
-    }
-
+impl Because for Health {
     fn because(self, reason: impl Into<String>) -> Assessment {
         Assessment { health: self, reason: Some(reason.into()) }
     }
@@ -107,12 +60,12 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
     let mirrors: Vec<(String, Assessment)> = mirrors.collect();
     let mut counts = BTreeMap::new();
     for (_, mirror) in &mirrors {
-        *counts.entry(mirror.health).or_default() += 1;
+        *counts.entry(mirror.health.clone()).or_default() += 1;
     }
     let has_stopped =
         !link.mirrors.is_empty() && link.mirrors.values().all(|m| m.status == MirrorStatus::Stopped);
     let own = match snapshot.link_view(link) {
-        Some((node, view)) if view.state == "FAILED" => outage(catalog, node, view).unwrap_or(OK),
+        Some((node, view)) if view.state == LinkState::Failed => outage(catalog, node, view).unwrap_or(OK),
         _ if link.is_paused() => OFF,
         Some((node, view)) => outage(catalog, node, view)
             .or_else(|| degraded(catalog, link, snapshot))
@@ -198,7 +151,7 @@ fn of_partition(
     }
     let owner = partition.assignment.as_ref().map(|assignment| assignment.node);
     if let Some(owner_error) = owner.and_then(|owner| snapshot.unresponsive_message(catalog, owner)) {
-        return Health::Unknown.because(owner_error);
+        return Health::Undetermined.because(owner_error);
     }
     let view = match owner {
         Some(owner) => snapshot.node_view(&link.id, owner).map(|view| (owner, view)),
@@ -211,7 +164,7 @@ fn of_partition(
     let Some(owner) = owner else { return unassigned(catalog, snapshot) };
     if snapshot.starting.contains(&owner) {
         let node = node_name(catalog, owner);
-        return Health::Unknown.because(format!("node {node} is starting and does not run mirrors yet"));
+        return Health::Undetermined.because(format!("node {node} is starting and does not run mirrors yet"));
     }
     if !is_mirrored {
         return Health::Waiting.because(format!("the mirror is {}", mirror.display_status()));
@@ -244,17 +197,17 @@ fn unassigned(catalog: &Catalog, snapshot: &FleetSnapshot) -> Assessment {
 
 /// Returns the outage that `node` sees. The destination comes first, because `mirror_status` already shows the source.
 fn outage(catalog: &Catalog, node: NodeId, view: &ObservedLink) -> Option<Assessment> {
-    let health = match view.state.as_str() {
-        "FAILED" => Health::Failed,
+    let health = match view.state {
+        LinkState::Failed => Health::Failed,
         // An older node sends no `destination_error`. If its link is unavailable although the source
         // responds, the destination is the cause.
-        "UNAVAILABLE" if view.destination_error.is_some() || view.source_available => {
+        LinkState::Unavailable if view.destination_error.is_some() || view.source_available => {
             Health::DestinationUnavailable
         }
-        "UNAVAILABLE" => Health::SourceUnavailable,
+        LinkState::Unavailable => Health::SourceUnavailable,
         _ => return None,
     };
-    let mut errors = view.error_message.clone().unwrap_or_else(|| view.error.clone());
+    let mut errors = view.error_message.clone().unwrap_or_else(|| view.error.to_string());
     if let Some(error) = view.destination_error.as_ref().filter(|_| !errors.starts_with("destination")) {
         errors = format!("{errors}; destination: {error}");
     }
@@ -275,7 +228,7 @@ fn worst_of<'a, N: std::fmt::Display>(
     all: impl Iterator<Item = (N, &'a Assessment)>,
 ) -> Assessment {
     let all: Vec<(N, &Assessment)> = all.collect();
-    let health = all.iter().map(|(_, one)| one.health).max().unwrap_or(Health::Off);
+    let health = all.iter().map(|(_, one)| &one.health).max().cloned().unwrap_or(Health::Off);
     let mut worst = all.iter().filter(|(_, one)| one.health == health);
     let Some((name, Assessment { reason: Some(reason), .. })) = worst.next() else {
         return Assessment { health, reason: None };

@@ -3,8 +3,9 @@
 use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, THROTTLED};
 
-use super::{Assessment, Health, OK};
+use super::{Assessment, Because, OK};
 use crate::api::types::LagRow;
+use crate::api::types::states::{Health, PartitionState};
 use crate::api::views::rfc3339;
 
 /// A partition is stalled after this time without progress, and a wait is reported after it. The longest ordinary
@@ -21,8 +22,8 @@ pub fn of_view(view: &PartitionView) -> Assessment {
     let progress = &view.progress;
     let error = view.error.as_ref().filter(|(name, _)| *name != THROTTLED);
     if let Some((error, message)) = error.or(progress.park_error.as_ref()) {
-        let health = match view.state {
-            "FAILED" => Health::Failed,
+        let health = match PartitionState::from(view.state) {
+            PartitionState::Failed => Health::Failed,
             _ if progress.park_error.is_some() => Health::Parked,
             // The partition was asked to stop and has not stopped.
             _ => Health::Stalled,
@@ -49,7 +50,9 @@ fn wait(view: &PartitionView) -> Option<String> {
         return Some(DESTINATION_QUOTA.to_owned());
     }
     // A partition that was stalled before this wait began stays stalled.
-    if view.state == "QUIETING" && view.since_ms - progress.progressed_ms < STALLED_AFTER_MS {
+    if PartitionState::from(view.state) == PartitionState::Quieting
+        && view.since_ms - progress.progressed_ms < STALLED_AFTER_MS
+    {
         let until = view.retry_at_ms.and_then(rfc3339).unwrap_or_default();
         return Some(format!(
             "it waits until {until}, because an earlier request may still reach the destination"
@@ -58,7 +61,7 @@ fn wait(view: &PartitionView) -> Option<String> {
     if progress.is_source_throttled {
         return Some("a quota at the source throttles its fetches".to_owned());
     }
-    if !matches!(view.state, "RUNNING" | "FILLING") {
+    if !matches!(PartitionState::from(view.state), PartitionState::Running | PartitionState::Filling) {
         return None;
     }
     if let Some(offset) = progress.open_transaction {
@@ -82,14 +85,16 @@ fn wait(view: &PartitionView) -> Option<String> {
 fn stall(view: &PartitionView) -> String {
     let since = rfc3339(view.progress.progressed_ms).unwrap_or_default();
     let lag = view.lag.map_or_else(|| "unknown lag".to_owned(), |lag| format!("lag {lag}"));
-    let symptom = match view.state {
-        "WAITING_FOR_LEASE" => "its node has no lease, because it cannot reach a Raft leader",
-        "RUNNING" | "FILLING" if view.outstanding_bytes > 0 => {
+    let symptom = match PartitionState::from(view.state) {
+        PartitionState::WaitingForLease => "its node has no lease, because it cannot reach a Raft leader",
+        PartitionState::Running | PartitionState::Filling if view.outstanding_bytes > 0 => {
             "the destination does not acknowledge its writes"
         }
-        "RUNNING" if view.progress.is_fetched => "the source responds to its fetches without the next record",
-        "RUNNING" => "the source does not respond to its fetches",
-        "STOPPED" => "its node has stopped it and has not started it again",
+        PartitionState::Running if view.progress.is_fetched => {
+            "the source responds to its fetches without the next record"
+        }
+        PartitionState::Running => "the source does not respond to its fetches",
+        PartitionState::Stopped => "its node has stopped it and has not started it again",
         _ => "its attempts to start mirroring do not succeed",
     };
     let fault = view.progress.fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
@@ -99,21 +104,23 @@ fn stall(view: &PartitionView) -> String {
 /// Returns the health in a row that `node` sent. An older node sends none, so state and lag decide.
 pub(super) fn of_row(row: &LagRow, node: &str) -> Assessment {
     if let Some(health) = &row.health {
-        return Assessment { health: Health::from_name(health), reason: row.health_reason.clone() };
+        return Assessment { health: Health::reported(Some(health)), reason: row.health_reason.clone() };
     }
     if let Some(error) = &row.error {
-        let health = match row.state.as_str() {
-            "FAILED" => Health::Failed,
-            "PARKED" => Health::Parked,
+        let health = match row.state {
+            PartitionState::Failed => Health::Failed,
+            PartitionState::Parked => Health::Parked,
             _ => Health::Stalled,
         };
         return health.because(format!("{error}: {}", row.error_message.as_deref().unwrap_or_default()));
     }
-    match (row.state.as_str(), row.lag_ms) {
-        ("RUNNING" | "FILLING", Some(lag_ms)) if lag_ms < STALLED_AFTER_MS => OK,
-        ("RUNNING" | "FILLING" | "WAITING_FOR_LEASE", _) => Health::Unknown.because(format!(
-            "it may be stalled, and node {node} runs a version that does not report progress"
-        )),
+    match (&row.state, row.lag_ms) {
+        (PartitionState::Running | PartitionState::Filling, Some(lag_ms)) if lag_ms < STALLED_AFTER_MS => OK,
+        (PartitionState::Running | PartitionState::Filling | PartitionState::WaitingForLease, _) => {
+            Health::Undetermined.because(format!(
+                "it may be stalled, and node {node} runs a version that does not report progress"
+            ))
+        }
         (state, _) => Health::Waiting.because(format!("it is {state} on node {node}")),
     }
 }

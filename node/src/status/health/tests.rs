@@ -12,7 +12,8 @@ use catalog::{
 };
 use serde_json::{Value, json};
 
-use super::{Health, of_link, of_mirror, of_view};
+use super::{of_link, of_mirror, of_view};
+use crate::api::types::states::Health;
 use crate::api::views;
 use crate::status::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 
@@ -217,7 +218,7 @@ impl TestFleet {
                 );
             }
             let state = views::link(catalog, link, &snapshot, false).body.link_state;
-            (both, [views::status(link, &snapshot, mirror).to_owned(), state])
+            (both, [views::status(link, &snapshot, mirror).to_string(), state.to_string()])
         });
         assert!(results.iter().all(|result| *result == results[0]), "{results:?}");
         results[0].1.clone()
@@ -282,9 +283,9 @@ fn only_the_owner_can_report_a_partition_as_healthy() {
     fleet.set_mirror(2, ObservedMirror::default());
     fleet.check(Health::Waiting, "node b has not started it yet");
     fleet.responses.insert(2, StatusResponse { is_starting: true, ..StatusResponse::default() });
-    fleet.check(Health::Unknown, "node b is starting");
+    fleet.check(Health::Undetermined, "node b is starting");
     fleet.responses.remove(&2);
-    fleet.check(Health::Unknown, "partition 1: node b does not respond: timed out");
+    fleet.check(Health::Undetermined, "partition 1: node b does not respond: timed out");
 }
 
 #[test]
@@ -318,8 +319,8 @@ fn health_is_derived_from_state_and_lag_for_an_older_node() {
     let mut fleet = TestFleet::new();
     for (reply, health, expected_text) in [
         (response("RUNNING", json!(20), Value::Null), Health::Ok, ""),
-        (response("RUNNING", json!(60_000), Value::Null), Health::Unknown, "node b runs a version"),
-        (response("RUNNING", Value::Null, Value::Null), Health::Unknown, "node b runs a version"),
+        (response("RUNNING", json!(60_000), Value::Null), Health::Undetermined, "node b runs a version"),
+        (response("RUNNING", Value::Null, Value::Null), Health::Undetermined, "node b runs a version"),
         (response("PARKED", Value::Null, json!("UNKNOWN")), Health::Parked, "UNKNOWN: why"),
     ] {
         fleet.responses.insert(2, reply);
