@@ -12,8 +12,6 @@ use crate::cli::failure::Failure;
 pub const CLUSTERS: &str = "/lockstep/v1/clusters";
 
 pub fn read(client: &Client) -> Result<State, Failure> {
-    let to_map =
-        |entries: Vec<ConfigEntry>| entries.into_iter().map(|e| (e.name, e.value)).collect::<Configs>();
     let mut state = State::default();
     for row in typed_all::<ClusterRow>(&client.list(CLUSTERS)?)? {
         state.clusters.insert(row.name, to_map(row.configs));
@@ -28,26 +26,37 @@ pub fn read(client: &Client) -> Result<State, Failure> {
         let cluster_ids = Some((row.source_cluster_id, row.destination_cluster_id));
         let mut link = Link { source: row.source_cluster, cluster_ids, configs, ..Link::default() };
         for row in typed_all::<MirrorRow>(&client.list(&format!("{}/mirrors", name.path()))?)? {
-            let mirror = Mirror {
-                source_topic: row.source_topic_name,
-                replication_factor: row.replication_factor,
-                configs: to_map(row.creation_configs),
-                state: match row.mirror_status {
-                    MirrorStatus::Failed => None,
-                    MirrorStatus::Paused => Some(MirrorState::Paused),
-                    MirrorStatus::PendingStopped if row.promotion_waits == Some(false) => {
-                        Some(MirrorState::FailedOver)
-                    }
-                    MirrorStatus::PendingStopped => Some(MirrorState::Promoted),
-                    MirrorStatus::Stopped => Some(MirrorState::Stopped),
-                    _ => Some(MirrorState::Active),
-                },
-            };
-            link.mirrors.insert(row.mirror_topic_name, mirror);
+            link.mirrors.insert(row.mirror_topic_name.clone(), mirror(row));
         }
         state.links.insert(name, link);
     }
     Ok(state)
+}
+
+fn to_map(entries: Vec<ConfigEntry>) -> Configs {
+    entries.into_iter().map(|entry| (entry.name, entry.value)).collect()
+}
+
+pub fn mirror(row: MirrorRow) -> Mirror {
+    use MirrorStatus::*;
+    let state = match row.mirror_status {
+        Failed | Unknown(_) => None,
+        Paused => Some(MirrorState::Paused),
+        PendingStopped if row.promotion_waits == Some(false) => Some(MirrorState::FailedOver),
+        PendingStopped => Some(MirrorState::Promoted),
+        Stopped => Some(MirrorState::Stopped),
+        Active | LinkPaused | LinkFailed | SourceUnavailable => Some(MirrorState::Active),
+        PendingMirror | PendingSynchronize | PendingSetupForRestore | PendingRestore => {
+            Some(MirrorState::Active)
+        }
+    };
+    Mirror {
+        source_topic: row.source_topic_name,
+        replication_factor: row.replication_factor,
+        configs: to_map(row.creation_configs),
+        state,
+        unknown_status: if let Unknown(name) = row.mirror_status { Some(name) } else { None },
+    }
 }
 
 /// Returns the document that describes `state`. A stored secret becomes a reference to a variable.

@@ -47,6 +47,8 @@ pub struct Mirror {
     /// In a file, `None` keeps the state. In the fleet, it stands for a FAILED mirror, `Promoted` for a promotion
     /// that still waits, and `FailedOver` for any stop that no longer does.
     pub state: Option<MirrorState>,
+    /// The status from a newer node, if this version does not know it. `state` is then `None`.
+    pub unknown_status: Option<String>,
 }
 
 impl fmt::Display for LinkName {

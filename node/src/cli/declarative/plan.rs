@@ -213,7 +213,10 @@ impl Plan {
                 return self.notes.push(format!("{object}: has already stopped"));
             }
             (None, _) => {
-                return self.notes.push(format!("{object}: is FAILED; see 'lockstep mirror describe'"));
+                return self.notes.push(match current.and_then(|mirror| mirror.unknown_status.as_ref()) {
+                    Some(status) => unknown_status_note(&object, status),
+                    None => format!("{object}: is FAILED; see 'lockstep mirror describe'"),
+                });
             }
             (Some(Active | Paused), Some(Stopped)) => {
                 return self.notes.push(format!(
@@ -265,9 +268,13 @@ impl Plan {
                     !listed.mirrors.contains_key(*topic) && !filters.includes(&mirror.source_topic)
                 });
                 let risk = "mirroring ends, and the topic is kept";
-                unlisted.extend(
-                    extra.map(|(topic, _)| (Object::Mirror(name.clone(), topic.clone()), Vec::new(), risk)),
-                );
+                for (topic, mirror) in extra {
+                    let object = Object::Mirror(name.clone(), topic.clone());
+                    match &mirror.unknown_status {
+                        Some(status) => self.notes.push(unknown_status_note(&object, status)),
+                        None => unlisted.push((object, Vec::new(), risk)),
+                    }
+                }
             } else if !opposites.contains(name) {
                 if let Some((topic, _)) = running.next().filter(|_| self.options.prune) {
                     self.problems.push(format!("{name}: cannot be pruned while '{topic}' is mirrored; stop or delete its mirrors first"));
@@ -302,6 +309,12 @@ impl Plan {
             self.push(Verb::Delete, object, Vec::new(), needs).risk = Some(risk);
         }
     }
+}
+
+fn unknown_status_note(object: &Object, status: &str) -> String {
+    format!(
+        "{object}: is left alone, because this version does not know its status {status}; upgrade lockstep"
+    )
 }
 
 fn link_needs(name: &LinkName, link: &Link) -> Vec<Object> {

@@ -211,3 +211,16 @@ fn many_mirrors_may_share_an_anchor_but_aliases_cannot_multiply_without_limit() 
     let refusal = parse_yaml::<serde_json::Value>(&multiplied).expect_err("too large");
     assert!(refusal.contains("split it into several files"), "{refusal}");
 }
+
+#[test]
+fn a_mirror_with_an_unknown_status_is_neither_paused_nor_pruned() {
+    let (mut fleet, mut row) = (running(), crate::cli::tests::a_mirror());
+    row.mirror_status = "ARCHIVED".into();
+    let link = fleet.links.values_mut().next().expect("a link");
+    link.mirrors.insert("orders".into(), super::fleet::mirror(row));
+    for entry in ["- {topic: orders, state: active}", "- {topic: orders, state: paused}", ""] {
+        let plan = Plan::new(&state(&FILE.replace("- orders", entry)), &fleet, PRUNE);
+        assert!(plan.steps.iter().all(|step| !step.to_string().contains("'orders'")), "{entry}");
+        assert!(plan.notes.iter().any(|note| note.contains("does not know its status ARCHIVED")), "{entry}");
+    }
+}

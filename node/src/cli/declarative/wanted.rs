@@ -61,6 +61,7 @@ impl<'a> Reader<'a> {
                 replication_factor: spec.replication_factor,
                 configs: self.check(&place, keys::to_map(&entries)).unwrap_or_default(),
                 state: spec.state,
+                unknown_status: None,
             };
             if link.mirrors.insert(topic, mirror).is_some() {
                 self.problems.push(format!("{place}: is listed twice; list it once"));
