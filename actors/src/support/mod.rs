@@ -7,5 +7,4 @@ pub(crate) mod concurrency;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub mod metric_table;
-pub(crate) mod names;
 pub mod supervision;

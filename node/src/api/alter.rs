@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use actors::config::{cluster_keys, link_keys};
+use api_model::{ConfigChange, ConfigEntry, ConfigOperation};
 use catalog::{Cluster, Link};
 
 use super::error::{ApiError, ApiResult};
 use super::keys::lookup::{Lookup, Owner, canonical_name};
 use super::keys::{self, Draft, SOURCE_CLUSTER, ValidatedConfigs};
-use super::types::{ConfigChange, ConfigEntry, ConfigOperation};
 
 const BOOTSTRAP: &str = cluster_keys::BOOTSTRAP_SERVERS.name;
 
@@ -33,7 +33,7 @@ pub fn link(link: &Link, changes: &[ConfigChange]) -> ApiResult<ValidatedConfigs
              instead";
         draft.problems.add(BOOTSTRAP, message);
     }
-    keys::finish_link(draft).map(|(checked, _)| checked)
+    Ok(keys::finish_link(draft)?.0)
 }
 
 /// Returns a registered cluster's configs after `changes`.
@@ -44,7 +44,7 @@ pub fn cluster(cluster: &Cluster, changes: &[ConfigChange]) -> ApiResult<Validat
     check_count(changes)?;
     let mut draft = apply(Owner::Cluster, cluster.configs.clone(), changes.iter().collect())?;
     draft.check_client_keys();
-    draft.finish()
+    Ok(draft.finish()?)
 }
 
 /// Returns true if the key is immutable, and `change` does not merely repeat its value.
@@ -66,7 +66,7 @@ fn check_count(changes: &[ConfigChange]) -> ApiResult<()> {
     if changes.is_empty() {
         return Err(ApiError::bad_request("request body: must contain at least one config change"));
     }
-    keys::check_count(changes.len())
+    Ok(keys::check_count(changes.len())?)
 }
 
 fn apply(owner: Owner, configs: BTreeMap<String, String>, changes: Vec<&ConfigChange>) -> ApiResult<Draft> {

@@ -6,22 +6,13 @@
 use std::time::Duration;
 
 use actors::lifecycle::preflight::PreflightError;
+use api_model::ErrorBody;
+use api_model::error::{EXISTS, IN_DOUBT, INVALID, InvalidRequest, NO_LINK, NO_TOPIC, STILL_STOPPING};
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use catalog::CommandError;
 use consensus::SubmitError;
-
-use super::types::ErrorBody;
-
-pub const INVALID: u32 = 40_002;
-pub const NO_TOPIC: u32 = 40_403;
-pub const NO_LINK: u32 = 40_404;
-pub const EXISTS: u32 = 40_902;
-/// The object to delete is still stopping. The caller can repeat the request.
-pub const STILL_STOPPING: u32 = 40_903;
-/// The change may have been applied, or may still be applied. Any other 503 means that nothing was changed.
-pub const IN_DOUBT: u32 = 50_301;
 
 /// A Raft election takes about one second.
 const RETRY_AFTER_ELECTION: HeaderValue = HeaderValue::from_static("1");
@@ -140,6 +131,12 @@ impl ApiError {
             PreflightError::Unreachable { .. } => Self::invalid("bootstrap.servers", error),
             other => other.into(),
         }
+    }
+}
+
+impl From<InvalidRequest> for ApiError {
+    fn from(error: InvalidRequest) -> Self {
+        Self::bad_request(error.message)
     }
 }
 

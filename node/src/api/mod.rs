@@ -6,8 +6,8 @@
 //! - `documented_routes` contains the handlers, and `openapi` generates their description.
 //! - `confluent` serves the same operations to Confluent's own clients.
 //! - [`auth`] identifies the caller and checks its permissions.
-//! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
-//! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
+//! - `error` defines error responses. The crate `api-model` defines all other bodies.
+//! - `extract`, `keys`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -20,7 +20,6 @@ mod confluent;
 pub(crate) mod error;
 pub(crate) mod extract;
 pub(crate) mod keys;
-pub(crate) mod names;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;
@@ -28,7 +27,6 @@ pub(crate) mod routes;
 pub(crate) mod secrets;
 #[cfg(test)]
 mod tests;
-pub(crate) mod types;
 pub(crate) mod views;
 
 use std::fmt::Debug;

@@ -5,6 +5,7 @@
 
 use std::sync::LazyLock;
 
+use api_model::ErrorBody;
 use axum::http::{Method, header};
 use axum::response::IntoResponse;
 use utoipa::OpenApi as _;
@@ -15,7 +16,6 @@ use utoipa::openapi::{ContentBuilder, OpenApi, PathItem, Ref, RefOr, ResponseBui
 use super::auth::Role;
 use super::auth::permissions::{self, Permission};
 use super::documented_routes;
-use super::types::ErrorBody;
 
 #[derive(utoipa::OpenApi)]
 #[openapi(

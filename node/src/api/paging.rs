@@ -3,6 +3,7 @@
 //! The page token encodes the last key of the previous page. If the list changes between requests, the
 //! remaining items are neither repeated nor skipped.
 
+use api_model::{Page, PageMetadata, Resource};
 use axum::http::Uri;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
 
 use super::error::{ApiError, ApiResult};
-use super::types::{Page, PageMetadata, Resource};
 
 /// Limits the size of a page. A mirror topic with 100 partitions takes about 30 KB of JSON.
 const PAGE_SIZE_MAX: usize = 1_000;
@@ -92,8 +92,9 @@ impl<T> SelectedPage<T> {
 
 #[cfg(test)]
 mod tests {
+    use api_model::ResourceMetadata;
+
     use super::*;
-    use crate::api::types::ResourceMetadata;
 
     fn page(size: Option<usize>, uri: &str) -> ApiResult<Page<u32>> {
         let uri: Uri = uri.parse().expect("uri");

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, Instant};
 
+use api_model::AuthorityRow;
 use clap::Subcommand;
 use serde_json::Value;
 
@@ -10,7 +11,6 @@ use super::client::{Client, escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, Format, or_unknown};
 use super::terminal::progress::{ProgressBar, Share};
-use crate::api::types::AuthorityRow;
 
 const AUTHORITIES: &str = "/lockstep/v1/authorities";
 

@@ -3,6 +3,7 @@
 use std::sync::Once;
 use std::time::Duration;
 
+use api_model::{ErrorBody, error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -12,8 +13,6 @@ use ureq::{Agent, RequestBuilder};
 use super::connect::{CredentialArgs, Credentials, address, tls_errors};
 use super::failure::Failure;
 use super::output;
-use crate::api::types::ErrorBody;
-use crate::https::PLAIN_HTTP;
 
 /// The default address of a node's API.
 pub const URL_DEFAULT: &str = "http://127.0.0.1:7780";
@@ -312,7 +311,7 @@ fn parse_response(status: StatusCode, text: &str, has_key: bool) -> Result<Reque
         Some(hint) => failure.hint(hint),
         None => failure,
     };
-    match status.as_u16() == 503 && error.error_code != crate::api::error::IN_DOUBT {
+    match status.as_u16() == 503 && error.error_code != error::IN_DOUBT {
         true => Ok(RequestOutcome::Unavailable(failure.transient())),
         false => Err(failure),
     }
@@ -329,9 +328,8 @@ fn access_hint(status: StatusCode, has_key: bool) -> Option<&'static str> {
 }
 
 fn hint(code: u32) -> Option<&'static str> {
-    use crate::api::error;
     Some(match code {
-        PLAIN_HTTP => "start the address in --url or LOCKSTEP_URL with https://",
+        error::PLAIN_HTTP => "start the address in --url or LOCKSTEP_URL with https://",
         error::NO_LINK => "run 'lockstep link list' to see the existing links",
         // The missing topic is a source topic or a mirror topic. The error message says which.
         error::NO_TOPIC => "check the topic name. Run 'lockstep mirror list' to see the mirror topics",

@@ -1,5 +1,7 @@
 //! `lockstep cluster`: registers and manages the Kafka clusters that links connect.
 
+use api_model::states::CapabilityState;
+use api_model::{ClusterRow, CreateCluster, UpdateCluster};
 use catalog::relays::RELAY_KEY;
 use clap::{Args, Subcommand};
 
@@ -9,8 +11,6 @@ use super::configs::{Changes, Input, Target};
 use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
 use crate::api::keys::lookup::Owner;
-use crate::api::types::states::CapabilityState;
-use crate::api::types::{ClusterRow, CreateCluster, UpdateCluster};
 
 const EXAMPLE: &str = "\
 Example:

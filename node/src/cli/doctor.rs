@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api_model::text::printable;
+use api_model::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::client::{escaped, typed};
 use super::failure::Failure;
 use super::{Remote, Scope, link, output, protection, terminal};
-use crate::api::types::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
-use crate::doctor::shell::printable;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,13 +1,13 @@
 //! `lockstep events`: lists past events with their time, cause and initiator.
 
+use api_model::EventRow;
+use api_model::states::EventInitiator;
 use clap::Args;
 
 use super::client::{escaped, typed_all};
 use super::failure::Failure;
 use super::output::{self, or_dash};
 use super::{Remote, Scope};
-use crate::api::types::EventRow;
-use crate::api::types::states::EventInitiator;
 
 const EXAMPLE: &str = "\
 Examples:

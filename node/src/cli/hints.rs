@@ -1,6 +1,6 @@
 //! Recovery hints for mirror errors. Each hint summarizes an entry of `docs/operations/failed-mirrors.md`.
 
-use crate::api::types::states::MirrorTopicError;
+use api_model::states::MirrorTopicError;
 
 /// The hint for a mirror whose setup failed, regardless of the error.
 pub const SETUP_FAILED_HINT: &str = "run 'lockstep mirror resume' to retry (not possible for an adoption), or run 'lockstep mirror delete' \

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use api_model::{CreateJoinToken, JoinTokenBody, NodeRow};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -12,7 +13,6 @@ use super::failure::Failure;
 use super::output::{self, or_dash};
 use super::recover::{self, RecoverArgs};
 use super::terminal::progress::{ProgressBar, Share};
-use crate::api::types::{CreateJoinToken, JoinTokenBody, NodeRow};
 
 const NODES: &str = "/lockstep/v1/nodes";
 const TOKENS: &str = "/lockstep/v1/join-tokens";

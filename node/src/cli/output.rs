@@ -6,14 +6,14 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
+use api_model::states::Health;
+use api_model::text::{is_unprintable, printable};
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use super::failure::Failure;
 use super::terminal::{self, fit, progress};
-use crate::api::types::states::Health;
-use crate::doctor::shell::{is_unprintable, printable};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {

@@ -1,8 +1,9 @@
 //! Formats a node's assessment of a link, a mirror topic or a stop. A node of an older version sends none.
 
+use api_model::{LinkRow, Protection, Risk, RiskSeverity};
+
 use super::output::{self, or_unknown};
 use super::terminal;
-use crate::api::types::{LinkRow, Protection, Risk, RiskSeverity};
 
 fn level(protection: Option<&Protection>) -> String {
     or_unknown(protection.map(|protection| protection.level.name()))

@@ -1,13 +1,12 @@
 //! `lockstep secret-key`: lists and rotates the keys that encrypt stored secrets.
 
+use api_model::SecretKeyRow;
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::Remote;
 use super::client::{typed, typed_all};
 use super::failure::Failure;
-use super::output;
-use crate::api::types::SecretKeyRow;
+use super::{Remote, output};
 
 const SECRET_KEYS: &str = "/lockstep/v1/secret-keys";
 

@@ -1,5 +1,6 @@
 //! `lockstep status`: prints a summary of the fleet, its nodes and its links.
 
+use api_model::{FleetBody, LinkRow};
 use clap::Args;
 
 use super::Remote;
@@ -7,7 +8,6 @@ use super::client::{typed, typed_all};
 use super::failure::Failure;
 use super::link::health_counts;
 use super::output::{self, or_unknown};
-use crate::api::types::{FleetBody, LinkRow};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  lockstep status --url http://node-1:7780,http://node-2:7780")]

@@ -1,11 +1,11 @@
 //! Tests of command-line parsing and output formatting.
 
+use api_model::{AuthorityRow, EventRow, FilledOffsets, LagRow, MirrorRow, TransitionErrorRow};
 use clap::{CommandFactory, Parser};
 
 use super::client::escaped;
 use super::output::{self, Format};
 use super::{Cli, Command, authority, events, link, mirror};
-use crate::api::types::{AuthorityRow, EventRow, FilledOffsets, LagRow, MirrorRow, TransitionErrorRow};
 
 fn parse(line: &str) -> Result<Cli, String> {
     Cli::try_parse_from(line.split_whitespace()).map_err(|error| error.to_string())

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use api_model::states::{MirrorStatus, RaftRole};
+use api_model::{
+    AlterMirrorRow, AlterMirrors, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow,
+};
 use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use super::{NODES, TOPIC};
-use crate::api::types::states::{MirrorStatus, RaftRole};
-use crate::api::types::{
-    AlterMirrorRow, AlterMirrors, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow,
-};
 use crate::cli::{Client, Failure, typed, typed_all};
 
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";

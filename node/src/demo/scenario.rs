@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
+use api_model::LagRow;
+use api_model::states::PartitionState;
+
 use super::TOPIC;
 use super::operator::Mirror;
-use crate::api::types::LagRow;
-use crate::api::types::states::PartitionState;
 
 /// How long the fleet keeps running without the lost node after it has recovered.
 const RESTART_DELAY: Duration = Duration::from_secs(2);
@@ -172,8 +173,9 @@ impl fmt::Display for Event {
 
 #[cfg(test)]
 mod tests {
+    use api_model::MirrorRow;
+
     use super::*;
-    use crate::api::types::MirrorRow;
 
     /// Returns a mirror whose partitions run on these nodes. `-` marks a partition that is not running.
     fn mirror(owners: &[&str]) -> Mirror {

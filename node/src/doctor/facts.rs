@@ -6,13 +6,13 @@ use actors::config::link_keys::AUTO_CREATE_FILTERS;
 use actors::lifecycle::preflight::{MirrorPlan, PreflightError};
 use actors::sync::filters::Filters;
 use actors::sync::group_offsets::report::OffsetReport;
+use api_model::{MirrorRow, RelayRow};
 use catalog::{Capabilities, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::{ErrorCode, TopicMetadata};
 
 use super::needs::{Needs, Resource};
 use super::reach::{Cause, Reach};
-use crate::api::types::{MirrorRow, RelayRow};
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";

@@ -26,6 +26,7 @@ use actors::lifecycle::preflight::{MirrorRequest, PreflightError};
 use actors::sync::acls::preview::preview;
 use actors::sync::acls::settings::{AclSettings, own_principals_of};
 use actors::sync::group_offsets::settings::OffsetSettings;
+use api_model::DoctorReport;
 use catalog::{Catalog, Cluster, Link};
 use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -34,7 +35,6 @@ use self::facts::{ClusterFacts, LinkFacts, Scope};
 use self::gather::within;
 use self::reach::Target;
 use crate::api::error::ApiResult;
-use crate::api::types::DoctorReport;
 use crate::api::{Api, views};
 use crate::operations::{group_offsets, stop_forecast};
 

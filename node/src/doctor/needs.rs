@@ -9,6 +9,7 @@ use actors::sync::acls::settings::AclSettings;
 use actors::sync::filters::Filters;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
+use api_model::Severity::{self, Error, Warning};
 use catalog::capabilities::Support;
 use catalog::{Capabilities, Capability, Link};
 use kafka::api::acls::Operation::{
@@ -17,7 +18,6 @@ use kafka::api::acls::Operation::{
 use kafka::api::acls::{Acl, PatternType, ResourceType};
 
 use super::facts::Scope;
-use crate::api::types::Severity::{self, Error, Warning};
 
 /// Each group takes a request, so only this many are probed. The offset sync reports a refusal for any group.
 pub const GROUPS_MAX: usize = 500;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use actors::config::client::client_configs;
 use actors::lifecycle::preflight::PreflightError;
+use api_model::names::check_topic;
+use api_model::{DoctorReport, UnmirroredTopic, UnmirroredTopics};
 use catalog::audit::Change;
 use futures_util::future::join;
 use kafka::Client;
@@ -15,8 +17,6 @@ use super::checks::mirrors::why_unmirrored;
 use super::facts::Scope;
 use super::gather::{self, within};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::names::check_topic;
-use crate::api::types::{DoctorReport, UnmirroredTopic, UnmirroredTopics};
 use crate::api::{Api, find_cluster, find_link};
 
 /// A check holds up to two of the eight status calls that may be in flight to a peer. The others must stay free.

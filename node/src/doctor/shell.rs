@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use api_model::text::quote;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
 use super::facts::{ClusterFacts, Scope};
@@ -9,34 +10,6 @@ use super::needs::Resource;
 
 /// With names of 249 bytes, a command stays below the 128 KiB that Linux allows for the argument of `sh -c`.
 const NAMES_PER_COMMAND: usize = 200;
-
-/// Returns true for a character that a terminal acts on, or that hides or reorders text.
-pub fn is_unprintable(c: char) -> bool {
-    c.is_control()
-        || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
-}
-
-/// Replaces unprintable characters with escape sequences.
-pub fn printable(text: &str) -> String {
-    text.chars()
-        .map(|c| if is_unprintable(c) { c.escape_default().to_string() } else { c.to_string() })
-        .collect()
-}
-
-/// Returns `text` as one printable shell word.
-pub fn quote(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,:/@=".contains(&byte);
-    if !text.is_empty() && !text.starts_with('=') && text.bytes().all(is_plain) {
-        text.to_owned()
-    } else if text.contains(is_unprintable) {
-        // Quotes are escaped in octal too, so a shell without `$'…'` still reads one harmless word.
-        let escape =
-            |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
-        format!("$'{}'", text.bytes().map(escape).collect::<String>())
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
-}
 
 /// Returns a `lockstep` command. `flags` is empty or starts with a space.
 pub fn lockstep(verb: &str, name: &str, flags: &str) -> String {

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use actors::sync::group_offsets::{TASK, share_groups};
+use api_model::{DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity};
 use catalog::model::{MirrorPartition, ProducerIdentity};
 use catalog::{Assignment, Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
@@ -13,9 +14,6 @@ use super::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use super::needs::{self, Needs, Resource};
 use super::reach::{self, Reach};
 use super::{checks, shell};
-use crate::api::types::{
-    DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity,
-};
 use crate::api::views;
 use crate::operations::stop_forecast;
 use crate::status::FleetSnapshot;
@@ -268,8 +266,8 @@ fn a_quoted_name_reaches_a_command_unchanged() {
     for name in
         ["", "a b", "it's", "$(echo x)`echo y`", "*", "~", "a;b\\", "'\n\u{1b}[0m1", "é\u{202e}", "{a,b}"]
     {
-        let word = shell::quote(name);
-        assert_eq!(shell::printable(&word), word);
+        let word = api_model::text::quote(name);
+        assert_eq!(api_model::text::printable(&word), word);
         let output = Command::new("bash").args(["-c", &format!("printf '<%s>' {word}")]).output().unwrap();
         assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{name}>"));
     }

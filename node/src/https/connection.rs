@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 
+use api_model::error::PLAIN_HTTP;
 use axum::body::Body;
 use hyper::Request;
 use hyper::body::Incoming;
@@ -22,9 +23,6 @@ use super::{Server, ServerTls};
 use crate::api::auth::Peer;
 use crate::api::extract::BODY_BYTES_MAX;
 use crate::metrics::table;
-
-/// The error code of the response to a plain HTTP request on a TLS port.
-pub const PLAIN_HTTP: u32 = 40_097;
 
 /// The first byte that a TLS client sends: the content type `handshake` (RFC 8446 section 5.1).
 const TLS_HANDSHAKE: u8 = 22;

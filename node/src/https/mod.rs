@@ -26,7 +26,6 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use self::activity::Activity;
-pub use self::connection::PLAIN_HTTP;
 pub use self::tls::ServerTls;
 use crate::metrics::table;
 

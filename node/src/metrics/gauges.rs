@@ -11,13 +11,13 @@ use std::fmt::Write as _;
 
 use actors::status::flow::{Budget, ClientActivity, PacerStatus, ThrottleReason};
 use actors::status::registry::StatusRegistry;
+use api_model::states::{Health, LinkState, MirrorStatus};
+use api_model::{LagRow, MirrorRow, Protection};
 use catalog::{Catalog, Link};
 use consensus::Status;
 use relay::hub::HubStatus;
 use runtime::declared_metric::{Declared, Gauge, Metric};
 
-use crate::api::types::states::{Health, LinkState, MirrorStatus};
-use crate::api::types::{LagRow, MirrorRow, Protection};
 use crate::api::views;
 use crate::metrics::{process, table};
 use crate::protection::Facts;

@@ -5,6 +5,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use api_model::AuthorityRow;
 use catalog::fleet::Authority;
 use catalog::{Action, Catalog, CommandError, Node, NodeId};
 use peers::pki::authority::{create, fingerprint};
@@ -13,7 +14,6 @@ use rustls::pki_types::CertificateDer;
 
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::AuthorityRow;
 use crate::status::FleetSnapshot;
 
 pub async fn list(api: &Api) -> Vec<AuthorityRow> {

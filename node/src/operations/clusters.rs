@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::names::check_name;
+use api_model::states::ClusterState;
+use api_model::{ClusterRow, ConfigChange, CreateCluster, Resource};
 use catalog::relays::relay_of;
 use catalog::{Action, Cluster};
 use tokio::sync::Semaphore;
@@ -11,10 +14,7 @@ use tokio::task::JoinSet;
 
 use super::{ChangeOptions, rebuilt_cluster};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery, SelectedPage};
-use crate::api::types::states::ClusterState;
-use crate::api::types::{ClusterRow, ConfigChange, CreateCluster, Resource};
 use crate::api::{Api, alter, find_cluster, keys, views};
 
 /// A cluster that does not respond within this time is shown as `UNAVAILABLE`.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, FailbackRoute, reverse_links};
+use api_model::AlterMirrors;
 use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::relays::write_refused;
 use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
@@ -14,7 +15,6 @@ use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 use super::reverse_syncs;
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::AlterMirrors;
 use crate::api::views::mirror_path_by_key;
 use crate::api::{Api, find_link};
 

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 
 use actors::config::link_keys;
+use api_model::error::InvalidRequest;
+use api_model::states::ConfigSource;
+use api_model::{ConfigChange, LinkConfigRow, Resource};
 use catalog::{Action, Link};
 
 use super::clusters::check_cluster_id;
 use super::{ChangeOptions, links};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::keys::{self, Dialect, spelling};
-use crate::api::types::states::ConfigSource;
-use crate::api::types::{ConfigChange, LinkConfigRow, Resource};
 use crate::api::{Api, alter, find_link, secrets, views};
 
 pub const KIND: &str = "KafkaLinkConfigData";
@@ -88,7 +89,7 @@ pub fn describe(api: &Api, cluster: &str, link: &str, name: &str) -> ApiResult<R
     if let Some(row) = config_rows(link).into_iter().find(|row| row.body.name == name) {
         return Ok(row);
     }
-    let unknown = |error: ApiError| ApiError::not_found(error.message);
+    let unknown = |error: InvalidRequest| ApiError::not_found(error.message);
     keys::link_key(name).map_err(unknown)?;
     let message = format!("'{name}' is not set on link '{}' and has no default", link.name);
     Err(ApiError::not_found(message))

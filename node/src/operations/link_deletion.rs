@@ -7,13 +7,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::{LinkRow, Resource};
 use catalog::{Action, Catalog, Command, CommandError, Link, LinkId, MirrorStatus, MirrorTopic};
 use consensus::SubmitError;
 use tokio::time::{Instant, timeout_at};
 
 use super::{links, rebuilt_cluster};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::{LinkRow, Resource};
 use crate::api::{Api, find_cluster, find_link, views};
 
 /// The time to wait for all mirror topics to stop. A failover takes seconds if the destination responds.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use actors::config::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE};
 use actors::lifecycle::preflight;
+use api_model::names::check_name;
+use api_model::{CreateLinkRequest, LinkRow, Resource};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::command::NewLink;
@@ -15,9 +17,7 @@ use super::clusters::check_cluster_id;
 use super::rebuilt_cluster;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::keys::{self, Dialect, spelling};
-use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery, SelectedPage};
-use crate::api::types::{CreateLinkRequest, LinkRow, Resource};
 use crate::api::{Api, find_cluster, find_link, links_on, views};
 use crate::status::FleetSnapshot;
 

@@ -1,11 +1,11 @@
 //! Pauses, resumes, promotes and fails over several mirror topics at once.
 
+use api_model::AlterMirrors;
 use catalog::stop::StopKind;
 use catalog::{Action, MirrorKey};
 
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::AlterMirrors;
 use crate::api::{Api, find_link};
 
 /// The maximum number of actions that a request proposes at once. Raft applies them in batches, which saves time

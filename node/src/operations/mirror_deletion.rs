@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::lifecycle::preflight::{deleted_offsets, destination_client};
+use api_model::error::IN_DOUBT;
+use api_model::{DeletedMirror, Resource};
 use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::{Action, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
@@ -19,9 +21,8 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::mirrors::{find_mirror, row};
-use crate::api::error::{ApiError, ApiResult, IN_DOUBT};
+use crate::api::error::{ApiError, ApiResult};
 use crate::api::preflight::FENCE_TIMEOUT;
-use crate::api::types::{DeletedMirror, Resource};
 use crate::api::{Api, views};
 use crate::status::FleetSnapshot;
 

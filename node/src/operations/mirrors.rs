@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 
 use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest};
+use api_model::names::check_topic;
+use api_model::states::MirrorStatus;
+use api_model::{CreateMirror, MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, Resource};
 use catalog::command::NewMirror;
 use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
 
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::names::check_topic;
 use crate::api::paging::{self, PageQuery, SelectedPage};
-use crate::api::types::states::MirrorStatus;
-use crate::api::types::{
-    CreateMirror, MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, Resource,
-};
 use crate::api::views::{self, events};
 use crate::api::{ALL, Api, find_link, keys, links_on};
 use crate::status::FleetSnapshot;
@@ -136,10 +134,10 @@ fn plan_body(link: &Link, mut plan: MirrorPlan) -> MirrorPlanBody {
         mirror_topic_name: plan.mirror_topic,
         num_partitions: plan.partitions,
         replication_factor: plan.replication_factor,
-        source_layout: Some(plan.source_layout.into()),
-        mirror_layout: plan.layout.map(Into::into),
+        source_layout: Some(views::topics::layout(plan.source_layout)),
+        mirror_layout: plan.layout.map(views::topics::layout),
         configs: views::redacted_configs(&plan.topic_configs),
-        configs_left_out: plan.left_out.iter().map(Into::into).collect(),
+        configs_left_out: plan.left_out.iter().map(views::topics::left_out).collect(),
         weaker_guarantees: plan.weaker_guarantees,
         warnings: plan.warnings,
         partitions: partitions.collect(),

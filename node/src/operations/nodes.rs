@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
+use api_model::states::{self, RaftRole};
+use api_model::{JoinTokenBody, NodeRow};
 use catalog::fleet::JoinToken;
 use catalog::{Action, Catalog, Node, NodeId, NodeState};
 use consensus::Status;
 
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::states::{self, RaftRole};
-use crate::api::types::{JoinTokenBody, NodeRow};
 use crate::status::FleetSnapshot;
 
 const TOKEN_LIFETIME_DEFAULT: Duration = Duration::from_secs(60 * 60);

@@ -1,11 +1,11 @@
 //! Creates, lists and deletes relays.
 
+use api_model::names::check_name;
+use api_model::{CreatedRelay, RelayRow, RelayState};
 use catalog::{Action, Catalog};
 use relay::Token;
 
 use crate::api::error::ApiResult;
-use crate::api::names::check_name;
-use crate::api::types::{CreatedRelay, RelayRow, RelayState};
 use crate::api::{Api, views};
 
 /// Returns the relays that the caller may see. The nodes are asked only if there is one.

@@ -5,6 +5,10 @@
 
 use actors::lifecycle::preflight::divergent::ExportedRecord;
 use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Overlap};
+use api_model::{
+    AlterMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors,
+    TruncatedPartition,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use catalog::Action;
@@ -13,10 +17,6 @@ use catalog::fail_back::FailbackMode;
 use super::fail_back::{PlanWarnings, find_sides, plan_fail_back};
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::{
-    AlterMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors,
-    TruncatedPartition,
-};
 use crate::api::views::mirror_path_by_key;
 use crate::api::{Api, find_link};
 

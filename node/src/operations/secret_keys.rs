@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api_model::SecretKeyRow;
+use api_model::states::SecretKeyState;
 use catalog::audit::Change;
 use catalog::{Catalog, NodeId};
 use kafka::config::secret::KeyId;
 
 use crate::api::Api;
 use crate::api::error::ApiResult;
-use crate::api::types::SecretKeyRow;
-use crate::api::types::states::SecretKeyState;
 use crate::secrets::HeldKeys;
 
 /// The Raft leader continues with the secrets that remain after this time.

@@ -9,6 +9,7 @@ use actors::lifecycle::auto_create::forecast::unseen_topics;
 use actors::supervisor::link::paused_lag;
 use actors::sync::acls::denied_writes;
 use actors::sync::{group_offsets, topic_configs};
+use api_model::states::PartitionState;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
@@ -17,7 +18,6 @@ use kafka::{Client, Metadata};
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::Api;
-use crate::api::types::states::PartitionState;
 use crate::status::FleetSnapshot;
 
 /// A failover is urgent, and its source may be silent.

@@ -4,6 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use api_model::error::IN_DOUBT;
+use api_model::{AlterMirrorRow, AlterMirrors, Protection, Resource};
 use catalog::stop::StopKind;
 use catalog::{Action, Catalog, Command, Link, MirrorTopic};
 use consensus::SubmitError;
@@ -11,8 +13,7 @@ use futures_util::future::join_all;
 use regex::RegexBuilder;
 
 use super::stop_forecast;
-use crate::api::error::{ApiError, ApiResult, IN_DOUBT};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, Protection, Resource};
+use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, views};
 use crate::protection::Facts;
 

@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_model::{Risk, RiskSeverity};
 use catalog::Link;
 use catalog::risks::{NAMES_MAX, Names, RecordedRisk, RiskKind};
 
 use super::kinds::{self, Effect};
-use crate::api::types::{Risk, RiskSeverity};
 use crate::api::views::rfc3339;
 
 /// The number of names in a message.

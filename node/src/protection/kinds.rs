@@ -1,8 +1,7 @@
 //! What each kind of risk means, and how an operator fixes it.
 
+use api_model::RiskSeverity::{self, Error, Notice, Warning};
 use catalog::risks::RiskKind;
-
-use crate::api::types::RiskSeverity::{self, Error, Notice, Warning};
 
 /// What a risk means for the stated loss and for the result of a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,6 +11,9 @@ use actors::sync::acls::settings::AclSettings;
 use actors::sync::filters::Filters;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_configs};
+use api_model::ErrorRow;
+use api_model::RiskSeverity::{Notice, Warning};
+use api_model::states::LinkState;
 use catalog::risks::Names;
 use catalog::risks::RiskKind::*;
 use catalog::stop::StopKind;
@@ -19,9 +22,6 @@ use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
 use super::Facts;
 use super::finding::Finding;
 use super::kinds::Effect;
-use crate::api::types::ErrorRow;
-use crate::api::types::RiskSeverity::{Notice, Warning};
-use crate::api::types::states::LinkState;
 
 type Configs = BTreeMap<String, String>;
 

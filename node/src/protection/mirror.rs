@@ -3,8 +3,11 @@
 use actors::config::topic::overrides;
 use actors::lifecycle::start_offset::StartOffsetSpec;
 use actors::sync::group_offsets::share_groups;
+use api_model::LeftOutConfig;
+use api_model::RiskSeverity::Warning;
 use catalog::model::MirrorPartition;
-use catalog::risks::RiskKind::{self, *};
+use catalog::risks::RiskKind;
+use catalog::risks::RiskKind::*;
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
@@ -12,8 +15,6 @@ use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
 use super::finding::Finding;
 use super::kinds::Effect;
 use super::loss;
-use crate::api::types::LeftOutConfig;
-use crate::api::types::RiskSeverity::Warning;
 use crate::api::views::format_partition_list;
 use crate::status::FleetSnapshot;
 

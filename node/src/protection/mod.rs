@@ -15,6 +15,7 @@ mod mirror;
 #[cfg(test)]
 mod tests;
 
+pub use api_model::{Loss, Protection, ProtectionLevel, RiskSeverity};
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
@@ -23,7 +24,6 @@ pub use self::finding::Finding;
 pub use self::kinds::Effect;
 pub use self::link::syncs_without_filters;
 pub use self::loss::{lags_without_foreign_records, last_known_lag};
-pub use crate::api::types::{Loss, Protection, ProtectionLevel, RiskSeverity};
 use crate::status::FleetSnapshot;
 
 /// A mirror counts as behind from the lag at which its health starts to report waits.

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::history::History;
 use super::measures::FleetMeasures;
-use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, link_owners, owners};
+use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, error_row, link_owners, owners};
 
 /// The timeout of a status request. It is short because a user is waiting, and a healthy node responds within
 /// milliseconds.
@@ -189,7 +189,7 @@ impl StatusCollector {
         // Only this node's own API reports that its tasks are blocked. Other nodes may have taken over the
         // work, and then nothing is wrong from their point of view.
         if let Some(held_back) = self.registry.get().and_then(|registry| registry.no_lease_error()) {
-            local.mark_tasks_blocked(&held_back.into());
+            local.mark_tasks_blocked(&error_row(held_back));
         }
         let mut responses = BTreeMap::from([(self.node_id, local)]);
         while let Some(Ok((node, response))) = calls.join_next().await {

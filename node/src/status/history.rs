@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::LinkSample;
 use catalog::{Catalog, Link, LinkId, NodeId};
 use consensus::Consensus;
 use parking_lot::Mutex;
@@ -14,7 +15,6 @@ use runtime::clock::WallClock;
 use super::StatusCollector;
 use super::measures::{self, FleetMeasures};
 use super::snapshot::link_owners;
-use crate::api::types::LinkSample;
 
 const KEPT_MS: i64 = 3_600_000;
 const INTERVAL_MIN: Duration = Duration::from_secs(5);

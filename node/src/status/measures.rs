@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use actors::status::flow::Budget;
 use actors::status::registry::StatusRegistry;
+use api_model::LagSum;
 use catalog::{Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use serde::{Deserialize, Serialize};
-
-use crate::api::types::LagSum;
 
 /// A limit counts as active if it has held back a write within this time.
 const THROTTLED_WITHIN: Duration = Duration::from_secs(10);

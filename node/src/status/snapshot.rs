@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use actors::status::group_states::GroupStates;
 use actors::status::registry::{LinkView, StatusRegistry, TaskError, TaskView};
 use actors::sync::group_offsets::{self, kept};
+use api_model::states::{Health, LinkError, LinkState, PartitionState};
+use api_model::{ErrorRow, LagRow, LeftOutConfig};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use peers::tls::Trust;
 use relay::hub::HubStatus;
@@ -13,8 +15,6 @@ use serde::{Deserialize, Serialize};
 
 use super::health;
 use super::measures::{FleetMeasures, NodeMeasures};
-use crate::api::types::states::{Health, LinkError, LinkState, PartitionState};
-use crate::api::types::{ErrorRow, LagRow, LeftOutConfig};
 use crate::api::views;
 
 /// A request for a node's status. An empty request only checks that the node responds.
@@ -139,7 +139,7 @@ impl StatusResponse {
             let mut observed = ObservedLink::from(registry.link(id)?);
             observed.group_states = Some(registry.group_states(id));
             let errors = |task: TaskView| {
-                task.errors.into_iter().map(|(topic, error)| (topic.to_string(), error.into())).collect()
+                task.errors.into_iter().map(|(topic, error)| (topic.to_string(), error_row(error))).collect()
             };
             for mut task in registry.tasks(id) {
                 let remarks = std::mem::take(&mut task.remarks).into_iter();
@@ -162,7 +162,9 @@ impl StatusResponse {
                 healthy: healthy.iter().map(|view| view.partition).collect(),
                 healthy_lags: healthy.iter().filter_map(|view| Some((view.lag?, view.lag_ms))).collect(),
                 waiting_for: registry.waiting_for(key),
-                configs_left_out: registry.left_out(key).map(|all| all.iter().map(Into::into).collect()),
+                configs_left_out: registry
+                    .left_out(key)
+                    .map(|all| all.iter().map(views::topics::left_out).collect()),
             };
             (seen != ObservedMirror::default()).then(|| (key.clone(), seen))
         };
@@ -183,10 +185,8 @@ impl StatusResponse {
     }
 }
 
-impl From<TaskError> for ErrorRow {
-    fn from(error: TaskError) -> Self {
-        Self { error_code: error.code.to_owned(), error_message: error.message }
-    }
+pub fn error_row(error: TaskError) -> ErrorRow {
+    ErrorRow { error_code: error.code.to_owned(), error_message: error.message }
 }
 
 /// Adds an error for one subject. Different messages for the same subject are joined, so that none is lost.

@@ -130,7 +130,7 @@ fn unread(cluster: &str, topic: &str, error: &TaskError) -> String {
 
 /// Returns text such as `groups 'a', 'b' and 7 more`.
 pub fn named_groups<'a>(groups: impl Iterator<Item = &'a String>) -> String {
-    crate::support::names::groups(groups, NAMED_MAX)
+    api_model::text::groups(groups, NAMED_MAX)
 }
 
 #[cfg(test)]

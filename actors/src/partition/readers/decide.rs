@@ -78,7 +78,7 @@ pub fn hold_reason(readers: &[&str], no_markers: &str) -> String {
 }
 
 pub fn name_groups(groups: &[&str]) -> String {
-    crate::support::names::groups(groups.iter(), NAMED_MAX)
+    api_model::text::groups(groups.iter(), NAMED_MAX)
 }
 
 #[cfg(test)]

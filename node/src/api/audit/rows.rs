@@ -4,11 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use actors::config::link_keys::SPELLING_PREFIX;
+use api_model::EventRow;
+use api_model::states::EventKind;
 use catalog::audit::{Change, ConfigNames, RefusedRequest};
 use catalog::events::LinkName;
-
-use crate::api::types::EventRow;
-use crate::api::types::states::EventKind;
 
 pub(crate) fn change_kind(change: &Change) -> EventKind {
     match change {

@@ -183,7 +183,7 @@ impl Caller {
                 self.require_admin(&format!("change the client key '{}'", key.name))?;
             }
         }
-        found.into_iter().try_for_each(|key| key.map(drop))
+        Ok(found.into_iter().try_for_each(|key| key.map(drop))?)
     }
 
     /// Checks that a caller who is limited to clusters does not make a node use its files, variables,

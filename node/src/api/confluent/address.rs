@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_model::{Page, PageMetadata, Resource, ResourceMetadata};
 use axum::extract::{FromRequestParts, Request};
 use axum::http::header;
 use axum::http::request::Parts;
@@ -14,7 +15,6 @@ use super::rows::{PROVIDER_AGENT, Statuses};
 use crate::api::auth::Peer;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::ApiPath;
-use crate::api::types::{Page, PageMetadata, Resource, ResourceMetadata};
 use crate::api::{Api, find_cluster};
 
 #[derive(Deserialize)]

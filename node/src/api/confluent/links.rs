@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 use actors::config::cluster_keys::BOOTSTRAP_SERVERS;
 use actors::config::link_keys::{self, CONNECTION_MODE, LINK_MODE};
+use api_model::{
+    AlterConfigsRequest, ConfigChange, ConfigEntry, ConfigOperation, CreateLinkRequest, LinkConfigRow,
+    LinkRow, Page, Resource, SetConfig,
+};
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use catalog::{Catalog, Link};
@@ -20,10 +24,6 @@ use crate::api::paging::PageQuery;
 use crate::api::routes::link_configs::{ChangeQuery, warning_headers};
 use crate::api::routes::link_deletion::DeleteQuery;
 use crate::api::routes::links::{CreateQuery, ShowQuery};
-use crate::api::types::{
-    AlterConfigsRequest, ConfigChange, ConfigEntry, ConfigOperation, CreateLinkRequest, LinkConfigRow,
-    LinkRow, Page, Resource, SetConfig,
-};
 use crate::api::{Api, find_link};
 use crate::operations::links::{self, ExpectedSource};
 use crate::operations::{link_configs, link_deletion};

@@ -1,5 +1,6 @@
 //! Mirror topics and the actions on them.
 
+use api_model::{AlterMirrorRow, AlterMirrors, CreateMirror, Page, Resource};
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use catalog::{Link, MirrorTopic};
@@ -14,7 +15,6 @@ use crate::api::routes::fail_back::FailBackQuery;
 use crate::api::routes::link_configs::warning_headers;
 use crate::api::routes::mirror_actions::{ActionQuery, PromoteQuery};
 use crate::api::routes::mirrors::{CreateQuery, ShowQuery, parse_status};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, CreateMirror, Page, Resource};
 use crate::api::{Api, find_link, views};
 use crate::operations::fail_back::{self, ReverseOptions};
 use crate::operations::mirror_actions::{self, MirrorAction};

@@ -17,13 +17,13 @@ mod rows;
 
 use std::borrow::Cow;
 
+use api_model::{Page, Resource};
 use axum::routing::{delete, get, post, put};
 use axum::{Json, Router, middleware};
 
 use self::address::Address;
 use super::extract::{ApiQuery, NoParameters};
 use super::routes::topics::{self, KafkaClusterRow};
-use super::types::{Page, Resource};
 
 const CLUSTERS: &str = "/confluent/{cluster}/kafka/v3/clusters";
 const CLUSTER: &str = "/confluent/{cluster}/kafka/v3/clusters/{cluster_id}";

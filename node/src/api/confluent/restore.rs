@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use api_model::{AlterMirrorRow, AlterMirrors, Page, RestoreMirrors};
 use axum::Json;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use serde::Deserialize;
@@ -14,7 +15,6 @@ use super::mirrors::with_lags;
 use super::rows::ActionResult;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, Page, RestoreMirrors};
 use crate::api::{Api, find_link, views};
 use crate::operations::restore::{self, RestoreOptions};
 use crate::operations::topic_results::select_names;

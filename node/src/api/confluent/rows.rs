@@ -2,15 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use api_model::states::{MirrorStatus, MirrorTopicError};
+use api_model::{
+    AlterMirrorRow, CategoryCount, LagRow, LinkRow, MirrorRow, TransitionErrorRow, TruncatedPartition,
+};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde::Serialize;
-
-use crate::api::types::states::{MirrorStatus, MirrorTopicError};
-use crate::api::types::{
-    AlterMirrorRow, CategoryCount, LagRow, LinkRow, MirrorRow, TransitionErrorRow, TruncatedPartition,
-};
 
 /// Confluent's clients read null as 0, and expect this value for a number that is not known.
 const UNKNOWN: i64 = -1;

@@ -10,13 +10,13 @@ use actors::lifecycle::start_offset::StartOffsetSpec;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
+use api_model::ConfigEntry;
 use catalog::{Cluster, Link, LinkId};
 use kafka::ClientConfig;
 
 use super::lookup::Owner;
 use super::values::check_value;
 use super::{check_each, is_bidirectional, link_key};
-use crate::api::types::ConfigEntry;
 
 type Configs = BTreeMap<String, String>;
 

@@ -6,14 +6,14 @@ use actors::config::cluster_keys::{
     BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
 };
 use actors::config::link_keys;
+use api_model::ConfigEntry;
+use api_model::error::InvalidRequest;
 use kafka::ClientConfig;
 
 use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker, trim_name};
 use super::problems::{Problems, line};
 use super::providers::Providers;
 use super::{ValidatedConfigs, check_sizes, values};
-use crate::api::error::{ApiError, ApiResult};
-use crate::api::types::ConfigEntry;
 
 /// Replaces an invalid address while the other keys are validated. Nothing connects to it.
 const VALID_ADDRESS: &str = "broker.invalid:9092";
@@ -44,12 +44,16 @@ impl Draft {
     /// Applies `entries` to `configs`, which are empty for a new cluster or link.
     ///
     /// # Errors
-    /// Returns 400 if the entries are too large or belong to MirrorMaker 2. Other problems are collected.
-    pub fn new(owner: Owner, configs: BTreeMap<String, String>, entries: &[ConfigEntry]) -> ApiResult<Self> {
+    /// Fails if the entries are too large or belong to MirrorMaker 2. Other problems are collected.
+    pub fn new(
+        owner: Owner,
+        configs: BTreeMap<String, String>,
+        entries: &[ConfigEntry],
+    ) -> Result<Self, InvalidRequest> {
         check_sizes(entries)?;
         let pairs = || entries.iter().map(|entry| (trim_name(&entry.name), entry.value.trim()));
         if is_mirror_maker(&pairs().map(|(name, _)| name).collect::<Vec<_>>()) {
-            return Err(ApiError::invalid("configs", MIRROR_MAKER));
+            return Err(InvalidRequest::field("configs", MIRROR_MAKER));
         }
         let mut draft = Self { configs, problems: Problems::default(), warnings: Vec::new() };
         let mut last = BTreeMap::new();
@@ -158,7 +162,7 @@ impl Draft {
     }
 
     /// Returns the configs and warnings, or one error with all problems.
-    pub fn finish(self) -> ApiResult<ValidatedConfigs> {
+    pub fn finish(self) -> Result<ValidatedConfigs, InvalidRequest> {
         self.problems.into_result()?;
         Ok(ValidatedConfigs { configs: self.configs, warnings: self.warnings })
     }

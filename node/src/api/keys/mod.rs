@@ -22,13 +22,13 @@ use std::collections::BTreeMap;
 use actors::config::cluster_keys::{BOOTSTRAP_SERVERS, CLIENT_KEYS, CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS};
 use actors::config::key::Key;
 use actors::config::link_keys;
+use api_model::ConfigEntry;
+use api_model::error::InvalidRequest;
 use catalog::Link;
 
 pub use self::draft::{Draft, ignored_warning};
 pub use self::level::check_level;
 use self::lookup::{Lookup, Owner, canonical_name};
-use super::error::{ApiError, ApiResult};
-use super::types::ConfigEntry;
 
 pub const SOURCE_CLUSTER: &str = link_keys::SOURCE_CLUSTER.name;
 
@@ -53,14 +53,14 @@ pub struct ValidatedConfigs {
 }
 
 /// Validates the configs of a registered cluster.
-pub fn check_cluster(entries: &[ConfigEntry]) -> ApiResult<ValidatedConfigs> {
+pub fn check_cluster(entries: &[ConfigEntry]) -> Result<ValidatedConfigs, InvalidRequest> {
     let mut draft = Draft::new(Owner::Cluster, BTreeMap::new(), entries)?;
     draft.check_client_keys();
     draft.finish()
 }
 
 /// Validates each entry separately, for configs that need not be complete.
-pub fn check_each(owner: Owner, entries: &[ConfigEntry]) -> ApiResult<ValidatedConfigs> {
+pub fn check_each(owner: Owner, entries: &[ConfigEntry]) -> Result<ValidatedConfigs, InvalidRequest> {
     Draft::new(owner, BTreeMap::new(), entries)?.finish()
 }
 
@@ -70,18 +70,18 @@ pub fn is_client_key(name: &str) -> bool {
 }
 
 /// Looks up a link's config key. Returns `None` for a key of another program that Lockstep does not store.
-pub fn link_key(name: &str) -> ApiResult<Option<&'static Key>> {
+pub fn link_key(name: &str) -> Result<Option<&'static Key>, InvalidRequest> {
     match Owner::Link.lookup(name) {
         Lookup::Declared(key) => Ok(Some(key)),
         Lookup::Provider | Lookup::Ignored => Ok(None),
-        Lookup::Misspelled(known) => Err(ApiError::invalid(name, Owner::Link.unknown_key(Some(known)))),
-        Lookup::Unknown => Err(ApiError::invalid(name, Owner::Link.unknown_key(None))),
+        Lookup::Misspelled(known) => Err(InvalidRequest::field(name, Owner::Link.unknown_key(Some(known)))),
+        Lookup::Unknown => Err(InvalidRequest::field(name, Owner::Link.unknown_key(None))),
     }
 }
 
 /// Validates the configs of a link. Also returns the value of `source.cluster`, which is removed from the
 /// configs.
-pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Option<String>)> {
+pub fn check_link(entries: &[ConfigEntry]) -> Result<(ValidatedConfigs, Option<String>), InvalidRequest> {
     let mut draft = Draft::new(Owner::Link, BTreeMap::new(), entries)?;
     if is_bidirectional(&draft.configs) {
         check_both_halves(&mut draft);
@@ -90,7 +90,9 @@ pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Optio
 }
 
 /// Works like [`check_link`], for a request that creates only one half of a bidirectional link.
-pub fn check_half_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Option<String>)> {
+pub fn check_half_link(
+    entries: &[ConfigEntry],
+) -> Result<(ValidatedConfigs, Option<String>), InvalidRequest> {
     finish_link(Draft::new(Owner::Link, BTreeMap::new(), entries)?)
 }
 
@@ -109,7 +111,7 @@ fn check_both_halves(draft: &mut Draft) {
 }
 
 /// Validates the combination of a link's configs, and returns the same as [`check_link`].
-pub fn finish_link(mut draft: Draft) -> ApiResult<(ValidatedConfigs, Option<String>)> {
+pub fn finish_link(mut draft: Draft) -> Result<(ValidatedConfigs, Option<String>), InvalidRequest> {
     let source = draft.configs.remove(SOURCE_CLUSTER);
     if let Some(source) = &source {
         let message = format!(
@@ -162,31 +164,32 @@ pub fn is_bidirectional(configs: &BTreeMap<String, String>) -> bool {
 
 /// Converts the entries of a mirror topic to a map and trims the values. Rejects duplicate names, too many
 /// entries and oversized values.
-pub fn to_map(entries: &[ConfigEntry]) -> ApiResult<BTreeMap<String, String>> {
+pub fn to_map(entries: &[ConfigEntry]) -> Result<BTreeMap<String, String>, InvalidRequest> {
     check_sizes(entries)?;
     let mut map = BTreeMap::new();
     for ConfigEntry { name, value } in entries {
         if map.insert(name.clone(), value.trim().to_owned()).is_some() {
-            return Err(ApiError::invalid(name, "appears more than once; specify it once"));
+            return Err(InvalidRequest::field(name, "appears more than once; specify it once"));
         }
     }
     Ok(map)
 }
 
 /// Rejects a request with too many entries or changes.
-pub fn check_count(count: usize) -> ApiResult<()> {
+pub fn check_count(count: usize) -> Result<(), InvalidRequest> {
     if count > ENTRIES_MAX {
-        return Err(ApiError::invalid("configs", format!("must have at most {ENTRIES_MAX} entries")));
+        return Err(InvalidRequest::field("configs", format!("must have at most {ENTRIES_MAX} entries")));
     }
     Ok(())
 }
 
-fn check_sizes(entries: &[ConfigEntry]) -> ApiResult<()> {
+fn check_sizes(entries: &[ConfigEntry]) -> Result<(), InvalidRequest> {
     check_count(entries.len())?;
     match entries.iter().find(|entry| entry.value.len() > VALUE_BYTES_MAX) {
-        Some(entry) => {
-            Err(ApiError::invalid(&entry.name, format!("the value is longer than {VALUE_BYTES_MAX} bytes")))
-        }
+        Some(entry) => Err(InvalidRequest::field(
+            &entry.name,
+            format!("the value is longer than {VALUE_BYTES_MAX} bytes"),
+        )),
         None => Ok(()),
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use crate::api::error::{ApiError, ApiResult};
+use api_model::error::InvalidRequest;
 
 /// Longer names are cut in messages.
 const NAME_CHARS_MAX: usize = 128;
@@ -38,8 +38,8 @@ impl Problems {
         self.keys.contains(name)
     }
 
-    /// Returns a 400 error with one line for each problem, if there is any.
-    pub fn into_result(self) -> ApiResult<()> {
-        if self.lines.is_empty() { Ok(()) } else { Err(ApiError::bad_request(self.lines.join("\n"))) }
+    /// Returns an error with one line for each problem, if there is any.
+    pub fn into_result(self) -> Result<(), InvalidRequest> {
+        if self.lines.is_empty() { Ok(()) } else { Err(InvalidRequest { message: self.lines.join("\n") }) }
     }
 }

@@ -8,11 +8,11 @@ use actors::lifecycle::start_offset::StartOffsetSpec;
 use actors::sync::acls::filters::AclFilters;
 use actors::sync::acls::settings::principals;
 use actors::sync::filters::{self, Filters};
+use api_model::names::check_prefix;
 use catalog::Link;
 use kafka::config::{REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MIN_MS};
 
 use super::providers::{Providers, takes_references};
-use crate::api::names::check_prefix;
 
 /// A node does not resolve such a reference, because any reader of the config would then see the result.
 const NO_REFERENCE: &str = "a node resolves config providers only in credentials and certificates; write the \

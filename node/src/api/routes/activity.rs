@@ -1,14 +1,12 @@
 //! Summaries that are small enough to poll: the lag of all links, and a link's history and topics.
 
+use api_model::{LinkHistory, LinkLag, LinkLags, LinkTopics, NodeThrottle, TopicSummary, UnmirroredTopics};
 use axum::Json;
 use catalog::{MirrorStatus, MirrorTopic};
 use futures_util::future::join;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, LinkPath, NoParameters};
-use crate::api::types::{
-    LinkHistory, LinkLag, LinkLags, LinkTopics, NodeThrottle, TopicSummary, UnmirroredTopics,
-};
 use crate::api::{Api, find_link, views, visible_links};
 use crate::doctor::requests;
 use crate::protection::Facts;

@@ -1,5 +1,6 @@
 //! Lists which node owns each mirror partition: `/lockstep/v1/assignments`.
 
+use api_model::{AssignmentRow, Page};
 use axum::Json;
 use axum::http::Uri;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, PartitionKey};
@@ -8,7 +9,6 @@ use utoipa::IntoParams;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::ApiQuery;
-use crate::api::types::{AssignmentRow, Page};
 use crate::api::views::resource;
 use crate::api::{ALL, Api, links_on, paging};
 use crate::operations::nodes;
@@ -41,7 +41,7 @@ pub struct AssignmentsQuery {
     params(AssignmentsQuery),
     responses(
         (status = 200, description = "The partitions of all matching mirror topics that are not STOPPED.", body = Page<AssignmentRow>),
-        (status = 404, description = "The cluster or node was not found.", body = crate::api::types::ErrorBody),
+        (status = 404, description = "The cluster or node was not found.", body = api_model::ErrorBody),
     )
 )]
 pub async fn list(

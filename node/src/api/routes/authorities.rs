@@ -1,5 +1,6 @@
 //! Lists, rotates and removes the fleet's certificate authorities: `/lockstep/v1/authorities`.
 
+use api_model::{AuthorityRow, Page, Resource};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 
@@ -7,7 +8,6 @@ use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, AuthorityPath, NoParameters};
 use crate::api::paging::{self, PageQuery};
-use crate::api::types::{AuthorityRow, Page, Resource};
 use crate::api::views::resource;
 use crate::operations::authorities;
 

@@ -1,5 +1,6 @@
 //! Registers, lists, updates and deletes Kafka clusters: `/lockstep/v1/clusters`.
 
+use api_model::{ClusterRow, CreateCluster, Page, Resource, UpdateCluster};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -10,7 +11,6 @@ use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, ClusterPath, NoParameters};
 use crate::api::paging::PageQuery;
-use crate::api::types::{ClusterRow, CreateCluster, Page, Resource, UpdateCluster};
 use crate::operations::{ChangeOptions, clusters};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -1,5 +1,6 @@
 //! Checks a link or a cluster: `/lockstep/v1/clusters/{cluster}/doctor` and `…/links/{link}/doctor`.
 
+use api_model::DoctorReport;
 use axum::Json;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -7,7 +8,6 @@ use utoipa::IntoParams;
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, ClusterPath, LinkPath};
-use crate::api::types::DoctorReport;
 use crate::doctor::requests;
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

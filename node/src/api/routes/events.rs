@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api_model::states::EventInitiator;
+use api_model::{EventRow, Page};
 use axum::Json;
 use axum::http::Uri;
 use catalog::Catalog;
@@ -11,8 +13,6 @@ use utoipa::IntoParams;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::ApiQuery;
-use crate::api::types::states::EventInitiator;
-use crate::api::types::{EventRow, Page};
 use crate::api::views::events::describe;
 use crate::api::views::resource;
 use crate::api::{ALL, Api, paging};

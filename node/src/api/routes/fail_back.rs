@@ -1,5 +1,6 @@
 //! Failback by reversing a mirror: `mirrors:reverse-and-start-mirror` and `mirrors:reverse-and-pause-mirror`.
 
+use api_model::{AlterMirrors, AlteredMirrors};
 use axum::http::Uri;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -7,7 +8,6 @@ use utoipa::IntoParams;
 use crate::api::Api;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, page_of};
-use crate::api::types::{AlterMirrors, AlteredMirrors};
 use crate::operations::fail_back::{self, ReverseOptions};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -1,10 +1,10 @@
 //! Returns a summary of the fleet: `/lockstep/v1/fleet`.
 
+use api_model::FleetBody;
 use axum::Json;
 use futures_util::future::join;
 
 use crate::api::extract::{ApiQuery, NoParameters};
-use crate::api::types::FleetBody;
 use crate::api::{Api, visible_links};
 use crate::operations::{nodes, relays};
 

@@ -1,11 +1,11 @@
 //! Lets an operator dismiss the risk `FOREIGN_CONFIG` of a mirror topic.
 
+use api_model::{AlterMirrors, AlteredMirrors};
 use axum::http::Uri;
 
 use super::mirror_actions::{ActionQuery, AlterMirrorsResult, page_of};
 use crate::api::Api;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
-use crate::api::types::{AlterMirrors, AlteredMirrors};
 use crate::operations::mirror_actions::{self, MirrorAction};
 
 /// Removes the risk `FOREIGN_CONFIG` from mirror topics, after you have compared their records or accepted the loss.

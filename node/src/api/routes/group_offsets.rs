@@ -3,12 +3,12 @@
 
 use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
 use actors::sync::group_offsets::reset::NO_OFFSET;
+use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use axum::Json;
 use axum::http::StatusCode;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, LinkPath};
-use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use crate::api::{Api, find_link};
 use crate::operations::group_offsets;
 

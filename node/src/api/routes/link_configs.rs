@@ -1,6 +1,10 @@
 //! Reads and changes a link's configuration: `/kafka/v3/clusters/{cluster}/links/{link}/configs`. Changes
 //! apply without a restart.
 
+use api_model::{
+    AlterConfigsRequest, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, Page, PageMetadata,
+    Resource, SetConfig,
+};
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use serde::Deserialize;
@@ -9,10 +13,6 @@ use utoipa::IntoParams;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkConfigPath, LinkPath, NoParameters};
 use crate::api::keys::{self, Dialect};
-use crate::api::types::{
-    AlterConfigsRequest, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, Page, PageMetadata,
-    Resource, SetConfig,
-};
 use crate::api::{Api, find_link, paging};
 use crate::operations::ChangeOptions;
 use crate::operations::link_configs::{self, KIND, config_rows};

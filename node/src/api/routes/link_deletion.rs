@@ -1,6 +1,7 @@
 //! Deletes a link, optionally after failing over its mirror topics: `DELETE
 //! /kafka/v3/clusters/{cluster}/links/{link}`.
 
+use api_model::{LinkRow, Resource};
 use axum::Json;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -8,7 +9,6 @@ use utoipa::IntoParams;
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, LinkPath};
-use crate::api::types::{LinkRow, Resource};
 use crate::operations::link_deletion::{self, DeleteOptions};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -40,7 +40,7 @@ impl DeleteQuery {
     tag = "links",
     params(LinkPath, DeleteQuery),
     responses((status = 200, description = "The deleted link.", body = Resource<LinkRow>), (status = 409, description = "The link is still in use. If error_code is 40903, its mirror topics are still stopping and the \
-         request can be repeated.", body = crate::api::types::ErrorBody))
+         request can be repeated.", body = api_model::ErrorBody))
 )]
 pub async fn delete(
     api: Api,

@@ -1,5 +1,6 @@
 //! Creates, lists and describes links: `/kafka/v3/clusters/{cluster}/links`.
 
+use api_model::{CreateLinkRequest, LinkRow, Page, Resource};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -11,7 +12,6 @@ use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, DestinationPath, LinkPath};
 use crate::api::keys::Dialect;
 use crate::api::paging::PageQuery;
-use crate::api::types::{CreateLinkRequest, LinkRow, Page, Resource};
 use crate::operations::links::{self, CreateOptions};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -1,6 +1,7 @@
 //! Operations on several mirror topics at once: `mirrors:pause`, `mirrors:resume`, `mirrors:promote` and
 //! `mirrors:failover`.
 
+use api_model::{AlterMirrors, AlteredMirrors, PageMetadata};
 use axum::Json;
 use axum::http::Uri;
 use serde::Deserialize;
@@ -9,7 +10,6 @@ use utoipa::IntoParams;
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
-use crate::api::types::{AlterMirrors, AlteredMirrors, PageMetadata};
 use crate::operations::mirror_actions::{self, MirrorAction};
 use crate::operations::topic_results::TopicOutcomes;
 

@@ -1,6 +1,7 @@
 //! Deletes a mirror and, optionally, its topic: `DELETE
 //! /kafka/v3/clusters/{cluster}/links/{link}/mirrors/{topic}`.
 
+use api_model::{DeletedMirror, Resource};
 use axum::Json;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -8,7 +9,6 @@ use utoipa::IntoParams;
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, MirrorPath};
-use crate::api::types::{DeletedMirror, Resource};
 use crate::operations::mirror_deletion::{self, DeleteOptions};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

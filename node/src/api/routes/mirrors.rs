@@ -1,5 +1,7 @@
 //! Creates, lists and describes mirror topics: `/kafka/v3/clusters/{cluster}/links/{link}/mirrors`.
 
+use api_model::states::MirrorStatus;
+use api_model::{CreateMirror, MirrorPlanBody, MirrorRow, Page, Resource};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -10,8 +12,6 @@ use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use crate::api::paging::PageQuery;
-use crate::api::types::states::MirrorStatus;
-use crate::api::types::{CreateMirror, MirrorPlanBody, MirrorRow, Page, Resource};
 use crate::operations::mirrors::{self, Creation};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

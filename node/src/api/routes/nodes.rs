@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api_model::{CreateJoinToken, JoinTokenBody, NodeRow, Page, Resource};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use catalog::NodeState;
@@ -12,7 +13,6 @@ use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, NoParameters, NodePath};
 use crate::api::paging::{self, PageQuery};
-use crate::api::types::{CreateJoinToken, JoinTokenBody, NodeRow, Page, Resource};
 use crate::api::views::{self, resource};
 use crate::operations::nodes;
 

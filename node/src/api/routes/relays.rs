@@ -1,5 +1,6 @@
 //! Creates, lists and deletes relays: `/lockstep/v1/relays`.
 
+use api_model::{CreateRelay, CreatedRelay, Page, RelayRow, Resource};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use serde::Deserialize;
@@ -9,7 +10,6 @@ use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, NoParameters};
 use crate::api::paging::{self, PageQuery};
-use crate::api::types::{CreateRelay, CreatedRelay, Page, RelayRow, Resource};
 use crate::api::views::resource;
 use crate::operations::relays;
 

@@ -1,5 +1,6 @@
 //! Failback after a disaster: `mirrors:truncate-and-restore`.
 
+use api_model::{AlteredMirrors, DivergentRecords, RestoreMirrors};
 use axum::Json;
 use axum::http::Uri;
 use serde::Deserialize;
@@ -9,7 +10,6 @@ use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, page_of};
-use crate::api::types::{AlteredMirrors, DivergentRecords, RestoreMirrors};
 use crate::operations::restore::{self, RestoreOptions};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -1,5 +1,6 @@
 //! Lists and rotates the keys that encrypt stored secrets: `/lockstep/v1/secret-keys`.
 
+use api_model::{Page, Resource, SecretKeyRow};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 
@@ -7,7 +8,6 @@ use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiQuery, NoParameters};
 use crate::api::paging::{self, PageQuery};
-use crate::api::types::{Page, Resource, SecretKeyRow};
 use crate::api::views::resource;
 use crate::operations::secret_keys;
 

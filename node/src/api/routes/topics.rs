@@ -1,6 +1,7 @@
 //! The two routes of Confluent's API outside of links that its clients need: the description of a cluster, and
 //! the deletion of a topic. That API has no other way to delete a mirror.
 
+use api_model::Resource;
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use catalog::Cluster;
@@ -10,7 +11,6 @@ use utoipa::{IntoParams, ToSchema};
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, ClusterPath, NoParameters};
 use crate::api::routes::link_configs::warning_headers;
-use crate::api::types::Resource;
 use crate::api::{Api, find_cluster, views};
 use crate::operations::topic_deletion;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use actors::fleet::lease::NodeLease;
 use actors::status::registry::StatusRegistry;
 use actors::support::clock::Uptime;
+use api_model::error::IN_DOUBT;
 use axum::body::Body;
 use axum::http::Request;
 use consensus::SubmitError;
@@ -12,7 +13,7 @@ use runtime::clock::WallClock;
 use serde_json::{Value, json};
 
 use super::{CLUSTERS, LINKS, MIRRORS, TestNode};
-use crate::api::error::{ApiError, IN_DOUBT};
+use crate::api::error::ApiError;
 use crate::api::extract::BODY_BYTES_MAX;
 
 /// Sends a POST request, and asserts that it fails with this error and leaves the catalog unchanged.

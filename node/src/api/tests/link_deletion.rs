@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use api_model::error::STILL_STOPPING;
 use catalog::command::Move;
 use catalog::stop::StoppedPartition;
 use catalog::{Action, Link, MirrorStatus, ProducerIdentity};
 use serde_json::json;
 
-use super::super::error::STILL_STOPPING;
 use super::{LINKS, MIRRORS, TestNode};
 use crate::operations::link_deletion::force_delete;
 

@@ -6,7 +6,7 @@ use actors::status::registry::TaskError;
 use catalog::{Catalog, Link, LinkId, NodeId};
 
 use crate::api::views;
-use crate::status::snapshot::{FleetSnapshot, ObservedLink, StatusResponse};
+use crate::status::snapshot::{FleetSnapshot, ObservedLink, StatusResponse, error_row};
 
 #[test]
 fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
@@ -22,7 +22,7 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
         has_used_filler_records: false,
         risks: Default::default(),
     };
-    let errors = || BTreeMap::from([(String::new(), TaskError::internal("panicked".into()).into())]);
+    let errors = || BTreeMap::from([(String::new(), error_row(TaskError::internal("panicked".into())))]);
     let tasks = ["MetadataRefresh", "TopicConfigsSync"].map(|name| (name.to_owned(), errors())).into();
     let view = ObservedLink { state: "ACTIVE".into(), tasks, ..ObservedLink::default() };
     let mut seen = FleetSnapshot::default();

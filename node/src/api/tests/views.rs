@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actors::status::registry::{FilledCounts, PartitionView};
+use api_model::MirrorRow;
 use catalog::model::MirrorPartition;
 use catalog::{
     Assignment, Catalog, Cluster, Failure, Link, LinkId, MirrorError, MirrorStatus, MirrorTopic, Node,
@@ -12,7 +13,6 @@ use catalog::{
 use serde_json::json;
 
 use crate::api::secrets::HIDDEN;
-use crate::api::types::MirrorRow;
 use crate::api::views;
 use crate::status::FleetSnapshot;
 use crate::status::snapshot::{ObservedLink, ObservedMirror, StatusResponse};

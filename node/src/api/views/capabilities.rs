@@ -1,10 +1,9 @@
 //! Shows the capabilities of clusters, and what they mean for a mirror.
 
+use api_model::CapabilityRow;
+use api_model::states::CapabilityState;
 use catalog::capabilities::Support;
 use catalog::{Capabilities, Capability, Catalog, Link, MirrorStatus, MirrorTopic};
-
-use crate::api::types::CapabilityRow;
-use crate::api::types::states::CapabilityState;
 
 pub fn rows(capabilities: &Capabilities) -> Vec<CapabilityRow> {
     let row = |(capability, support): (&Capability, &Support)| {

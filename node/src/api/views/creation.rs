@@ -2,9 +2,8 @@
 
 use actors::config::link::synced_topic_configs;
 use actors::config::topic::{self, overrides};
+use api_model::ConfigEntry;
 use catalog::{Link, MirrorTopic};
-
-use crate::api::types::ConfigEntry;
 
 /// Returns the mirror's configs that neither follow the source nor are held by Lockstep.
 pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {

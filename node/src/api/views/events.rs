@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_model::{EventRow, TransitionErrorRow, states};
 use catalog::events::{
     Event, EventKind, History, LinkChange, LinkName, LinkState, NodeChange, StatusChange, Transition,
     TransitionCause,
@@ -9,7 +10,6 @@ use catalog::events::{
 use catalog::{Catalog, Link, MirrorStatus};
 
 use crate::api::audit::rows;
-use crate::api::types::{EventRow, TransitionErrorRow, states};
 
 /// Returns a row with the kind, subject and cause of an event. Its number, time and initiator are not set.
 pub fn describe(what: &EventKind) -> EventRow {

@@ -4,10 +4,9 @@ use actors::config::fill_rates::{GapCounts, GapEstimate};
 use actors::config::link::GapFill;
 use actors::config::topic::{Values, is_compacted};
 use actors::status::fillers::progress;
+use api_model::{EstimatedGaps, FillersRow, LagRow};
 use catalog::{Link, MirrorError, MirrorTopic};
 use humantime::format_duration;
-
-use crate::api::types::{EstimatedGaps, FillersRow, LagRow};
 
 const DRAWBACK: &str =
     "Consumers see its filler tombstones until the destination's log cleaner has removed them";

@@ -10,6 +10,7 @@ pub(crate) mod omissions;
 mod partitions;
 pub(crate) mod relays;
 pub(crate) mod stop_result;
+pub(crate) mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,13 @@ use std::time::{Duration, UNIX_EPOCH};
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
+use api_model::states::{
+    self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,
+};
+use api_model::{
+    CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,
+    Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
+};
 use catalog::model::MirrorPartition;
 use catalog::{
     Capabilities, Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions,
@@ -26,13 +34,6 @@ use catalog::{
 pub use self::partitions::observed;
 use self::partitions::unobserved;
 use super::secrets;
-use super::types::{
-    CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,
-    Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
-};
-use crate::api::types::states::{
-    self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,
-};
 use crate::protection::{self, Facts};
 use crate::status::health::{self, LinkHealth, MirrorHealth};
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
@@ -286,8 +287,8 @@ pub fn mirror(
         configs_left_out: snapshot.configs_left_out(link, mirror),
         config_overrides: redacted_configs(&actors::config::topic::overrides::values(&mirror.configs)),
         replication_factor: mirror.replication_factor,
-        source_layout: mirror.facts.source.map(Into::into),
-        mirror_layout: mirror.facts.destination.map(Into::into),
+        source_layout: mirror.facts.source.map(topics::layout),
+        mirror_layout: mirror.facts.destination.map(topics::layout),
         creation_configs: creation::configs(link, mirror),
         gap_fill: gaps::method(link, mirror).name().into(),
         uncleaned_fillers,

@@ -1,8 +1,7 @@
 //! Builds the rows for records that the source has and a mirror lacks.
 
+use api_model::{DeletedEarlyRow, KeylessRecordsRow};
 use catalog::MirrorTopic;
-
-use crate::api::types::{DeletedEarlyRow, KeylessRecordsRow};
 
 pub fn deleted_early(mirror: &MirrorTopic) -> Vec<DeletedEarlyRow> {
     let deleted = (0..).zip(&mirror.partitions).filter_map(|(index, p)| Some((index, p.deleted_early?)));

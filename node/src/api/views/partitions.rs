@@ -1,11 +1,11 @@
 //! Builds the row of one mirror partition.
 
 use actors::status::registry::{FilledCounts, PartitionView};
+use api_model::states::PartitionState;
+use api_model::{FilledOffsets, LagRow};
 use catalog::MirrorStatus;
 
 use super::rfc3339;
-use crate::api::types::states::PartitionState;
-use crate::api::types::{FilledOffsets, LagRow};
 use crate::status::health;
 
 /// Converts an owner's view of a partition to a row. The caller fills in the owner from the catalog.

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use api_model::{RelayProcess, RelayRow, RelayState};
 use catalog::Catalog;
 use catalog::relays::relay_of;
 
 use crate::api::auth::Caller;
-use crate::api::types::{RelayProcess, RelayRow, RelayState};
 use crate::status::FleetSnapshot;
 
 /// Returns the relays that exist or that a config names, without the nodes' views. A caller who is limited to

@@ -1,13 +1,13 @@
 //! Describes what a stopped topic holds and how it ends. The functions are pure.
 
 use actors::sync::group_offsets::share_groups;
+use api_model::StopResult;
 use catalog::MirrorTopic;
 use catalog::model::MirrorPartition;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
 use catalog::writers::FenceDecision;
 
-use crate::api::types::StopResult;
 use crate::api::views::format_partition_list;
 use crate::protection::{self, Finding};
 

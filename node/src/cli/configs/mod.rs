@@ -15,6 +15,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use actors::config::key::ValueType;
+use api_model::{ConfigChange, ConfigEntry, ConfigOperation};
 use clap::Args;
 use kafka::config::secret::is_reference;
 
@@ -23,7 +24,6 @@ use super::output;
 use crate::api::keys::lookup::{self, Lookup, Owner, canonical_name, has_key_form};
 use crate::api::keys::providers::Providers;
 use crate::api::keys::{self, ignored_warning};
-use crate::api::types::{ConfigChange, ConfigEntry, ConfigOperation};
 use crate::secrets::plain::is_url_with_query;
 
 /// Flags that change an existing configuration.

@@ -1,11 +1,12 @@
 //! Reads the clusters, links and mirrors of the fleet, and writes them as a document.
 
+use api_model::states::{ConfigSource, MirrorStatus};
+use api_model::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
+
 use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState, Values, Variables};
 use super::model::{Configs, Link, LinkName, Mirror, State};
 use crate::api::keys::SOURCE_CLUSTER;
 use crate::api::secrets::HIDDEN;
-use crate::api::types::states::{ConfigSource, MirrorStatus};
-use crate::api::types::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
 use crate::cli::client::{Client, typed_all};
 use crate::cli::failure::Failure;
 

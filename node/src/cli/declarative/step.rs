@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use api_model::text::printable;
 use serde_json::{Value, json};
 
 use super::model::LinkName;
 use crate::api::secrets::redact;
-use crate::doctor::shell::printable;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object {

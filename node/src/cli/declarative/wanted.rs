@@ -1,12 +1,12 @@
 //! Validates the documents of `apply`, and gives their values the form that a node stores.
 
+use api_model::error::InvalidRequest;
+use api_model::{ConfigEntry, names};
 use serde_json::Value;
 
 use super::file::{Document, FROM_ENV, LinkSpec, Values};
 use super::model::{Link, LinkName, Mirror, State, UNSET};
-use crate::api::error::ApiResult;
-use crate::api::types::ConfigEntry;
-use crate::api::{keys, names, secrets};
+use crate::api::{keys, secrets};
 
 pub struct Reader<'a> {
     /// Reads a variable of this command's environment.
@@ -72,7 +72,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn check<T>(&mut self, place: &str, result: ApiResult<T>) -> Option<T> {
+    fn check<T>(&mut self, place: &str, result: Result<T, InvalidRequest>) -> Option<T> {
         if let Err(error) = &result {
             self.problems.extend(error.message.lines().map(|line| format!("{place}: {line}")));
         }

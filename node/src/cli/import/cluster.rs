@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 
 use actors::config::cluster_keys::CLIENT_KEYS;
 use actors::config::other_keys::ALIASES;
+use api_model::ConfigEntry;
+use api_model::names::check_name;
 use kafka::config::secret::is_reference;
 
 use super::settings::{FlowKeys, Setting, Settings};
-use crate::api::keys::{self, providers::Providers};
-use crate::api::names::check_name;
+use crate::api::keys;
+use crate::api::keys::providers::Providers;
 use crate::api::secrets::redact;
-use crate::api::types::ConfigEntry;
 use crate::cli::declarative::file::{self, ClusterSpec, Variables, unique_name};
 
 #[derive(Default)]

@@ -3,13 +3,13 @@
 use actors::config::cluster_keys::{
     BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_MECHANISM, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
 };
+use api_model::{CreateLink, LinkRow};
 use clap::Args;
 use kafka::config::secret::is_reference;
 
 use super::{deletes_acls_prompt, deletes_foreign_acls, links_path, source};
 use crate::api::keys::lookup::Owner;
 use crate::api::keys::{self, SOURCE_CLUSTER};
-use crate::api::types::{CreateLink, LinkRow};
 use crate::cli::Remote;
 use crate::cli::client::{Client, escaped, typed};
 use crate::cli::configs::{Input, Target, secret_warning};

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use api_model::states::MirrorStatus;
+use api_model::{LinkRow, MirrorRow};
 use clap::Args;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message, typed, typed_all};
-use crate::api::types::states::MirrorStatus;
-use crate::api::types::{LinkRow, MirrorRow};
 use crate::cli::mirror::stop;
 
 /// The time to wait for the failovers. A failover takes seconds if the destination is reachable.

@@ -7,6 +7,8 @@ mod sync_offsets;
 
 use std::collections::BTreeMap;
 
+use api_model::states::{ConfigSource, LinkError};
+use api_model::{AlterConfigs, AlteredConfigs, LinkConfigRow, LinkRow, TaskRow};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -16,8 +18,6 @@ use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
 use super::{Remote, Scope};
 use crate::api::keys::lookup::Owner;
-use crate::api::types::states::{ConfigSource, LinkError};
-use crate::api::types::{AlterConfigs, AlteredConfigs, LinkConfigRow, LinkRow, TaskRow};
 
 const EXAMPLE: &str = "\
 Example:

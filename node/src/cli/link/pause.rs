@@ -1,9 +1,9 @@
 //! `lockstep link pause` and `lockstep link resume`.
 
+use api_model::{AlterConfigs, ConfigChange, ConfigOperation};
 use clap::Args;
 
 use super::find;
-use crate::api::types::{AlterConfigs, ConfigChange, ConfigOperation};
 use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, print_message};

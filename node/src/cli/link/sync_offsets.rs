@@ -6,14 +6,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use actors::config::link_keys::OFFSET_SYNC_BACK_ENABLE;
+use api_model::states::GroupOffsetState;
+use api_model::text::{printable, quote};
+use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use clap::Args;
 use serde_json::json;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message, typed};
-use crate::api::types::states::GroupOffsetState;
-use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use crate::cli::terminal::progress::{ProgressBar, Share};
-use crate::doctor::shell::{printable, quote};
 
 /// The time to wait. It covers several sync rounds, because the link reads the destination's committed
 /// offsets every ten seconds.

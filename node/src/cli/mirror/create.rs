@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use api_model::{CreateMirror, MirrorPlanBody, PlannedAdoption};
 use clap::Args;
 
 use super::{LinkArgs, first_copy};
-use crate::api::types::{CreateMirror, MirrorPlanBody, PlannedAdoption};
 use crate::cli::Remote;
 use crate::cli::client::{Client, escaped, typed};
 use crate::cli::configs::{Input, Target};

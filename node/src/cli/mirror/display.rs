@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use api_model::states::{GapFillMethod, Health, MirrorTopicError};
+use api_model::{FilledOffsets, LagRow, MirrorRow};
+
 use super::{Scope, link, watch};
-use crate::api::types::states::{GapFillMethod, Health, MirrorTopicError};
-use crate::api::types::{FilledOffsets, LagRow, MirrorRow};
 use crate::cli::client::{Client, escaped, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::hints::{SETUP_FAILED_HINT, recovery_hint};

@@ -1,9 +1,9 @@
 //! `lockstep mirror state-transition-error`: shows the error history of a mirror topic.
 
+use api_model::TransitionErrorRow;
 use clap::Subcommand;
 
 use super::{Client, Failure, LinkArgs, MirrorRow, Remote, output, typed};
-use crate::api::types::TransitionErrorRow;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use api_model::states::MirrorStatus;
+use api_model::{FillersRow, MirrorRow};
+
 use super::omissions::list;
-use crate::api::types::states::MirrorStatus;
-use crate::api::types::{FillersRow, MirrorRow};
 
 /// Returns the line about the fillers before the first record, if the mirror has written any or may do so.
 pub fn prefix(row: &MirrorRow) -> Option<(&'static str, String)> {

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use api_model::states::MirrorStatus;
+use api_model::text::printable;
+use api_model::{LagRow, PlannedPartition};
+
 use super::{Client, Failure, MirrorRow, print_message, typed};
-use crate::api::types::states::MirrorStatus;
-use crate::api::types::{LagRow, PlannedPartition};
 use crate::cli::output;
 use crate::cli::terminal::progress::{ProgressBar, Share};
-use crate::doctor::shell::printable;
 
 const POLL: Duration = Duration::from_millis(500);
 

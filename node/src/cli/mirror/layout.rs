@@ -1,6 +1,6 @@
 //! Shows the partitions and replicas of a mirror topic beside those of its source.
 
-use crate::api::types::{MirrorRow, TopicLayout};
+use api_model::{MirrorRow, TopicLayout};
 
 /// Returns the number of mirrored partitions, and each cluster's number if it is higher.
 pub fn partitions(row: &MirrorRow) -> String {

@@ -16,6 +16,7 @@ mod watch;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api_model::{AlterMirrorRow, AlterMirrors, DeletedMirror, LinkRow, MirrorRow};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
@@ -23,13 +24,11 @@ use super::client::{Client, escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, print_message};
 use super::{Remote, Scope, link};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, DeletedMirror, LinkRow, MirrorRow};
 use create::Create;
+pub use display::describe;
 use display::list;
 use restore::Restore;
 use stop::Stop;
-
-pub use display::describe;
 
 const EXAMPLE: &str = "\
 Examples:

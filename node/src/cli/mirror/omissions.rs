@@ -1,6 +1,6 @@
 //! The lines of `lockstep mirror describe` about records that the source has and the mirror lacks.
 
-use crate::api::types::{DeletedEarlyRow, KeylessRecordsRow};
+use api_model::{DeletedEarlyRow, KeylessRecordsRow};
 
 /// A line names at most this many partitions. The JSON output has all of them.
 const NAMED_MAX: usize = 8;

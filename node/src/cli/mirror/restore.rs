@@ -8,14 +8,16 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use actors::lifecycle::preflight::deleted_offsets::named_groups;
+use api_model::text::printable;
+use api_model::{AlterMirrorRow, DivergentPartition, DivergentRecords, RecordRow, RestoreMirrors};
 use clap::Args;
 use serde::Serialize;
 
 use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, escaped, output, print_message, print_warnings, typed};
-use crate::api::types::{AlterMirrorRow, DivergentPartition, DivergentRecords, RecordRow, RestoreMirrors};
-use crate::doctor::shell::printable;
+
+/// A message names at most this many groups.
+const GROUPS_NAMED_MAX: usize = 50;
 
 #[derive(Debug, Args)]
 pub struct Restore {
@@ -155,7 +157,7 @@ fn print_restored_groups(rows: &[AlterMirrorRow]) {
         print_message(&printable(&format!(
             "The restore keeps the committed offsets of {}, capped where the logs diverge, unless the offset sync \
              brings newer ones. Keep their consumers stopped on that cluster until the mirror has caught up.",
-            named_groups(groups.into_iter())
+            api_model::text::groups(groups.into_iter(), GROUPS_NAMED_MAX)
         )));
     }
 }

@@ -5,14 +5,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api_model::error::IN_DOUBT;
+use api_model::{AlterMirrorRow, AlterMirrors, LinkRow, Protection, ProtectionLevel};
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::display::{last_known_lag, total_lag};
 pub use super::stop_wait::wait_for;
 use super::{Client, Failure, MirrorRow, Remote, TopicSelection, escaped, output, print_message, typed};
-use crate::api::error::IN_DOUBT;
-use crate::api::types::{AlterMirrorRow, AlterMirrors, LinkRow, Protection, ProtectionLevel};
 use crate::cli::client::typed_all;
 use crate::cli::output::or_unknown;
 use crate::cli::protection;

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use api_model::states::MirrorStatus;
+use api_model::text::printable;
+
 use super::stop::{StartedStops, get_mirror, stop_summary, with_transition_errors};
 use super::{Client, Failure, MirrorRow, print_message, typed};
-use crate::api::types::states::MirrorStatus;
 use crate::cli::terminal::progress::{ProgressBar, Share};
-use crate::doctor::shell::printable;
 
 const POLL: Duration = Duration::from_millis(500);
 

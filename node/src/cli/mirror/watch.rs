@@ -5,17 +5,17 @@
 use std::thread;
 use std::time::{Duration, SystemTime};
 
+use api_model::MirrorRow;
+use api_model::states::Health;
+use api_model::text::printable;
 use serde_json::Value;
 
 use super::display;
-use crate::api::types::MirrorRow;
-use crate::api::types::states::Health;
 use crate::cli::client::{Client, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal::progress::Share;
 use crate::cli::terminal::{self, Size, fit};
-use crate::doctor::shell::printable;
 
 /// Each list makes the node query the whole fleet.
 const INTERVAL_MIN: Duration = Duration::from_millis(500);
@@ -110,8 +110,9 @@ fn screen(title: &str, body: &str, size: Size) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use api_model::LagRow;
+
     use super::*;
-    use crate::api::types::LagRow;
     use crate::cli::tests::{a_lag, a_mirror};
 
     #[test]

@@ -2,13 +2,13 @@
 
 mod run;
 
+use api_model::{CreateRelay, CreatedRelay, RelayRow};
 use clap::{Args, Subcommand};
 
 use super::Remote;
 use super::client::{escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, print_message};
-use crate::api::types::{CreateRelay, CreatedRelay, RelayRow};
 
 const PATH: &str = "/lockstep/v1/relays";
 

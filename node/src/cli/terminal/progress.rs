@@ -4,8 +4,9 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use api_model::text::printable;
+
 use super::fit;
-use crate::doctor::shell::printable;
 
 /// The least time between two drawings. A wait that is shorter shows no bar.
 const REDRAW_AFTER: Duration = Duration::from_millis(400);

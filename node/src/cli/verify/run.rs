@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api_model::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
+
 use super::VerifyCommand;
 use super::configs::{combine, flag};
 use super::show::{conclude, show};
-use crate::api::types::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
 use crate::cli::client::{Client, escaped, typed, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::terminal::progress::{ProgressBar, Share};

@@ -1,8 +1,9 @@
 //! Formats a verification report for the terminal, and turns its result into a message and an exit code.
 
+use api_model::text::printable;
+
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, or_dash, print_message};
-use crate::doctor::shell::printable;
 use crate::verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
 
 /// Formats one table row per partition, followed by any differences, errors and notes.

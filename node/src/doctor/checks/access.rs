@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api_model::Finding;
+use api_model::Severity::{NotChecked, Warning};
 use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 
 use super::{count, named, or_ok};
-use crate::api::types::Finding;
-use crate::api::types::Severity::{NotChecked, Warning};
 use crate::doctor::facts::{ClusterFacts, Scope};
 use crate::doctor::needs::{Need, Resource};
 

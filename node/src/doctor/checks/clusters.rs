@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use actors::clusters::capabilities::weaker_guarantees;
 use actors::config::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
+use api_model::Finding;
+use api_model::Severity::{self, Error, NotChecked, Warning};
+use api_model::text::quote;
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 
 use super::{count, named, or_ok, relays};
-use crate::api::types::Finding;
-use crate::api::types::Severity::{self, Error, NotChecked, Warning};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use crate::doctor::reach::{Cause, Problem};
-use crate::doctor::shell::{self, flag, quote};
+use crate::doctor::shell::{self, flag};
 use crate::operations::rebuilt_cluster;
 
 const CONNECTION: &str = "connection";

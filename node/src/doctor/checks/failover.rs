@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::group_offsets::{TASK, share_groups};
+use api_model::{FailoverForecast, Finding, Protection, Readiness, RiskSeverity, Severity};
 use catalog::risks::RiskKind;
 
 use super::{count, mirrors, named, syncs};
-use crate::api::types::{FailoverForecast, Finding, Protection, Readiness, RiskSeverity, Severity};
 use crate::doctor::facts::{LinkFacts, Scope};
 use crate::protection::{Assessment, Effect};
 

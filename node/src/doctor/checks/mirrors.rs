@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::filters::Filters;
+use api_model::Severity::{Error, NotChecked, Warning};
+use api_model::states::{Health, MirrorStatus};
+use api_model::{Finding, MirrorRow};
 use catalog::{MirrorError, MirrorTopic, NodeState};
 use kafka::PartitionMetadata;
 
 use super::{NAMES_MAX, count, named, or_ok};
-use crate::api::types::Severity::{Error, NotChecked, Warning};
-use crate::api::types::states::{Health, MirrorStatus};
-use crate::api::types::{Finding, MirrorRow};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::doctor::shell::flag;
 use crate::protection::BEHIND_FROM_MS;

@@ -10,12 +10,12 @@ mod syncs;
 use std::cmp::Reverse;
 use std::fmt::Display;
 
+use api_model::{DoctorReport, Finding, Severity};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Cluster};
 
 use super::facts::{ClusterFacts, LinkFacts, Scope};
 use super::shell;
-use crate::api::types::{DoctorReport, Finding, Severity};
 use crate::api::views;
 use crate::protection::Facts;
 
@@ -116,24 +116,6 @@ fn ordered(checks: impl IntoIterator<Item = Vec<Finding>>) -> Vec<Finding> {
     }
     all.sort_by_key(|finding| Reverse(finding.severity));
     all
-}
-
-impl Severity {
-    fn of(self, check: &str, message: impl Into<String>) -> Finding {
-        Finding {
-            severity: self,
-            check: check.to_owned(),
-            message: message.into(),
-            advice: None,
-            commands: Vec::new(),
-        }
-    }
-}
-
-impl Finding {
-    fn fix(self, advice: impl Into<String>, commands: impl IntoIterator<Item = String>) -> Self {
-        Self { advice: Some(advice.into()), commands: commands.into_iter().collect(), ..self }
-    }
 }
 
 /// Returns the findings, or one that says that the check passed.

@@ -1,8 +1,9 @@
 //! Checks the relay through which the nodes reach a cluster.
 
+use api_model::Severity::{self, Error, Warning};
+use api_model::{Finding, RelayRow, RelayState};
+
 use super::{count, named};
-use crate::api::types::Severity::{self, Error, Warning};
-use crate::api::types::{Finding, RelayRow, RelayState};
 use crate::doctor::facts::ClusterFacts;
 use crate::doctor::shell::{self, flag};
 

@@ -9,11 +9,11 @@ use actors::sync::acls::settings::AclSettings;
 use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::group_offsets::settings::OffsetSettings;
+use api_model::Finding;
+use api_model::Severity::{self, Error, NotChecked, Warning};
 use kafka::api::acls::{Operation, ResourceType};
 
 use super::{count, named, or_ok};
-use crate::api::types::Finding;
-use crate::api::types::Severity::{self, Error, NotChecked, Warning};
 use crate::doctor::facts::{LinkFacts, Scope};
 use crate::doctor::needs::{self, Resource};
 use crate::doctor::shell::flag;

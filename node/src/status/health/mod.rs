@@ -9,12 +9,12 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api_model::LagRow;
+use api_model::states::{Health, LinkState};
 use catalog::model::MirrorPartition;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
-use crate::api::types::LagRow;
-use crate::api::types::states::{Health, LinkState};
 use crate::protection::Facts;
 pub use partition::of_view;
 

@@ -2,10 +2,10 @@
 
 use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, THROTTLED};
+use api_model::LagRow;
+use api_model::states::{Health, PartitionState};
 
 use super::{Assessment, Because, OK};
-use crate::api::types::LagRow;
-use crate::api::types::states::{Health, PartitionState};
 use crate::api::views::rfc3339;
 
 /// A partition is stalled after this time without progress, and a wait is reported after it. The longest ordinary

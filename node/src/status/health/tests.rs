@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, ProgressView, THROTTLED};
+use api_model::states::Health;
 use catalog::model::{EarlyDeletion, MirrorPartition};
 use catalog::{
     Assignment, Catalog, Failure, Link, LinkId, MirrorError, MirrorStatus, MirrorTopic, Node, NodeId,
@@ -13,7 +14,6 @@ use catalog::{
 use serde_json::{Value, json};
 
 use super::{of_link, of_mirror, of_view};
-use crate::api::types::states::Health;
 use crate::api::views;
 use crate::status::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 

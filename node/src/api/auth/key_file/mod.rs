@@ -17,11 +17,11 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use api_model::names::check_name;
 use ring::digest::{SHA256, digest};
 use subtle::ConstantTimeEq as _;
 
 use super::Role;
-use crate::api::names::check_name;
 
 /// The maximum size of the file. It is enough for about 10,000 keys.
 pub const FILE_BYTES_MAX: usize = 1024 * 1024;

@@ -8,13 +8,16 @@
 
 mod activity;
 mod doctor;
+pub mod error;
 mod events;
 mod fail_back;
 mod fleet;
 mod gaps;
 mod group_offsets;
 mod link_requests;
+mod loss;
 mod mirrors;
+pub mod names;
 mod omissions;
 mod open_enum;
 mod protection;
@@ -22,6 +25,7 @@ mod relays;
 mod secret_keys;
 pub mod states;
 mod stop;
+pub mod text;
 mod topic_configs;
 
 use serde::{Deserialize, Serialize};
@@ -43,12 +47,13 @@ pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTok
 pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
+pub use loss::Loss;
 pub use mirrors::{
     AlterMirrorRow, AlterMirrors, AlteredMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow,
     MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, TopicLayout,
 };
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
-pub use protection::{Loss, Protection, ProtectionLevel, Risk, RiskSeverity};
+pub use protection::{Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use secret_keys::SecretKeyRow;
 pub use stop::StopResult;

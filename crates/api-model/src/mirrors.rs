@@ -102,16 +102,6 @@ pub struct TopicLayout {
     pub min_insync_replicas: Option<u32>,
 }
 
-impl From<catalog::topic_checks::TopicLayout> for TopicLayout {
-    fn from(layout: catalog::topic_checks::TopicLayout) -> Self {
-        Self {
-            partitions: layout.partitions,
-            replicas: layout.replicas,
-            min_insync_replicas: layout.min_in_sync,
-        }
-    }
-}
-
 /// The offset counts for adopting an existing topic, summed over all partitions.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PlannedAdoption {

@@ -72,3 +72,21 @@ pub struct FailoverForecast {
     /// What a failover would mean besides lost records, such as for consumer groups.
     pub remarks: Vec<String>,
 }
+
+impl Severity {
+    pub fn of(self, check: &str, message: impl Into<String>) -> Finding {
+        Finding {
+            severity: self,
+            check: check.to_owned(),
+            message: message.into(),
+            advice: None,
+            commands: Vec::new(),
+        }
+    }
+}
+
+impl Finding {
+    pub fn fix(self, advice: impl Into<String>, commands: impl IntoIterator<Item = String>) -> Self {
+        Self { advice: Some(advice.into()), commands: commands.into_iter().collect(), ..self }
+    }
+}

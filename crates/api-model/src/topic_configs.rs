@@ -1,6 +1,5 @@
 //! Topic configs that a mirror topic does not get.
 
-use actors::config::topic::left_out::LeftOut;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -21,18 +20,6 @@ pub struct LeftOutConfig {
     pub effect: LeftOutEffect,
     /// The key, both values, the cause and the next step.
     pub message: String,
-}
-
-impl From<&LeftOut> for LeftOutConfig {
-    fn from(config: &LeftOut) -> Self {
-        Self {
-            name: config.key.clone(),
-            wanted_value: config.wanted.clone(),
-            value: config.actual.clone(),
-            effect: config.effect.name().into(),
-            message: actors::config::topic::left_out::explain([config]),
-        }
-    }
 }
 
 impl LeftOutConfig {

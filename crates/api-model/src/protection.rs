@@ -1,7 +1,9 @@
-//! The assessment of what a link or a mirror topic protects. [`crate::protection`] derives it.
+//! The assessment of what a link or a mirror topic protects. The node derives it.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
+
+use super::Loss;
 
 /// What a failover would lose, and what else would go wrong. For a STOPPED mirror, what its stop has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -40,29 +42,6 @@ impl ProtectionLevel {
             Self::Unknown => "UNKNOWN",
         }
     }
-}
-
-/// The offsets that the source has and the mirrors lack, as of the source's last response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct Loss {
-    /// The exact number. Null if more than `offsets_min` may be missing.
-    #[schema(required = true)]
-    pub offsets: Option<i64>,
-    /// The number that is known to be missing, from current or last known lags.
-    pub offsets_min: i64,
-    /// The further offsets that the source deleted before they were mirrored. Neither cluster has them.
-    pub offsets_expired: u64,
-    /// The longest lag in milliseconds. Null if any lag is unknown.
-    #[schema(required = true)]
-    pub ms: Option<i64>,
-    pub partitions: u64,
-    /// The partitions whose loss is not exact.
-    pub partitions_unknown: u64,
-    /// Those of them that do not even have a last known lag.
-    pub partitions_unmeasured: u64,
-    /// The time of the oldest last known lag in `offsets_min`, in RFC 3339 format. Null if it has none.
-    #[schema(required = true)]
-    pub last_known_at: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]

@@ -3,7 +3,7 @@
 //! Names appear in URL paths, metric labels and topic names, so they are validated before they reach the
 //! catalog.
 
-use super::error::{ApiError, ApiResult};
+use crate::error::InvalidRequest;
 
 const NAME_CHARS_MAX: usize = 200;
 /// Kafka's limit on the length of a topic name.
@@ -14,28 +14,28 @@ fn has_only_legal_chars(name: &str) -> bool {
 }
 
 /// Validates the name of a link or a registered cluster.
-pub fn check_name(field: &str, name: &str) -> ApiResult<()> {
+pub fn check_name(field: &str, name: &str) -> Result<(), InvalidRequest> {
     // In a path, `-` selects all objects. HTTP clients remove `.` and `..` when they normalize a path.
     if ["-", ".", ".."].contains(&name) {
-        return Err(ApiError::invalid(field, format!("'{name}' is reserved; choose another name")));
+        return Err(InvalidRequest::field(field, format!("'{name}' is reserved; choose another name")));
     }
     if name.is_empty() || name.len() > NAME_CHARS_MAX || !has_only_legal_chars(name) {
         let rule = format!("must be 1 to {NAME_CHARS_MAX} of the characters a-z A-Z 0-9 . _ -");
-        return Err(ApiError::invalid(field, rule));
+        return Err(InvalidRequest::field(field, rule));
     }
     Ok(())
 }
 
 /// Validates a prefix for topic names.
-pub fn check_prefix(field: &str, prefix: &str) -> ApiResult<()> {
+pub fn check_prefix(field: &str, prefix: &str) -> Result<(), InvalidRequest> {
     if prefix.is_empty() || prefix.len() > NAME_CHARS_MAX || !has_only_legal_chars(prefix) {
         let rule = format!("must be 1 to {NAME_CHARS_MAX} of the characters a-z A-Z 0-9 . _ -");
-        return Err(ApiError::invalid(field, rule));
+        return Err(InvalidRequest::field(field, rule));
     }
     Ok(())
 }
 
-pub fn check_topic(field: &str, name: &str) -> ApiResult<()> {
+pub fn check_topic(field: &str, name: &str) -> Result<(), InvalidRequest> {
     if name.is_empty()
         || name.len() > TOPIC_CHARS_MAX
         || !has_only_legal_chars(name)
@@ -45,7 +45,7 @@ pub fn check_topic(field: &str, name: &str) -> ApiResult<()> {
             "must be a Kafka topic name: 1 to {TOPIC_CHARS_MAX} of the characters a-z A-Z 0-9 . _ -, \
              and neither '.' nor '..'"
         );
-        return Err(ApiError::invalid(field, rule));
+        return Err(InvalidRequest::field(field, rule));
     }
     Ok(())
 }

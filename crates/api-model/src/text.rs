@@ -1,0 +1,41 @@
+//! Writes names into messages and commands. Any client of a cluster can choose the name of a group.
+
+use std::fmt::Display;
+
+/// Returns true for a character that a terminal acts on, or that hides or reorders text.
+pub fn is_unprintable(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Replaces unprintable characters with escape sequences.
+pub fn printable(text: &str) -> String {
+    text.chars()
+        .map(|c| if is_unprintable(c) { c.escape_default().to_string() } else { c.to_string() })
+        .collect()
+}
+
+/// Returns `text` as one printable shell word.
+pub fn quote(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,:/@=".contains(&byte);
+    if !text.is_empty() && !text.starts_with('=') && text.bytes().all(is_plain) {
+        text.to_owned()
+    } else if text.contains(is_unprintable) {
+        // Quotes are escaped in octal too, so a shell without `$'…'` still reads one harmless word.
+        let escape =
+            |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
+        format!("$'{}'", text.bytes().map(escape).collect::<String>())
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+/// Returns text such as `groups 'a', 'b' and 7 more`, with at most `named_max` names.
+pub fn groups(mut groups: impl Iterator<Item = impl Display>, named_max: usize) -> String {
+    let named: Vec<String> = groups.by_ref().take(named_max).map(|group| format!("'{group}'")).collect();
+    let noun = if named.len() == 1 { "group" } else { "groups" };
+    match groups.count() {
+        0 => format!("{noun} {}", named.join(", ")),
+        more => format!("{noun} {} and {more} more", named.join(", ")),
+    }
+}
