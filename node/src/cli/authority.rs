@@ -5,14 +5,11 @@ use std::time::{Duration, Instant};
 
 use api_model::AuthorityRow;
 use clap::Subcommand;
-use serde_json::Value;
 
-use super::client::{Client, escaped, typed, typed_all};
+use super::client::Client;
 use super::failure::Failure;
 use super::output::{self, Format, or_unknown};
 use super::terminal::progress::{ProgressBar, Share};
-
-const AUTHORITIES: &str = "/lockstep/v1/authorities";
 
 /// The interval between polls while nodes renew their certificates.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -56,19 +53,17 @@ impl AuthorityVerb {
     pub(super) fn run(self, client: &Client, format: Format) -> Result<(), Failure> {
         match self {
             Self::List => {
-                let response = client.list(AUTHORITIES)?;
-                let rows: Vec<AuthorityRow> = typed_all(&response)?;
-                output::show(format, &Value::Array(response), || table(&rows))
+                let rows = client.authorities()?;
+                output::show(format, &rows.json, || table(&rows))
             }
             Self::Rotate { wait, yes } => {
                 output::confirm(ROTATE_PROMPT, yes)?;
-                let found = client.post(AUTHORITIES, &Value::Null)?;
-                let created: AuthorityRow = typed(&found)?;
+                let created = client.create_authority()?;
                 output::print_message(
                     "Created a new certificate authority. Nodes renew their certificates as soon as all \
                      nodes trust it.",
                 );
-                output::show(format, &found, || created.authority_id.clone())?;
+                output::show(format, &created.json, || created.authority_id.clone())?;
                 if let Some(wait) = wait {
                     wait_for_renewal(client, &created.authority_id, *wait)?;
                     output::print_message(
@@ -80,9 +75,9 @@ impl AuthorityVerb {
             }
             Self::Remove { id, yes } => {
                 output::confirm(&remove_prompt(&id), yes)?;
-                let found = client.delete(&format!("{AUTHORITIES}/{}", escaped(&id)))?;
+                let removed = client.remove_authority(&id)?;
                 output::print_message(&format!("Removed certificate authority {id}."));
-                output::show(format, &found, String::new)
+                output::show(format, &removed.json, String::new)
             }
         }
     }
@@ -104,7 +99,7 @@ fn wait_for_renewal(client: &Client, id: &str, limit: Duration) -> Result<(), Fa
     let deadline = Instant::now() + limit;
     let mut bar = ProgressBar::start();
     loop {
-        let rows: Vec<AuthorityRow> = typed_all(&client.list(AUTHORITIES)?)?;
+        let rows = client.authorities()?;
         let pending = nodes_not_renewed(&rows, id);
         if pending.is_empty() {
             return Ok(());

@@ -6,7 +6,7 @@ use catalog::relays::RELAY_KEY;
 use clap::{Args, Subcommand};
 
 use super::Remote;
-use super::client::{escaped, typed, typed_all};
+use super::client::ChangeOptions;
 use super::configs::{Changes, Input, Target};
 use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
@@ -105,8 +105,6 @@ struct Update {
 /// This many names fit a terminal of 100 columns.
 const CAPABILITIES_PER_LINE: usize = 4;
 
-const PATH: &str = "/lockstep/v1/clusters";
-
 impl ClusterCommand {
     pub fn run(self) -> Result<(), Failure> {
         let Self { remote, verb } = self;
@@ -114,19 +112,17 @@ impl ClusterCommand {
             Verb::Create(create) => create.run(&remote),
             Verb::List => list(&remote),
             Verb::Describe { name } => {
-                let found = remote.client().get(&format!("{PATH}/{}", escaped(&name)))?;
-                let row: ClusterRow = typed(&found)?;
-                output::show(remote.output, &found, || describe(&row))
+                let row = remote.client().cluster(&name)?;
+                output::show(remote.output, &row.json, || describe(&row))
             }
             Verb::Update(update) => update.run(&remote),
             Verb::Delete { name, dry_run } => {
-                let path = format!("{PATH}/{}?validate_only={dry_run}", escaped(&name));
-                let found = remote.client().delete(&path)?;
+                let row = remote.client().delete_cluster(&name, dry_run)?;
                 print_message(&format!(
                     "{} cluster '{name}'.",
                     if dry_run { "Would delete" } else { "Deleted" }
                 ));
-                output::show(remote.output, &found, String::new)
+                output::show(remote.output, &row.json, String::new)
             }
         }
     }
@@ -142,13 +138,12 @@ impl Create {
             input.set(RELAY_KEY, relay);
         }
         let body = CreateCluster { name: self.name, configs: input.entries()?, cluster_id: self.cluster_id };
-        let path = format!("{PATH}?validate_only={}&validate_cluster={}", self.dry_run, !self.no_validate);
-        let created = remote.client().post(&path, &body).map_err(|failure| input.explain(failure))?;
-        let row: ClusterRow = typed(&created)?;
+        let options = ChangeOptions { dry_run: self.dry_run, no_validate: self.no_validate };
+        let row = remote.client().create_cluster(&body, options).map_err(|failure| input.explain(failure))?;
         input.warn(&row.warnings);
         let action = if self.dry_run { "Would register" } else { "Registered" };
         print_message(&format!("{action} cluster '{}' (Kafka cluster id {}).", row.name, row.cluster_id));
-        output::show(remote.output, &created, String::new)
+        output::show(remote.output, &row.json, String::new)
     }
 }
 
@@ -162,28 +157,24 @@ impl Update {
             input.set(RELAY_KEY, relay);
         }
         let body = UpdateCluster { configs: self.changes.to_request(&input)? };
-        let path = format!(
-            "{PATH}/{}?validate_only={}&validate_cluster={}",
-            escaped(&self.name),
-            self.dry_run,
-            !self.no_validate
-        );
-        let found = remote.client().patch(&path, &body).map_err(|failure| input.explain(failure))?;
-        let row: ClusterRow = typed(&found)?;
+        let options = ChangeOptions { dry_run: self.dry_run, no_validate: self.no_validate };
+        let row = remote
+            .client()
+            .update_cluster(&self.name, &body, options)
+            .map_err(|failure| input.explain(failure))?;
         input.warn(&row.warnings);
         print_message(&format!(
             "{} cluster '{}'.",
             if self.dry_run { "Would update" } else { "Updated" },
             row.name
         ));
-        output::show(remote.output, &found, String::new)
+        output::show(remote.output, &row.json, String::new)
     }
 }
 
 fn list(remote: &Remote) -> Result<(), Failure> {
-    let found = remote.client().list(PATH)?;
-    let rows: Vec<ClusterRow> = typed_all(&found)?;
-    output::show(remote.output, &found.into(), || {
+    let rows = remote.client().clusters()?;
+    output::show(remote.output, &rows.json, || {
         let bootstrap = |row: &ClusterRow| {
             let entry = row.configs.iter().find(|entry| entry.name == "bootstrap.servers");
             or_dash(entry.map(|entry| &entry.value))

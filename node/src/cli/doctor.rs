@@ -1,14 +1,13 @@
 //! `lockstep doctor`: prints a node's report about a link or a cluster.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use api_model::text::printable;
 use api_model::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::client::{escaped, typed};
+use super::client::Received;
 use super::failure::Failure;
 use super::{Remote, Scope, link, output, protection, terminal};
 
@@ -21,8 +20,6 @@ Examples:
 
 The exit code is 1 if a finding is an error, and 0 if there are only warnings.";
 
-/// A node's own limits for a check add up to less than this. After it, the next node is asked.
-const CHECK_TIME_MAX: Duration = Duration::from_secs(40);
 /// Sentences wrap at this column, or at the edge of a narrower terminal. Commands never wrap, so that they can be copied.
 const WIDTH: usize = 100;
 /// The number of commands that are shown for one finding.
@@ -55,37 +52,28 @@ pub struct DoctorCommand {
 
 impl DoctorCommand {
     pub fn run(self) -> Result<(), Failure> {
-        let found = self.request()?;
-        let report: DoctorReport = typed(&found)?;
+        let report = self.request()?;
         if self.print_acls {
             if self.link.is_some() && self.topic.is_none() {
                 output::print_message(
                     "These ACLs cover the link's mirrors and filters. For any other topic, add its name to this command.",
                 );
             }
-            return output::show(self.remote.output, &found["acl_commands"], || script(&report));
+            return output::show(self.remote.output, &json!(report.acl_commands), || script(&report));
         }
-        output::show(self.remote.output, &found, || show(&report))?;
+        output::show(self.remote.output, &report.json, || show(&report))?;
         match number_of(&report, Severity::Error) {
             0 => Ok(()),
             errors => Err(Failure::new(format!("the check found {}", count(errors as i64, "error")))),
         }
     }
 
-    fn request(&self) -> Result<Value, Failure> {
+    fn request(&self) -> Result<Received<DoctorReport>, Failure> {
         let (client, scope) = (self.remote.client(), Scope { cluster: self.cluster.clone() });
-        match (&self.link, scope.cluster().map(escaped)) {
-            (Some(name), _) => {
-                let path = link::find(&client, name, &scope)?.replacen("/kafka/v3/", "/lockstep/v1/", 1);
-                let query = self.topic.as_ref().map(|topic| format!("?topic={}", escaped(topic)));
-                client.get_slow(&format!("{path}/doctor{}", query.unwrap_or_default()), CHECK_TIME_MAX)
-            }
-            (None, Some(cluster)) if self.trial => {
-                client.post(&format!("/lockstep/v1/clusters/{cluster}/doctor:trial"), &json!({}))
-            }
-            (None, Some(cluster)) => {
-                client.get_slow(&format!("/lockstep/v1/clusters/{cluster}/doctor"), CHECK_TIME_MAX)
-            }
+        match (&self.link, scope.cluster()) {
+            (Some(name), _) => client.check_link(&link::find(&client, name, &scope)?, self.topic.as_deref()),
+            (None, Some(cluster)) if self.trial => client.run_trial(cluster),
+            (None, Some(cluster)) => client.check_cluster(cluster),
             (None, None) => Err(Failure::usage("name what to check with --link LINK or --cluster CLUSTER")
                 .hint("run 'lockstep status' to see the links")),
         }
@@ -238,7 +226,7 @@ mod tests {
     #[test]
     fn names_stay_text_and_an_unknown_loss_is_not_zero() {
         let name = "a\u{1b}[2J\nb\u{202e}";
-        let report: DoctorReport = typed(&json!({
+        let report: DoctorReport = serde_json::from_value(json!({
             "subject": name, "capabilities": [], "acl_commands": [name],
             "findings": [{"severity": "ERROR", "check": "groups", "message": name, "advice": name, "commands": [name]}],
             "failover": {"readiness": "READY", "obstacles": [], "mirror_topics": 1, "lost_offsets": null,

@@ -4,7 +4,7 @@ use api_model::EventRow;
 use api_model::states::EventInitiator;
 use clap::Args;
 
-use super::client::{escaped, typed_all};
+use super::client::EventFilter;
 use super::failure::Failure;
 use super::output::{self, or_dash};
 use super::{Remote, Scope};
@@ -15,9 +15,6 @@ Examples:
   lockstep events --link east-west --topic orders
   lockstep events --key alice
   lockstep events --node node-2 --last 10 -o json";
-
-/// The largest page size that the API accepts.
-const PAGE_MAX: usize = 1_000;
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLE)]
@@ -56,19 +53,15 @@ impl EventsCommand {
         let Self { remote, scope, link, topic, node, key, last } = self;
         // `LOCKSTEP_CLUSTER` only selects among links. It must not filter out node events.
         let cluster = scope.cluster().filter(|_| link.is_some() || topic.is_some());
-        let filters = [
-            ("cluster", cluster),
-            ("link", link.as_deref()),
-            ("topic", topic.as_deref()),
-            ("node", node.as_deref()),
-            ("key", key.as_deref()),
-        ];
-        let filters = filters.into_iter().filter_map(|(name, value)| Some((name, value?)));
-        let filters: String = filters.map(|(name, value)| format!("&{name}={}", escaped(value))).collect();
-        let path = format!("/lockstep/v1/events?page_size={}{filters}", last.min(PAGE_MAX));
-        let found = remote.client().first(&path, last)?;
-        let rows: Vec<EventRow> = typed_all(&found)?;
-        output::show(remote.output, &found.into(), || table(&rows))
+        let filter = EventFilter {
+            cluster,
+            link: link.as_deref(),
+            topic: topic.as_deref(),
+            node: node.as_deref(),
+            key: key.as_deref(),
+        };
+        let rows = remote.client().events(filter, last)?;
+        output::show(remote.output, &rows.json, || table(&rows))
     }
 }
 

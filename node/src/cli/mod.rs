@@ -6,7 +6,7 @@
 
 mod api_key;
 mod authority;
-mod client;
+pub mod client;
 mod cluster;
 mod completions;
 mod configs;
@@ -39,7 +39,7 @@ use clap::{Args, CommandFactory, Parser, Subcommand};
 use crate::config::{ConfigError, ServerArgs};
 use crate::demo::DemoCommand;
 use crate::server;
-pub use client::{Client, typed, typed_all};
+use client::Client;
 pub use failure::Failure;
 use output::Format;
 

@@ -2,20 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use api_model::{CreateJoinToken, JoinTokenBody, NodeRow};
+use api_model::{CreateJoinToken, NodeRow};
 use clap::{Args, Subcommand};
-use serde_json::Value;
 
 use super::Remote;
 use super::authority::{self, AuthorityVerb};
-use super::client::{Client, escaped, typed, typed_all};
+use super::client::{Client, Received};
 use super::failure::Failure;
 use super::output::{self, or_dash};
 use super::recover::{self, RecoverArgs};
 use super::terminal::progress::{ProgressBar, Share};
-
-const NODES: &str = "/lockstep/v1/nodes";
-const TOKENS: &str = "/lockstep/v1/join-tokens";
 
 /// The interval between polls of a draining node.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -102,58 +98,55 @@ impl NodeCommand {
             Verb::Recover(args) => args.run(),
             Verb::Authority { verb } => verb.run(&client, format),
             Verb::List => {
-                let found = client.list(NODES)?;
-                let rows: Vec<NodeRow> = typed_all(&found)?;
-                output::show(format, &Value::Array(found), || table(&rows))
+                let rows = client.nodes()?;
+                output::show(format, &rows.json, || table(&rows))
             }
             Verb::Describe { name } => {
-                let found = client.get(&path(&name))?;
-                let row: NodeRow = typed(&found)?;
-                output::show(format, &found, || description(&row))
+                let row = client.node(&name)?;
+                output::show(format, &row.json, || description(&row))
             }
             Verb::Drain { name, undo, wait } => {
-                let verb = if undo { "undrain" } else { "drain" };
-                let mut found = client.post(&format!("{}:{verb}", path(&name)), &Value::Null)?;
+                let mut found = if undo { client.undrain_node(&name)? } else { client.drain_node(&name)? };
                 if let Some(wait) = wait {
                     found = wait_until_empty(&client, &name, found, *wait)?;
                 }
-                output::print_message(&drain_message(&typed(&found)?, undo));
-                output::show(format, &found, String::new)
+                output::print_message(&drain_message(&found, undo));
+                output::show(format, &found.json, String::new)
             }
             Verb::Remove { name, lost, yes } => {
-                let row: NodeRow = typed(&client.get(&path(&name))?)?;
+                let row = client.node(&name)?;
                 output::confirm(&remove_prompt(&row, lost), yes)?;
-                let removed = client.delete(&format!("{}?lost={lost}", path(&name)))?;
+                let removed = client.remove_node(&name, lost)?;
                 output::print_message(&format!(
                     "Removed node {name} from the fleet. You can delete its data directory."
                 ));
-                output::show(format, &removed, String::new)
+                output::show(format, &removed.json, String::new)
             }
             Verb::Token { expires_in } => {
                 let body = CreateJoinToken { expires_in_seconds: Some(expires_in.as_secs()) };
-                let found = client.post(TOKENS, &body)?;
-                let token: JoinTokenBody = typed(&found)?;
+                let token = client.create_join_token(&body)?;
                 output::print_message(&format!(
                     "The token admits one node and expires at {}. Pass any of these addresses to --join: {}",
                     token.expires_at,
                     token.addresses.join(", ")
                 ));
-                output::show(format, &found, || token.token.clone())
+                output::show(format, &token.json, || token.token.clone())
             }
         }
     }
 }
 
-fn path(name: &str) -> String {
-    format!("{NODES}/{}", escaped(name))
-}
-
 /// Returns the node's resource once the node owns no partition.
-fn wait_until_empty(client: &Client, name: &str, mut node: Value, limit: Duration) -> Result<Value, Failure> {
+fn wait_until_empty(
+    client: &Client,
+    name: &str,
+    mut node: Received<NodeRow>,
+    limit: Duration,
+) -> Result<Received<NodeRow>, Failure> {
     let deadline = Instant::now() + limit;
     let (mut bar, mut total) = (ProgressBar::start(), 0);
     loop {
-        let owned = typed::<NodeRow>(&node)?.assignments;
+        let owned = node.assignments;
         if owned == 0 {
             return Ok(node);
         }
@@ -167,7 +160,7 @@ fn wait_until_empty(client: &Client, name: &str, mut node: Value, limit: Duratio
         let share = Share { done: total - owned as i64, total };
         bar.show(Some(share), &format!("node {name} still owns {owned} mirror partitions"));
         std::thread::sleep(POLL_INTERVAL);
-        node = client.get(&path(name))?;
+        node = client.node(name)?;
     }
 }
 

@@ -2,13 +2,9 @@
 
 use api_model::SecretKeyRow;
 use clap::{Args, Subcommand};
-use serde_json::Value;
 
-use super::client::{typed, typed_all};
 use super::failure::Failure;
 use super::{Remote, output};
-
-const SECRET_KEYS: &str = "/lockstep/v1/secret-keys";
 
 const EXAMPLE: &str = "Examples:\n  lockstep secret-key list\n  lockstep secret-key rotate --yes";
 
@@ -43,15 +39,13 @@ impl SecretKeyCommand {
         let (client, format) = (self.remote.client(), self.remote.output);
         match self.verb {
             Verb::List => {
-                let response = client.list(SECRET_KEYS)?;
-                let rows: Vec<SecretKeyRow> = typed_all(&response)?;
+                let rows = client.secret_keys()?;
                 output::warn(&unreadable(&rows));
-                output::show(format, &Value::Array(response), || table(&rows))
+                output::show(format, &rows.json, || table(&rows))
             }
             Verb::Rotate { yes } => {
                 output::confirm(ROTATE_PROMPT, yes)?;
-                let response = client.post(SECRET_KEYS, &Value::Null)?;
-                let row: SecretKeyRow = typed(&response)?;
+                let row = client.rotate_secret_key()?;
                 output::print_message(&format!(
                     "The new key encrypts {} stored secret(s).",
                     row.secrets.len()
@@ -62,7 +56,7 @@ impl SecretKeyCommand {
                         row.not_known_of.join(", ")
                     ));
                 }
-                output::show(format, &response, || row.key_id.clone())?;
+                output::show(format, &row.json, || row.key_id.clone())?;
                 match row.warnings.first() {
                     None => Ok(()),
                     Some(warning) => Err(Failure::new(warning.clone())

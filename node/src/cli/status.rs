@@ -4,7 +4,7 @@ use api_model::{FleetBody, LinkRow};
 use clap::Args;
 
 use super::Remote;
-use super::client::{typed, typed_all};
+use super::client::Received;
 use super::failure::Failure;
 use super::link::health_counts;
 use super::output::{self, or_unknown};
@@ -18,13 +18,8 @@ pub struct StatusCommand {
 
 impl StatusCommand {
     pub fn run(self) -> Result<(), Failure> {
-        let client = self.remote.client();
-        let mut found = client.get("/lockstep/v1/fleet")?;
-        let fleet: FleetBody = typed(&found)?;
-        let links = client.list("/kafka/v3/clusters/-/links")?;
-        let link_rows: Vec<LinkRow> = typed_all(&links)?;
-        found["link_list"] = links.into();
-        output::show(self.remote.output, &found, || show(&fleet, &link_rows))
+        let Received { body: (fleet, links), json } = self.remote.client().fleet_with_links()?;
+        output::show(self.remote.output, &json, || show(&fleet, &links))
     }
 }
 

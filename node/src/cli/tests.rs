@@ -3,7 +3,6 @@
 use api_model::{AuthorityRow, EventRow, FilledOffsets, LagRow, MirrorRow, TransitionErrorRow};
 use clap::{CommandFactory, Parser};
 
-use super::client::escaped;
 use super::output::{self, Format};
 use super::{Cli, Command, authority, events, link, mirror};
 
@@ -119,11 +118,6 @@ fn every_level_has_help_with_an_example() {
         command.get_subcommands().filter(|c| c.get_name() != "help").for_each(check);
     }
     check(&Cli::command());
-}
-
-#[test]
-fn names_are_escaped_as_one_path_segment() {
-    assert_eq!(escaped("a/../b?c d"), "a%2F..%2Fb%3Fc%20d");
 }
 
 #[test]

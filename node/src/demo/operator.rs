@@ -3,16 +3,14 @@
 use std::time::Duration;
 
 use api_model::states::{MirrorStatus, RaftRole};
-use api_model::{
-    AlterMirrorRow, AlterMirrors, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow,
-};
+use api_model::{AlterMirrorRow, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow};
 use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use super::{NODES, TOPIC};
-use crate::cli::{Client, Failure, typed, typed_all};
+use crate::cli::Failure;
+use crate::cli::client::{ChangeOptions, Client, LinkName, MirrorAction};
 
-const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
 /// Longer than a node waits for other nodes to report the status of their partitions.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
@@ -61,15 +59,13 @@ impl Operator {
         call(move || {
             for (name, servers) in [("east", east), ("west", west)] {
                 let configs = vec![entry("bootstrap.servers", &servers)];
-                client.post(
-                    "/lockstep/v1/clusters",
-                    &CreateCluster { name: name.into(), configs, cluster_id: None },
-                )?;
+                let body = CreateCluster { name: name.into(), configs, cluster_id: None };
+                client.create_cluster(&body, ChangeOptions::default())?;
             }
             let link = CreateLink { source_cluster_id: None, configs: vec![entry("source.cluster", "east")] };
-            client.post("/kafka/v3/clusters/west/links?link_name=east-west", &link)?;
+            client.create_link(&link_name(), &link, false, ChangeOptions::default())?;
             let mirror = CreateMirror { source_topic_name: TOPIC.into(), ..CreateMirror::default() };
-            client.post(&format!("{LINK}/mirrors"), &mirror)
+            client.create_mirror(&link_name(), &mirror)
         })
         .await
         .map(drop)
@@ -104,7 +100,7 @@ impl Operator {
     }
 
     pub async fn get_mirror(&mut self) -> Mirror {
-        self.request_any(|client| typed(&client.get(&format!("{LINK}/mirrors/{TOPIC}"))?)).await
+        self.request_any(|client| Ok(client.mirror(&link_name(), TOPIC)?.body)).await
     }
 
     /// Returns the name of the Raft leader.
@@ -113,7 +109,7 @@ impl Operator {
     }
 
     async fn nodes(&mut self) -> Vec<NodeRow> {
-        let response = self.request_any(|client| typed_all(&client.list("/lockstep/v1/nodes")?)).await;
+        let response = self.request_any(|client| Ok(client.nodes()?.body)).await;
         response.unwrap_or_default()
     }
 
@@ -134,15 +130,18 @@ impl Operator {
     }
 }
 
+fn link_name() -> LinkName {
+    LinkName::new("east-west", "west")
+}
+
 fn request_promotion(client: &Client) -> Result<AlterMirrorRow, Failure> {
-    let names =
-        AlterMirrors { mirror_topic_names: Some(vec![TOPIC.into()]), mirror_topic_name_pattern: None };
-    typed(&client.post(&format!("{LINK}/mirrors:promote"), &names)?["data"][0])
+    let mut rows = client.alter_named_mirrors(&link_name(), MirrorAction::Promote, &[TOPIC.into()], false)?;
+    rows.body.pop().ok_or_else(|| Failure::new("the response has no result for the topic"))
 }
 
 pub async fn is_responding(url: &str) -> bool {
     let client = short_timeout_client(url);
-    call(move || client.get("/lockstep/v1/clusters")).await.is_ok()
+    call(move || client.clusters()).await.is_ok()
 }
 
 fn short_timeout_client(url: &str) -> Client {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use api_model::{
+    AlterConfigs, ConfigChange, ConfigEntry, ConfigOperation, CreateCluster, CreateLink, CreateMirror,
+    UpdateCluster,
+};
 
-use super::fleet::CLUSTERS;
-use super::model::LinkName;
 use super::plan::{REPLICATION_FACTOR, SOURCE_TOPIC};
-use super::step::{Object, Step, Verb};
-use crate::cli::client::{Client, escaped, typed};
+use super::step::{Change, Object, Step, Verb};
+use crate::cli::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction, MirrorDeletion};
 use crate::cli::failure::Failure;
 use crate::cli::{output, protection};
 
@@ -47,77 +48,119 @@ pub fn run(steps: &[Step], dry_run: bool, send: impl Fn(&Step) -> Result<(), Fai
 }
 
 pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
-    let query = format!("validate_only={dry_run}");
-    let entries: Vec<Value> = step
-        .changes
-        .iter()
-        .map(|change| match &change.to {
-            Some(value) => json!({ "name": change.name, "value": value }),
-            None => json!({ "name": change.name, "operation": "DELETE" }),
-        })
-        .collect();
-    let response = match (&step.object, step.verb) {
+    let options = ChangeOptions { dry_run, no_validate: false };
+    let warnings = match (&step.object, step.verb) {
         (Object::Cluster(name), Verb::Create) => {
-            client.post(&format!("{CLUSTERS}?{query}"), &json!({ "name": name, "configs": entries }))
+            let body = CreateCluster { name: name.clone(), configs: entries(step), cluster_id: None };
+            client.create_cluster(&body, options)?.body.warnings
         }
-        (Object::Cluster(name), Verb::Delete) => {
-            client.delete(&format!("{CLUSTERS}/{}?{query}", escaped(name)))
-        }
+        (Object::Cluster(name), Verb::Delete) => client.delete_cluster(name, dry_run)?.body.warnings,
         (Object::Cluster(name), _) => {
-            client.patch(&format!("{CLUSTERS}/{}?{query}", escaped(name)), &json!({ "configs": entries }))
+            client.update_cluster(name, &UpdateCluster { configs: changes(step) }, options)?.body.warnings
         }
         (Object::Link(link), Verb::Create) => {
-            let (cluster, name) = (escaped(&link.destination), escaped(&link.name));
-            let half = if step.is_half { "&half=true" } else { "" };
-            let path = format!("/kafka/v3/clusters/{cluster}/links?link_name={name}&{query}{half}");
-            client.post(&path, &json!({ "configs": entries }))
+            let body = CreateLink { source_cluster_id: None, configs: entries(step) };
+            client.create_link(link, &body, step.is_half, options)?.body.warnings
         }
-        (Object::Link(link), Verb::Delete) => client.delete(&format!("{}?{query}", link.path())),
+        (Object::Link(link), Verb::Delete) => {
+            client.delete_link(link, LinkDeletion::RequireStopped, dry_run)?.body.warnings
+        }
         (Object::Link(link), _) => {
-            client.put(&format!("{}/configs:alter?{query}", link.path()), &json!({ "data": entries }))
+            client.alter_link_configs(link, &AlterConfigs { data: changes(step) }, options)?.body.warnings
         }
-        (Object::Mirror(link, topic), Verb::Create) => create_mirror(client, (link, topic), entries, dry_run),
-        (Object::Mirror(link, topic), Verb::Delete) => {
-            client.delete(&format!("{}/mirrors/{}?{query}", link.path(), escaped(topic)))
+        (Object::Mirror(link, topic), _) => return send_mirror(client, step, link, topic, dry_run),
+    };
+    warn(step, &warnings);
+    Ok(())
+}
+
+fn send_mirror(
+    client: &Client,
+    step: &Step,
+    link: &LinkName,
+    topic: &str,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let action = match step.verb {
+        Verb::Create => return create_mirror(client, step, link, topic, dry_run),
+        Verb::Update => return Err(Failure::new("a mirror's settings cannot be changed")),
+        Verb::Delete => {
+            let deleted = client.delete_mirror(link, topic, MirrorDeletion::default(), dry_run)?.body;
+            warn(step, &[deleted.mirror.warnings, deleted.mirror.weaker_guarantees].concat());
+            return deleted.error_message.map_or(Ok(()), |message| Err(Failure::new(message)));
         }
-        (Object::Mirror(link, topic), verb) => {
-            let path = format!("{}/mirrors:{}?{query}", link.path(), verb.name());
-            client.post(&path, &json!({ "mirror_topic_names": [topic] })).map(|page| page["data"][0].clone())
-        }
-    }?;
-    let lists = ["warnings", "weaker_guarantees"].map(|field| response[field].as_array());
-    for warning in lists.into_iter().flatten().flatten().filter_map(Value::as_str) {
-        output::warn(&[format!("{}: {warning}", step.object)]);
-    }
+        Verb::Pause => MirrorAction::Pause,
+        Verb::Resume => MirrorAction::Resume,
+        Verb::Promote => MirrorAction::Promote,
+        Verb::Failover => MirrorAction::Failover,
+    };
+    let row = client
+        .alter_named_mirrors(link, action, &[topic.to_owned()], dry_run)?
+        .body
+        .pop()
+        .unwrap_or_default();
+    warn(step, &row.warnings);
     // Only the dry run of a stop is assessed.
-    if step.verb.is_stop() && response["protection"].is_object() {
+    if step.verb.is_stop() && row.protection.is_some() {
         output::print_message(&format!("{step}:"));
-        protection::print(Some(&typed(&response["protection"])?));
+        protection::print(row.protection.as_ref());
     }
-    response["error_message"].as_str().map_or(Ok(()), |message| Err(Failure::new(message)))
+    row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
 }
 
 fn create_mirror(
     client: &Client,
-    (link, topic): (&LinkName, &str),
-    mut configs: Vec<Value>,
+    step: &Step,
+    link: &LinkName,
+    topic: &str,
     dry_run: bool,
-) -> Result<Value, Failure> {
+) -> Result<(), Failure> {
+    let mut configs = entries(step);
     let mut take = |name: &str| {
-        let index = configs.iter().position(|entry| entry["name"] == name)?;
-        configs.remove(index)["value"].as_str().map(str::to_owned)
+        let index = configs.iter().position(|entry| entry.name == name)?;
+        Some(configs.remove(index).value)
     };
-    let source = take(SOURCE_TOPIC).unwrap_or_else(|| topic.to_owned());
-    let factor = take(REPLICATION_FACTOR).and_then(|factor| factor.parse::<i16>().ok());
-    let body = json!({ "source_topic_name": source, "mirror_topic_name": topic, "replication_factor": factor, "configs": configs });
-    let path = format!("{}/mirrors", link.path());
-    let plan = client.post(&format!("{path}?validate_only=true"), &body)?;
+    let body = CreateMirror {
+        source_topic_name: take(SOURCE_TOPIC).unwrap_or_else(|| topic.to_owned()),
+        mirror_topic_name: Some(topic.to_owned()),
+        replication_factor: take(REPLICATION_FACTOR).and_then(|factor| factor.parse().ok()),
+        configs,
+        adopt: false,
+    };
+    let plan = client.plan_mirror(link, &body)?.body;
     // The topic may be a mirror that has stopped, and that the fleet no longer lists.
-    if plan["adopts_existing"] == true {
+    if plan.adopts_existing {
         return Err(Failure::new(
             "the topic already exists, and apply never takes over a topic; run 'lockstep mirror create' once, or set \
              the mirror's state to stopped",
         ));
     }
-    if dry_run { Ok(plan) } else { client.post(&path, &body) }
+    let warnings = if dry_run {
+        [plan.warnings, plan.weaker_guarantees]
+    } else {
+        let created = client.create_mirror(link, &body)?.body;
+        [created.warnings, created.weaker_guarantees]
+    };
+    warn(step, &warnings.concat());
+    Ok(())
+}
+
+fn entries(step: &Step) -> Vec<ConfigEntry> {
+    let entry = |change: &Change| Some(ConfigEntry { name: change.name.clone(), value: change.to.clone()? });
+    step.changes.iter().filter_map(entry).collect()
+}
+
+fn changes(step: &Step) -> Vec<ConfigChange> {
+    let change = |change: &Change| ConfigChange {
+        name: change.name.clone(),
+        value: change.to.clone(),
+        operation: if change.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete },
+    };
+    step.changes.iter().map(change).collect()
+}
+
+fn warn(step: &Step, warnings: &[String]) {
+    for warning in warnings {
+        output::warn(&[format!("{}: {warning}", step.object)]);
+    }
 }

@@ -1,32 +1,30 @@
 //! Reads the clusters, links and mirrors of the fleet, and writes them as a document.
 
 use api_model::states::{ConfigSource, MirrorStatus};
-use api_model::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
+use api_model::{ConfigEntry, MirrorRow};
 
 use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState, Values, Variables};
-use super::model::{Configs, Link, LinkName, Mirror, State};
+use super::model::{Configs, Link, Mirror, State};
 use crate::api::keys::SOURCE_CLUSTER;
 use crate::api::secrets::HIDDEN;
-use crate::cli::client::{Client, typed_all};
+use crate::cli::client::{Client, LinkName};
 use crate::cli::failure::Failure;
-
-pub const CLUSTERS: &str = "/lockstep/v1/clusters";
 
 pub fn read(client: &Client) -> Result<State, Failure> {
     let mut state = State::default();
-    for row in typed_all::<ClusterRow>(&client.list(CLUSTERS)?)? {
+    for row in client.clusters()?.body {
         state.clusters.insert(row.name, to_map(row.configs));
     }
-    for row in typed_all::<LinkRow>(&client.list("/kafka/v3/clusters/-/links")?)? {
+    for row in client.links(None)?.body {
         let name = LinkName { name: row.link_name, destination: row.destination_cluster };
-        let configs = typed_all::<LinkConfigRow>(&client.list(&format!("{}/configs", name.path()))?)?;
+        let configs = client.link_configs(&name)?.body;
         let configs = configs
             .into_iter()
             .filter(|row| row.source != ConfigSource::DefaultConfig && row.name != SOURCE_CLUSTER);
         let configs = configs.map(|row| (row.name, row.value)).collect();
         let cluster_ids = Some((row.source_cluster_id, row.destination_cluster_id));
         let mut link = Link { source: row.source_cluster, cluster_ids, configs, ..Link::default() };
-        for row in typed_all::<MirrorRow>(&client.list(&format!("{}/mirrors", name.path()))?)? {
+        for row in client.mirrors(&name, None)?.body {
             link.mirrors.insert(row.mirror_topic_name.clone(), mirror(row));
         }
         state.links.insert(name, link);

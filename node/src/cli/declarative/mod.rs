@@ -84,7 +84,6 @@ impl ApplyCommand {
         let outcomes = execute::run(&steps, self.dry_run, |step| execute::send(&client, step, self.dry_run));
         let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
         for (step, outcome) in steps.iter().zip(outcomes) {
-            let mut row = step.to_json();
             let (result, error) = match outcome {
                 Outcome::Done => (if self.dry_run { "valid" } else { "applied" }, None),
                 Outcome::Skipped => ("skipped", None),
@@ -98,8 +97,7 @@ impl ApplyCommand {
                     step.verb.name()
                 ));
             }
-            (row["result"], row["error"]) = (json!(result), json!(error));
-            rows.push(row);
+            rows.push(step.to_json(result, error));
         }
         let data = json!({ "dry_run": self.dry_run, "changes": rows, "notes": notes });
         output::show(self.remote.output, &data, String::new)?;

@@ -1,7 +1,6 @@
 //! Clusters, links and mirrors in the form in which `apply` compares a file with the fleet.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use actors::config::link_keys::AUTO_CREATE_FILTERS;
 use actors::sync::filters::Filters;
@@ -9,7 +8,7 @@ use catalog::Link as StoredLink;
 
 use super::file::MirrorState;
 use crate::api::keys;
-use crate::cli::client::escaped;
+use crate::cli::client::LinkName;
 
 pub type Configs = BTreeMap<String, String>;
 
@@ -21,12 +20,6 @@ pub const UNSET: &str = "env:UNSET_IN_APPLY_";
 pub struct State {
     pub clusters: BTreeMap<String, Configs>,
     pub links: BTreeMap<LinkName, Link>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LinkName {
-    pub name: String,
-    pub destination: String,
 }
 
 #[derive(Clone, Default)]
@@ -49,18 +42,6 @@ pub struct Mirror {
     pub state: Option<MirrorState>,
     /// The status from a newer node, if this version does not know it. `state` is then `None`.
     pub unknown_status: Option<String>,
-}
-
-impl fmt::Display for LinkName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "link '{}' on '{}'", self.name, self.destination)
-    }
-}
-
-impl LinkName {
-    pub fn path(&self) -> String {
-        format!("/kafka/v3/clusters/{}/links/{}", escaped(&self.destination), escaped(&self.name))
-    }
 }
 
 impl Link {

@@ -7,10 +7,11 @@ use actors::config::link_keys::{
 };
 
 use super::file::{MirrorState, written};
-use super::model::{Configs, Link, LinkName, Mirror, State, UNSET};
+use super::model::{Configs, Link, Mirror, State, UNSET};
 use super::step::{Change, Object, Step, Verb};
 use crate::api::keys::{SOURCE_CLUSTER, is_bidirectional};
 use crate::api::secrets::{HIDDEN, redact};
+use crate::cli::client::LinkName;
 
 /// The names under which a mirror's step holds the fields that are no configs.
 pub const SOURCE_TOPIC: &str = "topic";

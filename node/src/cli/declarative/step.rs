@@ -5,8 +5,8 @@ use std::fmt;
 use api_model::text::printable;
 use serde_json::{Value, json};
 
-use super::model::LinkName;
 use crate::api::secrets::redact;
+use crate::cli::client::LinkName;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object {
@@ -66,7 +66,7 @@ impl Verb {
         matches!(self, Self::Promote | Self::Failover)
     }
 
-    /// Returns the verb's name. For a change of a mirror's state, that is also the name in the API's path.
+    /// Returns the verb's name. For a change of a mirror's state, that is also the name of the command.
     pub fn name(self) -> &'static str {
         match self {
             Self::Create => "create",
@@ -105,7 +105,7 @@ impl Step {
         text
     }
 
-    pub fn to_json(&self) -> Value {
+    pub fn to_json(&self, result: &str, error: Option<String>) -> Value {
         let (kind, cluster, link, topic) = match &self.object {
             Object::Cluster(name) => ("cluster", name, None, None),
             Object::Link(link) => ("link", &link.destination, Some(&link.name), None),
@@ -116,6 +116,9 @@ impl Step {
             json!({ "name": change.name, "from": from, "to": to })
         };
         let values: Vec<Value> = self.changes.iter().map(change).collect();
-        json!({ "action": self.verb.name(), "kind": kind, "cluster": cluster, "link": link, "topic": topic, "values": values })
+        json!({
+            "action": self.verb.name(), "kind": kind, "cluster": cluster, "link": link, "topic": topic,
+            "values": values, "result": result, "error": error,
+        })
     }
 }

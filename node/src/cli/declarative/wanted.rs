@@ -5,8 +5,9 @@ use api_model::{ConfigEntry, names};
 use serde_json::Value;
 
 use super::file::{Document, FROM_ENV, LinkSpec, Values};
-use super::model::{Link, LinkName, Mirror, State, UNSET};
+use super::model::{Link, Mirror, State, UNSET};
 use crate::api::{keys, secrets};
+use crate::cli::client::LinkName;
 
 pub struct Reader<'a> {
     /// Reads a variable of this command's environment.

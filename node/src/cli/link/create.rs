@@ -3,15 +3,15 @@
 use actors::config::cluster_keys::{
     BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_MECHANISM, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
 };
-use api_model::{CreateLink, LinkRow};
+use api_model::CreateLink;
 use clap::Args;
 use kafka::config::secret::is_reference;
 
-use super::{deletes_acls_prompt, deletes_foreign_acls, links_path, source};
+use super::{deletes_acls_prompt, deletes_foreign_acls, source};
 use crate::api::keys::lookup::Owner;
 use crate::api::keys::{self, SOURCE_CLUSTER};
 use crate::cli::Remote;
-use crate::cli::client::{Client, escaped, typed};
+use crate::cli::client::{ChangeOptions, Client, LinkName};
 use crate::cli::configs::{Input, Target, secret_warning};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, print_message};
@@ -74,20 +74,15 @@ impl Create {
         if !self.dry_run && deletes_foreign_acls(configs) {
             output::confirm(&deletes_acls_prompt(&self.destination), self.yes)?;
         }
-        let path = format!(
-            "{}?link_name={}&validate_only={}&validate_link={}",
-            links_path(&self.destination),
-            escaped(&self.name),
-            self.dry_run,
-            !self.no_validate
-        );
-        let created = client.post(&path, &body).map_err(|failure| input.explain(failure))?;
-        let row: LinkRow = typed(&created)?;
+        let link = LinkName::new(&self.name, &self.destination);
+        let options = ChangeOptions { dry_run: self.dry_run, no_validate: self.no_validate };
+        let row =
+            client.create_link(&link, &body, false, options).map_err(|failure| input.explain(failure))?;
         input.warn(&row.warnings);
         let action = if self.dry_run { "Would create" } else { "Created" };
         let (name, to) = (&row.link_name, &row.destination_cluster);
         print_message(&format!("{action} link '{name}' from {} to {to}.", source(&row)));
-        output::show(remote.output, &created, String::new)
+        output::show(remote.output, &row.json, String::new)
     }
 
     /// Combines the flags with `--config`. A flag overrides the same key in a file.

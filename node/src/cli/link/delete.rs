@@ -7,7 +7,8 @@ use api_model::states::MirrorStatus;
 use api_model::{LinkRow, MirrorRow};
 use clap::Args;
 
-use super::{Client, Failure, Remote, Scope, find, output, print_message, typed, typed_all};
+use super::{Client, Failure, Remote, Scope, find, output, print_message};
+use crate::cli::client::{LinkDeletion, LinkName};
 use crate::cli::mirror::stop;
 
 /// The time to wait for the failovers. A failover takes seconds if the destination is reachable.
@@ -38,59 +39,66 @@ pub struct Delete {
 impl Delete {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         let Self { name, scope, failover_mirrors, abandon_mirrors, yes, dry_run } = self;
-        let path = find(client, &name, &scope)?;
+        let link = find(client, &name, &scope)?;
         if abandon_mirrors {
-            return abandon(remote, client, &path, yes, dry_run);
+            return abandon(remote, client, &link, yes, dry_run);
         }
+        let deletion =
+            if failover_mirrors { LinkDeletion::FailOverMirrors } else { LinkDeletion::RequireStopped };
         if failover_mirrors && !dry_run {
             // The node refuses if the failovers could never finish.
-            client.delete(&format!("{path}?validate_only=true&force=true"))?;
+            client.delete_link(&link, deletion, true)?;
         }
         let rows: Vec<MirrorRow> = match failover_mirrors {
-            true => typed_all(&client.list(&format!("{path}/mirrors"))?)?,
+            true => client.mirrors(&link, None)?.body,
             false => vec![],
         };
         let not_stopped: Vec<&MirrorRow> =
             rows.iter().filter(|row| row.mirror_status != MirrorStatus::Stopped).collect();
         if !not_stopped.is_empty() {
-            crate::cli::protection::print(typed::<LinkRow>(&client.get(&path)?)?.protection.as_ref());
+            crate::cli::protection::print(client.link(&link)?.protection.as_ref());
         }
         if dry_run {
-            let query = format!("validate_only=true&force={failover_mirrors}");
-            let found = client.delete(&format!("{path}?{query}"))?;
+            let found = client.delete_link(&link, deletion, true)?;
             not_stopped.iter().for_each(|row| print_message(&format!("Would {}.", planned_action(row))));
             print_message(&format!("Would delete link '{name}'."));
-            return output::show(remote.output, &found, String::new);
+            return output::show(remote.output, &found.json, String::new);
         }
         if !yes {
-            let link: LinkRow = typed(&client.get(&path)?)?;
-            output::confirm(&prompt(&name, &link.destination_cluster, &not_stopped), yes)?;
+            let row = client.link(&link)?;
+            output::confirm(&prompt(&name, &row.destination_cluster, &not_stopped), yes)?;
         }
         if !not_stopped.is_empty() {
             let topics =
                 not_stopped.iter().filter(|row| is_set_up(row)).map(|row| row.mirror_topic_name.clone());
-            stop::fail_over(client, &format!("{path}/mirrors"), topics.collect(), STOP_LIMIT)?;
+            stop::fail_over(client, &link, topics.collect(), STOP_LIMIT)?;
         }
-        // Pass `force` even if all topics are STOPPED, because a new mirror topic may have been created in
+        // Ask for failovers even if all topics are STOPPED, because a new mirror topic may have been created in
         // the meantime.
-        let found = client.delete(&format!("{path}?force={failover_mirrors}"))?;
+        let found = client.delete_link(&link, deletion, false)?;
         print_message(&format!("Deleted link '{name}'."));
-        output::show(remote.output, &found, String::new)
+        output::show(remote.output, &found.json, String::new)
     }
 }
 
-fn abandon(remote: &Remote, client: &Client, path: &str, yes: bool, dry_run: bool) -> Result<(), Failure> {
-    let mut found = client.delete(&format!("{path}?abandon=true&validate_only=true"))?;
-    let LinkRow { link_name, destination_cluster, topic_names, .. } = typed(&found)?;
+fn abandon(
+    remote: &Remote,
+    client: &Client,
+    link: &LinkName,
+    yes: bool,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let mut found = client.delete_link(link, LinkDeletion::AbandonMirrors, true)?;
+    let LinkRow { link_name, destination_cluster, topic_names, .. } = &found.body;
     let what =
         format!("link '{link_name}' to cluster '{destination_cluster}' with {} mirror(s)", topic_names.len());
     if !dry_run {
         let effect = "Nothing is failed over. If the cluster returns, its topics have the configs and ACLs of mirrors.";
         output::confirm(&format!("Delete {what}? {effect}"), yes)?;
-        found = client.delete(&format!("{path}?abandon=true"))?;
+        found = client.delete_link(link, LinkDeletion::AbandonMirrors, false)?;
     }
     print_message(&format!("{} {what}.", if dry_run { "Would delete" } else { "Deleted" }));
-    output::show(remote.output, &found, String::new)
+    output::show(remote.output, &found.json, String::new)
 }
 
 /// Returns true if the mirror is set up and can be failed over. The node decides what happens to the other

@@ -8,11 +8,10 @@ mod sync_offsets;
 use std::collections::BTreeMap;
 
 use api_model::states::{ConfigSource, LinkError};
-use api_model::{AlterConfigs, AlteredConfigs, LinkConfigRow, LinkRow, TaskRow};
+use api_model::{AlterConfigs, LinkConfigRow, LinkRow, TaskRow};
 use clap::{Args, Subcommand};
-use serde_json::Value;
 
-use super::client::{Client, escaped, typed, typed_all};
+use super::client::{ChangeOptions, Client, LinkName, Received};
 use super::configs::Changes;
 use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
@@ -154,24 +153,19 @@ struct Update {
     dry_run: bool,
 }
 
-/// Returns the API path of the links whose destination is `cluster`.
-fn links_path(cluster: &str) -> String {
-    format!("/kafka/v3/clusters/{}/links", escaped(cluster))
-}
-
-/// Returns the API path of the link called `name`. Without a cluster in `scope`, exactly one link must have
+/// Returns the link called `name`. Without a cluster in `scope`, exactly one link must have
 /// that name.
-pub fn find(client: &Client, name: &str, scope: &Scope) -> Result<String, Failure> {
+pub fn find(client: &Client, name: &str, scope: &Scope) -> Result<LinkName, Failure> {
     if let Some(cluster) = scope.cluster() {
-        return Ok(format!("{}/{}", links_path(cluster), escaped(name)));
+        return Ok(LinkName::new(name, cluster));
     }
-    let links: Vec<LinkRow> = typed_all(&client.list(&links_path("-"))?)?;
+    let links = client.links(None)?;
     let found: Vec<&str> =
         links.iter().filter(|l| l.link_name == name).map(|l| l.destination_cluster.as_str()).collect();
     match found.as_slice() {
         [] => Err(Failure::new(format!("link '{name}' does not exist"))
             .hint("run 'lockstep link list' to see the existing links")),
-        [cluster] => Ok(format!("{}/{}", links_path(cluster), escaped(name))),
+        [cluster] => Ok(LinkName::new(name, cluster)),
         several => Err(Failure::usage(format!(
             "link '{name}' is ambiguous: it exists on clusters {}; select one with --cluster",
             several.join(", ")
@@ -186,23 +180,20 @@ impl LinkCommand {
         match verb {
             Verb::Create(create) => create.run(&remote, &client),
             Verb::List { scope, include_topics } => {
-                let found = client.list(&links_path(scope.cluster().unwrap_or("-")))?;
-                let rows: Vec<LinkRow> = typed_all(&found)?;
-                output::show(remote.output, &found.into(), || list(&rows, include_topics))
+                let rows = client.links(scope.cluster())?;
+                output::show(remote.output, &rows.json, || list(&rows, include_topics))
             }
             Verb::Describe { name, scope } => describe(&remote, &client, &name, &scope),
             Verb::Update(update) | Verb::Configuration { verb: ConfigurationVerb::Update(update) } => {
                 update.run(&remote, &client)
             }
             Verb::Configuration { verb: ConfigurationVerb::List { name, scope } } => {
-                let found = client.list(&format!("{}/configs", find(&client, &name, &scope)?))?;
-                let rows: Vec<LinkConfigRow> = typed_all(&found)?;
-                output::show(remote.output, &found.into(), || config_table(&rows))
+                let rows = client.link_configs(&find(&client, &name, &scope)?)?;
+                output::show(remote.output, &rows.json, || config_table(&rows))
             }
             Verb::Task { verb: TaskVerb::List { name, scope } } => {
-                let found = client.get(&format!("{}?include_tasks=true", find(&client, &name, &scope)?))?;
-                let row: LinkRow = typed(&found)?;
-                output::show(remote.output, &found["tasks"], || task_table(&row.tasks))
+                let rows = client.link_tasks(&find(&client, &name, &scope)?)?;
+                output::show(remote.output, &rows.json, || task_table(&rows))
             }
             Verb::SyncOffsets(sync) => sync.run(&remote, &client),
             Verb::Pause(pause) => pause.run(&remote, &client, true),
@@ -217,14 +208,12 @@ impl Update {
         let input = self.changes.read(Owner::Link)?;
         let body = AlterConfigs { data: self.changes.to_request(&input)? };
         let link = find(client, &self.name, &self.scope)?;
-        let path = |dry_run: bool| {
-            let validate_link = !self.no_validate;
-            format!("{link}/configs:alter?validate_only={dry_run}&validate_link={validate_link}")
+        let put = |dry_run: bool| {
+            let options = ChangeOptions { dry_run, no_validate: self.no_validate };
+            client.alter_link_configs(&link, &body, options).map_err(|failure| input.explain(failure))
         };
-        let put = |dry_run: bool| client.put(&path(dry_run), &body).map_err(|failure| input.explain(failure));
         if !self.dry_run && body.data.iter().any(|change| ACL_SYNC.contains(&&*change.name)) {
-            let found = client.list(&format!("{link}/configs"))?;
-            let rows: Vec<LinkConfigRow> = typed_all(&found)?;
+            let rows = client.link_configs(&link)?;
             let current = || rows.iter().map(|row| (row.name.clone(), row.value.clone()));
             // A deleted key returns to its default, and the defaults delete no ACLs.
             let changes = body
@@ -232,18 +221,17 @@ impl Update {
                 .iter()
                 .map(|change| (change.name.clone(), change.value.clone().unwrap_or_default()));
             if !deletes_foreign_acls(current()) && deletes_foreign_acls(current().chain(changes)) {
-                let preview: AlteredConfigs = typed(&put(true)?)?;
+                let preview = put(true)?;
                 input.warn(&preview.warnings);
-                let row: LinkRow = typed(&client.get(&link)?)?;
+                let row = client.link(&link)?;
                 output::confirm(&deletes_acls_prompt(&row.destination_cluster), self.yes)?;
             }
         }
-        let found = put(self.dry_run)?;
-        let altered: AlteredConfigs = typed(&found)?;
+        let Received { body: altered, json } = put(self.dry_run)?;
         input.warn(&altered.warnings);
         let action = if self.dry_run { "Would update" } else { "Updated" };
         print_message(&format!("{action} the configuration of link '{}'.", self.name));
-        output::show(remote.output, &found["data"], || {
+        output::show(remote.output, &json, || {
             let rows: Vec<LinkConfigRow> = altered.data.into_iter().map(|row| row.body).collect();
             if rows.is_empty() { String::new() } else { config_table(&rows) }
         })
@@ -312,13 +300,9 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
 }
 
 fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Result<(), Failure> {
-    let path = find(client, name, scope)?;
-    let mut found = client.get(&path)?;
-    let row: LinkRow = typed(&found)?;
-    let configs = client.list(&format!("{path}/configs"))?;
-    let config_rows: Vec<LinkConfigRow> = typed_all(&configs)?;
-    found["configs"] = Value::Array(configs);
-    output::show(remote.output, &found, || {
+    let Received { body: (row, config_rows), json } =
+        client.link_with_configs(&find(client, name, scope)?)?;
+    output::show(remote.output, &json, || {
         let counts = row.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
         let counts: Vec<String> = counts.collect();
         let mut fields = super::protection::fields(row.protection.as_ref());

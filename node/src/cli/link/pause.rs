@@ -4,7 +4,7 @@ use api_model::{AlterConfigs, ConfigChange, ConfigOperation};
 use clap::Args;
 
 use super::find;
-use crate::cli::client::Client;
+use crate::cli::client::{ChangeOptions, Client};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, print_message};
 use crate::cli::{Remote, Scope};
@@ -28,8 +28,8 @@ impl Pause {
         };
         let change = ConfigChange { name: catalog::Link::PAUSED_KEY.to_owned(), value, operation };
         let link = find(client, &self.name, &self.scope)?;
-        let path = format!("{link}/configs:alter?validate_only={}", self.dry_run);
-        let found = client.put(&path, &AlterConfigs { data: vec![change] })?;
+        let options = ChangeOptions { dry_run: self.dry_run, no_validate: false };
+        let altered = client.alter_link_configs(&link, &AlterConfigs { data: vec![change] }, options)?;
         let action = match (self.dry_run, paused) {
             (false, true) => "Paused",
             (false, false) => "Resumed",
@@ -37,6 +37,6 @@ impl Pause {
             (true, false) => "Would resume",
         };
         print_message(&format!("{action} link '{}'.", self.name));
-        output::show(remote.output, &found["data"], String::new)
+        output::show(remote.output, &altered.json, String::new)
     }
 }

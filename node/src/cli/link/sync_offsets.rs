@@ -12,7 +12,7 @@ use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use clap::Args;
 use serde_json::json;
 
-use super::{Client, Failure, Remote, Scope, find, output, print_message, typed};
+use super::{Client, Failure, Remote, Scope, find, output, print_message};
 use crate::cli::terminal::progress::{ProgressBar, Share};
 
 /// The time to wait. It covers several sync rounds, because the link reads the destination's committed
@@ -35,10 +35,9 @@ pub struct SyncOffsets {
 impl SyncOffsets {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         let Self { name, scope, reset } = self;
-        let link = find(client, &name, &scope)?.replacen("/kafka/v3/", "/lockstep/v1/", 1);
-        let offsets = format!("{link}/consumer-offsets");
+        let link = find(client, &name, &scope)?;
         if let Some(group) = reset {
-            client.post(&format!("{offsets}:reset"), &ResetGroup { consumer_group_id: group.clone() })?;
+            client.reset_group(&link, &ResetGroup { consumer_group_id: group.clone() })?;
             let group = printable(&group);
             print_message(&format!("Reset group '{group}'. Its offsets are synced from the source again."));
         }
@@ -47,7 +46,7 @@ impl SyncOffsets {
         let mut metadata = MetadataWaits::default();
         let (mut bar, mut total) = (ProgressBar::start(), 0);
         let status = loop {
-            let mut reported: GroupOffsets = typed(&client.get(&offsets)?)?;
+            let mut reported = client.group_offsets(&link)?.body;
             metadata.update(&reported.out_of_step);
             reported.out_of_step.retain(|row| !targets.is_reached(row) || metadata.contains(row));
             let is_settled = reported.errors.is_empty() && reported.out_of_step.iter().all(stays);

@@ -7,7 +7,7 @@ use clap::Args;
 
 use super::{LinkArgs, first_copy};
 use crate::cli::Remote;
-use crate::cli::client::{Client, escaped, typed};
+use crate::cli::client::{Client, Received};
 use crate::cli::configs::{Input, Target};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, print_message};
@@ -48,8 +48,7 @@ pub struct Create {
 
 impl Create {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let mirrors = self.of.path(client)?;
-        let path = |dry_run: bool| format!("{mirrors}?validate_only={dry_run}");
+        let link = self.of.find(client)?;
         let input = Input::read(&self.config, Target::MirrorTopic)?;
         let body = CreateMirror {
             mirror_topic_name: self.source_topic.is_some().then(|| self.topic.clone()),
@@ -58,14 +57,12 @@ impl Create {
             configs: input.entries()?,
             adopt: self.adopt,
         };
-        let post =
-            |dry_run: bool| client.post(&path(dry_run), &body).map_err(|failure| input.explain(failure));
+        let explain = |failure| input.explain(failure);
         let (mut adoption, mut partitions) = (None, Vec::new());
         if self.dry_run || self.adopt || !self.yes || self.wait.is_some() {
-            let planned = post(true)?;
-            let plan: MirrorPlanBody = typed(&planned)?;
+            let Received { body: plan, json } = client.plan_mirror(&link, &body).map_err(explain)?;
             if self.dry_run {
-                return output::show(remote.output, &planned, || show_plan(&plan));
+                return output::show(remote.output, &json, || show_plan(&plan));
             }
             if plan.offsets_to_fill > CONFIRM_FILL_ABOVE {
                 output::confirm(
@@ -87,13 +84,12 @@ impl Create {
                 self.yes,
             )?;
         }
-        let created = post(false)?;
-        let name = created["mirror_topic_name"].as_str().unwrap_or(&self.topic);
+        let created = client.create_mirror(&link, &body).map_err(explain)?;
+        let name = &created.mirror_topic_name;
         print_message(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
-        for list in ["weaker_guarantees", "warnings"].iter().filter_map(|field| created.get(field)) {
-            output::warn(&typed::<Vec<String>>(list)?);
-        }
-        if let Some(advice) = created["estimated_gaps"]["advice"].as_str() {
+        output::warn(&created.weaker_guarantees);
+        output::warn(&created.warnings);
+        if let Some(advice) = created.estimated_gaps.as_ref().and_then(|gaps| gaps.advice.as_ref()) {
             print_message(advice);
         }
         if let Some(adoption) = adoption {
@@ -103,9 +99,9 @@ impl Create {
                 to_compare(adoption)
             ));
         }
-        output::show(remote.output, &created, String::new)?;
+        output::show(remote.output, &created.json, String::new)?;
         let Some(limit) = self.wait else { return Ok(()) };
-        first_copy::wait(client, &format!("{mirrors}/{}", escaped(name)), name, &partitions, limit)
+        first_copy::wait(client, &link, name, &partitions, limit)
     }
 }
 

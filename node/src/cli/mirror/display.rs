@@ -6,7 +6,7 @@ use api_model::states::{GapFillMethod, Health, MirrorTopicError};
 use api_model::{FilledOffsets, LagRow, MirrorRow};
 
 use super::{Scope, link, watch};
-use crate::cli::client::{Client, escaped, typed_all};
+use crate::cli::client::{ALL, Client, LinkName};
 use crate::cli::failure::Failure;
 use crate::cli::hints::{SETUP_FAILED_HINT, recovery_hint};
 use crate::cli::output::{self, or_dash, or_unknown};
@@ -20,20 +20,16 @@ pub fn list(
     scope: &Scope,
     interval: Option<Duration>,
 ) -> Result<(), Failure> {
-    let path = match link {
+    let link = match link {
         Some(name) => link::find(client, name, scope)?,
-        None => {
-            format!("/kafka/v3/clusters/{}/links/-", escaped(scope.cluster().unwrap_or("-")))
-        }
+        None => LinkName::new(ALL, scope.cluster().unwrap_or(ALL)),
     };
-    let filter = status.map(|status| format!("?mirror_status={}", escaped(status)));
-    let path = format!("{path}/mirrors{}", filter.unwrap_or_default());
+    let list = || client.mirrors(&link, status);
     if let Some(interval) = interval {
-        return watch::run(client, &path, remote.output, interval);
+        return watch::run(list, remote.output, interval);
     }
-    let found = client.list(&path)?;
-    let rows: Vec<MirrorRow> = typed_all(&found)?;
-    output::show(remote.output, &found.into(), || table(&rows))
+    let rows = list()?;
+    output::show(remote.output, &rows.json, || table(&rows))
 }
 
 pub fn table(rows: &[MirrorRow]) -> String {

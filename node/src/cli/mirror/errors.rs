@@ -3,7 +3,7 @@
 use api_model::TransitionErrorRow;
 use clap::Subcommand;
 
-use super::{Client, Failure, LinkArgs, MirrorRow, Remote, output, typed};
+use super::{Client, Failure, LinkArgs, Remote, output};
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
@@ -20,12 +20,8 @@ pub enum Verb {
 impl Verb {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         let Self::List { topic, of } = self;
-        let path = of.topic_path(client, &topic)?;
-        let found = client.get(&format!("{path}?include_state_transition_errors=true"))?;
-        let row: MirrorRow = typed(&found)?;
-        output::show(remote.output, &found["mirror_state_transition_errors"], || {
-            table(&row.mirror_state_transition_errors)
-        })
+        let rows = client.transition_errors(&of.find(client)?, &topic)?;
+        output::show(remote.output, &rows.json, || table(&rows))
     }
 }
 

@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use api_model::states::MirrorStatus;
 use api_model::text::printable;
-use api_model::{LagRow, PlannedPartition};
+use api_model::{LagRow, MirrorRow, PlannedPartition};
 
-use super::{Client, Failure, MirrorRow, print_message, typed};
+use super::{Client, Failure, print_message};
+use crate::cli::client::LinkName;
 use crate::cli::output;
 use crate::cli::terminal::progress::{ProgressBar, Share};
 
@@ -22,10 +23,10 @@ enum FirstCopy {
     Ended(String),
 }
 
-/// Polls the mirror topic at `path` until it has caught up with `plan`.
+/// Polls the mirror topic until it has caught up with `plan`.
 pub fn wait(
     client: &Client,
-    path: &str,
+    link: &LinkName,
     topic: &str,
     plan: &[PlannedPartition],
     limit: Duration,
@@ -33,8 +34,8 @@ pub fn wait(
     let (started, mut bar) = (Instant::now(), ProgressBar::start());
     let describe = "run 'lockstep mirror describe' to see each partition";
     loop {
-        let state = match client.get(path) {
-            Ok(row) => assess(&typed(&row)?, plan),
+        let state = match client.mirror(link, topic) {
+            Ok(row) => assess(&row, plan),
             // A restarting node returns soon, and the copy continues without it.
             Err(why) if why.is_transient => FirstCopy::Running(None, why.message),
             Err(why) => return Err(why),

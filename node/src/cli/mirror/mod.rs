@@ -16,11 +16,11 @@ mod watch;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api_model::{AlterMirrorRow, AlterMirrors, DeletedMirror, LinkRow, MirrorRow};
+use api_model::{AlterMirrorRow, AlterMirrors, DeletedMirror, LinkRow};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
-use super::client::{Client, escaped, typed, typed_all};
+use super::client::{Client, LinkName, MirrorAction, MirrorDeletion, Received};
 use super::failure::Failure;
 use super::output::{self, print_message};
 use super::{Remote, Scope, link};
@@ -185,24 +185,20 @@ struct Reverse {
 }
 
 impl Reverse {
-    fn run(self, remote: &Remote, client: &Client, kind: &stop::StopAction) -> Result<(), Failure> {
-        let back = self.back_link.map(|name| format!("&back_link={}", escaped(&name))).unwrap_or_default();
-        self.stop.run(remote, client, kind, &back)
+    fn run(self, remote: &Remote, client: &Client, is_paused: bool) -> Result<(), Failure> {
+        let action = MirrorAction::Reverse { is_paused, back_link: self.back_link.as_deref() };
+        self.stop.run(remote, client, action, &stop::REVERSE)
     }
 }
 
 impl LinkArgs {
-    fn path(&self, client: &Client) -> Result<String, Failure> {
-        Ok(format!("{}/mirrors", link::find(client, &self.link, &self.scope)?))
+    fn find(&self, client: &Client) -> Result<LinkName, Failure> {
+        link::find(client, &self.link, &self.scope)
     }
 
     /// Returns the link, whose clusters a prompt names.
     fn link_row(&self, client: &Client) -> Result<LinkRow, Failure> {
-        typed(&client.get(&link::find(client, &self.link, &self.scope)?)?)
-    }
-
-    fn topic_path(&self, client: &Client, topic: &str) -> Result<String, Failure> {
-        Ok(format!("{}/{}", self.path(client)?, escaped(topic)))
+        Ok(client.link(&self.find(client)?)?.body)
     }
 }
 
@@ -216,44 +212,37 @@ impl MirrorCommand {
                 list(&remote, &client, link.as_deref(), mirror_status.as_deref(), &scope, watch)
             }
             Verb::Describe { topic, of } => {
-                let found = client.get(&of.topic_path(&client, &topic)?)?;
-                let row: MirrorRow = typed(&found)?;
-                output::show(remote.output, &found, || describe(&row))
+                let row = client.mirror(&of.find(&client)?, &topic)?;
+                output::show(remote.output, &row.json, || describe(&row))
             }
             Verb::Pause(several) => {
-                let action = ("pause", "");
-                several.run(&remote, &client, action, ["Would pause", "Paused"])
+                several.run(&remote, &client, MirrorAction::Pause, ["Would pause", "Paused"])
             }
             Verb::Resume(several) => {
-                let action = ("resume", "");
-                several.run(&remote, &client, action, ["Would resume", "Resumed"])
+                several.run(&remote, &client, MirrorAction::Resume, ["Would resume", "Resumed"])
             }
             Verb::Promote { stop: Stop { several, .. }, cancel: true } => {
                 let did = ["Would cancel the promotion of", "Cancelled the promotion of"];
-                let action = ("promote", "&cancel=true");
-                several.run(&remote, &client, action, did)
+                several.run(&remote, &client, MirrorAction::CancelPromotion, did)
             }
-            Verb::Promote { stop, cancel: false } => stop.run(&remote, &client, &stop::PROMOTE, ""),
-            Verb::Failover(stop) => stop.run(&remote, &client, &stop::FAIL_OVER, ""),
-            Verb::ReverseAndStart(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_START),
-            Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_PAUSE),
+            Verb::Promote { stop, cancel: false } => {
+                stop.run(&remote, &client, MirrorAction::Promote, &stop::PROMOTE)
+            }
+            Verb::Failover(stop) => stop.run(&remote, &client, MirrorAction::Failover, &stop::FAIL_OVER),
+            Verb::ReverseAndStart(reverse) => reverse.run(&remote, &client, false),
+            Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, true),
             Verb::TruncateAndRestore(restore) => restore.run(&remote, &client),
             Verb::DismissForeignConfig(several) => {
                 let did = ["Would dismiss any foreign config of", "Dismissed any foreign config of"];
-                several.run(&remote, &client, ("dismiss-foreign-config", ""), did)
+                several.run(&remote, &client, MirrorAction::DismissForeignConfig, did)
             }
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
-                let path = of.topic_path(&client, &topic)?;
-                let send = |validate_only: bool| {
-                    let abandon = if abandon { "&abandon=true" } else { "" };
-                    client.delete(&format!(
-                        "{path}?validate_only={validate_only}&delete_topic={delete_topic}{abandon}"
-                    ))
-                };
+                let (link, deletion) = (of.find(&client)?, MirrorDeletion { delete_topic, abandon });
+                let send = |dry_run: bool| client.delete_mirror(&link, &topic, deletion, dry_run);
                 let mut shown = Vec::new();
                 if !dry_run && !yes {
-                    shown = typed::<DeletedMirror>(&send(true)?)?.mirror.warnings;
+                    shown = send(true)?.body.mirror.warnings;
                     output::warn(&shown);
                     let cluster = of.link_row(&client)?.destination_cluster;
                     let prompt = format!("Remove the mirror of topic '{topic}' from link '{}'", of.link);
@@ -269,8 +258,7 @@ impl MirrorCommand {
                     };
                     output::confirm(&format!("{prompt} {more}?"), yes)?;
                 }
-                let found = send(dry_run)?;
-                let deleted: DeletedMirror = typed(&found)?;
+                let Received { body: deleted, json } = send(dry_run)?;
                 if deleted.mirror.warnings != shown {
                     output::warn(&deleted.mirror.warnings);
                 }
@@ -279,7 +267,7 @@ impl MirrorCommand {
                     "{did} the mirror of topic '{topic}'; {}.",
                     topic_outcome(&deleted, delete_topic, dry_run)
                 ));
-                output::show(remote.output, &found, String::new)?;
+                output::show(remote.output, &json, String::new)?;
                 deleted.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
             }
         }
@@ -312,39 +300,35 @@ impl TopicSelection {
 
     /// Replaces the pattern with the names that match it now. The caller can then split them into batches,
     /// because a pattern may match more topics than the API accepts in one request.
-    fn resolve_pattern(self, client: &Client, (action, query): (&str, &str)) -> Result<Self, Failure> {
+    fn resolve_pattern(self, client: &Client, action: MirrorAction<'_>) -> Result<Self, Failure> {
         if self.pattern.is_none() || self.dry_run {
             return Ok(self);
         }
-        let path = format!("{}:{action}?validate_only=true{query}", self.of.path(client)?);
-        let rows: Vec<AlterMirrorRow> = typed(&client.post(&path, &self.body())?["data"])?;
+        let (rows, _) = client.alter_mirrors(&self.of.find(client)?, action, &self.body(), true)?;
         if rows.is_empty() {
             return Ok(self);
         }
         Ok(Self {
-            topics: rows.into_iter().map(|row| row.mirror_topic_name).collect(),
+            topics: rows.body.into_iter().map(|row| row.mirror_topic_name).collect(),
             pattern: None,
             ..self
         })
     }
 
-    /// Applies `action` to the selected topics and prints the result for each. `query` holds the query
-    /// parameters other than `validate_only`.
+    /// Applies `action` to the selected topics and prints the result for each.
     fn run(
         self,
         remote: &Remote,
         client: &Client,
-        (action, query): (&str, &str),
+        action: MirrorAction<'_>,
         verb: [&str; 2],
     ) -> Result<(), Failure> {
-        let selection = self.resolve_pattern(client, (action, query))?;
-        let path =
-            format!("{}:{action}?validate_only={}{query}", selection.of.path(client)?, selection.dry_run);
-        let response = match selection.topics.is_empty() {
-            true => typed(&client.post(&path, &selection.body())?["data"])?,
-            false => stop::send_in_batches(&selection.topics, |body| client.post(&path, body))?,
+        let selection = self.resolve_pattern(client, action)?;
+        let link = selection.of.find(client)?;
+        let Received { body: rows, json } = match selection.topics.is_empty() {
+            true => client.alter_mirrors(&link, action, &selection.body(), selection.dry_run)?.0,
+            false => client.alter_named_mirrors(&link, action, &selection.topics, selection.dry_run)?,
         };
-        let rows: Vec<AlterMirrorRow> = typed_all(&response)?;
         let [would, done] = verb;
         let did = if selection.dry_run { would } else { done };
         selection.require_match(remote, &rows)?;
@@ -358,7 +342,7 @@ impl TopicSelection {
                 }
             }
         }
-        output::show(remote.output, &Value::Array(response), String::new)?;
+        output::show(remote.output, &json, String::new)?;
         if failed > 0 {
             return Err(Failure::new(format!("{failed} of {} mirror topics failed", rows.len())));
         }

@@ -9,12 +9,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use api_model::text::printable;
-use api_model::{AlterMirrorRow, DivergentPartition, DivergentRecords, RecordRow, RestoreMirrors};
+use api_model::{AlterMirrorRow, DivergentPartition, RecordRow, RestoreMirrors};
 use clap::Args;
 use serde::Serialize;
 
 use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
-use super::{Client, Failure, Remote, TopicSelection, escaped, output, print_message, print_warnings, typed};
+use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
+use crate::cli::client::{LinkName, Received};
 
 /// A message names at most this many groups.
 const GROUPS_NAMED_MAX: usize = 50;
@@ -54,16 +55,11 @@ struct ExportLine<'a> {
 impl Restore {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         let Self { several, export, back_link, skip_comparison, wait, yes } = self;
-        let mirrors = several.of.path(client)?;
-        let back = back_link.map(|name| format!("&back_link={}", escaped(&name))).unwrap_or_default();
-        let send = |validate_only: bool, body: &RestoreMirrors| -> Result<_, Failure> {
-            let path = format!("{mirrors}:truncate-and-restore?validate_only={validate_only}{back}");
-            let response = client.post(&path, body)?;
-            let rows: Vec<AlterMirrorRow> = typed(&response["data"])?;
-            Ok((response, rows))
-        };
+        let (link, back_link) = (several.of.find(client)?, back_link.as_deref());
+        let send =
+            |dry_run: bool, body: &RestoreMirrors| client.restore_mirrors(&link, back_link, body, dry_run);
         let body = several.body();
-        let (reply, rows) = send(
+        let Received { body: rows, json } = send(
             true,
             &RestoreMirrors {
                 mirror_topic_names: body.mirror_topic_names,
@@ -81,10 +77,10 @@ impl Restore {
             accepted.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
         let descriptions: Vec<String> =
             topics.iter().map(|(topic, partitions)| describe_loss(topic, partitions)).collect();
-        let link = several.of.link_row(client)?;
-        let source = match link.source_cluster {
+        let link_row = client.link(&link)?.body;
+        let source = match link_row.source_cluster {
             Some(name) => format!("cluster '{name}'"),
-            None => format!("the cluster with id '{}'", link.source_cluster_id),
+            None => format!("the cluster with id '{}'", link_row.source_cluster_id),
         };
         if !several.dry_run && !topics.is_empty() {
             let prompt = format!(
@@ -99,7 +95,7 @@ impl Restore {
                 print_message(&format!("Would export the records to {}.", file.display()));
             }
             Some(file) => {
-                let records = export_records(client, &mirrors, &back, &topics, &file)?;
+                let records = export_records(client, &link, back_link, &topics, &file)?;
                 print_message(&format!("Exported {records} records to {}.", file.display()));
             }
             None => {}
@@ -110,7 +106,7 @@ impl Restore {
                     "Would delete the source topic of {topic} on {source} and recreate it as a mirror."
                 ))
             });
-            output::show(remote.output, &reply["data"], String::new)?;
+            output::show(remote.output, &json, String::new)?;
         } else if !topics.is_empty() {
             let ends = |partitions: Vec<DivergentPartition>| {
                 partitions.into_iter().map(|partition| partition.log_end_offset).collect()
@@ -126,14 +122,14 @@ impl Restore {
                     .map(|(topic, partitions)| (topic, ends(partitions)))
                     .collect(),
             };
-            let (reply, rows) = send(false, &body)?;
+            let Received { body: rows, json } = send(false, &body)?;
             rejected += print_rejected(&rows);
             print_warnings(&rows, &shown);
             let started = started_stops(rows);
             started
                 .keys()
                 .for_each(|topic| print_message(&format!("Restoring the source topic of '{topic}'.")));
-            output::show(remote.output, &reply["data"], String::new)?;
+            output::show(remote.output, &json, String::new)?;
             if let Some(limit) = wait {
                 if started.values().any(Option::is_none) {
                     return Err(Failure::new(
@@ -141,7 +137,7 @@ impl Restore {
                          follow the progress",
                     ));
                 }
-                wait_for(client, &mirrors, &started, limit)?;
+                wait_for(client, &link, &started, limit)?;
             }
         }
         match rejected {
@@ -171,8 +167,8 @@ fn describe_loss(topic: &str, partitions: &[DivergentPartition]) -> String {
 /// the records are deleted next.
 fn export_records(
     client: &Client,
-    mirrors: &str,
-    back: &str,
+    link: &LinkName,
+    back_link: Option<&str>,
     topics: &[(String, Vec<DivergentPartition>)],
     path: &Path,
 ) -> Result<u64, Failure> {
@@ -180,7 +176,6 @@ fn export_records(
     // Records can be as sensitive as any secret.
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     let mut file = BufWriter::new(file.map_err(failed)?);
-    let mirrors = mirrors.replacen("/kafka/v3/", "/lockstep/v1/", 1);
     let mut records = 0;
     for (topic, partitions) in topics {
         let ranges = partitions
@@ -189,9 +184,7 @@ fn export_records(
         for (partition, range) in ranges {
             let mut next = range.start;
             while next < range.end {
-                let query = format!("partition={partition}&offset={next}{back}");
-                let path = format!("{mirrors}/{}/divergent-records?{query}", escaped(topic));
-                let found: DivergentRecords = typed(&client.get(&path)?)?;
+                let found = client.divergent_records(link, back_link, topic, partition, next)?;
                 if found.next_offset <= next {
                     let message = format!(
                         "cannot export {topic}[{partition}]: the partition now ends at offset {next}; run \

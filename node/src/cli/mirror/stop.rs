@@ -5,20 +5,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api_model::error::IN_DOUBT;
-use api_model::{AlterMirrorRow, AlterMirrors, LinkRow, Protection, ProtectionLevel};
+use api_model::{AlterMirrorRow, LinkRow, MirrorRow, Protection, ProtectionLevel};
 use clap::Args;
-use serde_json::{Value, json};
 
 use super::display::{last_known_lag, total_lag};
 pub use super::stop_wait::wait_for;
-use super::{Client, Failure, MirrorRow, Remote, TopicSelection, escaped, output, print_message, typed};
-use crate::cli::client::typed_all;
+use super::{Client, Failure, Remote, TopicSelection, output, print_message};
+use crate::cli::client::{LinkName, MirrorAction, Received};
 use crate::cli::output::or_unknown;
 use crate::cli::protection;
-
-/// The maximum number of topics that the API accepts in one request.
-const TOPICS_MAX: usize = 1_000;
 
 /// For more topics than this, the command lists all mirror topics of the link instead of fetching each one.
 const ONE_BY_ONE_MAX: usize = 3;
@@ -41,9 +36,8 @@ pub struct Stop {
     yes: bool,
 }
 
-/// The API action and the user-facing texts of one kind of stop.
-pub struct StopAction {
-    action: &'static str,
+/// The user-facing texts of one kind of stop.
+pub struct StopTexts {
     prompt_verb: &'static str,
     dry_run_verb: &'static str,
     progress_verb: &'static str,
@@ -55,8 +49,7 @@ pub struct StopAction {
     warning: &'static str,
 }
 
-pub const PROMOTE: StopAction = StopAction {
-    action: "promote",
+pub const PROMOTE: StopTexts = StopTexts {
     prompt_verb: "Promote",
     dry_run_verb: "Would promote",
     progress_verb: "Promoting",
@@ -65,8 +58,7 @@ pub const PROMOTE: StopAction = StopAction {
     warning: "This cannot be undone.",
 };
 
-pub const FAIL_OVER: StopAction = StopAction {
-    action: "failover",
+pub const FAIL_OVER: StopTexts = StopTexts {
     prompt_verb: "Fail over",
     dry_run_verb: "Would fail over",
     progress_verb: "Failing over",
@@ -75,8 +67,7 @@ pub const FAIL_OVER: StopAction = StopAction {
     warning: "This cannot be undone.",
 };
 
-pub const REVERSE_AND_START: StopAction = StopAction {
-    action: "reverse-and-start-mirror",
+pub const REVERSE: StopTexts = StopTexts {
     prompt_verb: "Reverse",
     dry_run_verb: "Would reverse",
     progress_verb: "Reversing",
@@ -85,62 +76,51 @@ pub const REVERSE_AND_START: StopAction = StopAction {
     warning: "Producers must no longer write to the source topics.",
 };
 
-pub const REVERSE_AND_PAUSE: StopAction =
-    StopAction { action: "reverse-and-pause-mirror", ..REVERSE_AND_START };
-
 impl Stop {
-    /// Previews the stop, asks for confirmation and starts the stop. `query` holds the query parameters other
-    /// than `validate_only`.
+    /// Previews the stop, asks for confirmation and starts the stop.
     pub fn run(
         self,
         remote: &Remote,
         client: &Client,
-        kind: &StopAction,
-        query: &str,
+        action: MirrorAction<'_>,
+        kind: &StopTexts,
     ) -> Result<(), Failure> {
         let Self { several, wait, yes } = self;
-        let path = several.of.path(client)?;
-        let send = |validate_only: bool, body: &AlterMirrors| -> Result<_, Failure> {
-            let response =
-                client.post(&format!("{path}:{}?validate_only={validate_only}{query}", kind.action), body)?;
-            let rows: Vec<AlterMirrorRow> = typed(&response["data"])?;
-            Ok((response, rows))
-        };
-        let (reply, rows) = send(true, &several.body())?;
+        let link = several.of.find(client)?;
+        let (rows, assessed) = client.alter_mirrors(&link, action, &several.body(), true)?;
         several.require_match(remote, &rows)?;
         super::print_warnings(&rows, &[]);
         let mut rejected = print_rejected(&rows);
         let total = rows.len();
         let accepted = || rows.iter().filter(|row| row.error_code.is_none());
         let topics: Vec<String> = accepted().map(|row| row.mirror_topic_name.clone()).collect();
-        let descriptions = match typed::<Option<Protection>>(&reply["protection"])? {
+        let descriptions = match assessed {
             Some(assessed) => {
                 if assessed.level != ProtectionLevel::Unprotected {
                     protection::print(Some(&assessed));
                 }
                 accepted().map(|row| (row.mirror_topic_name.clone(), kind.describe(row))).collect()
             }
-            None => with_lags(client, &path, &topics, kind),
+            None => with_lags(client, &link, &topics, kind),
         };
         if several.dry_run {
             descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
-            output::show(remote.output, &reply["data"], String::new)?;
+            output::show(remote.output, &rows.json, String::new)?;
         } else if !topics.is_empty() {
             if !yes {
                 output::confirm(&prompt(kind, &several.of.link_row(client)?, &descriptions), yes)?;
             }
             // Send the names, because the pattern might now match topics that the user did not confirm.
-            let reply = send_in_batches(&topics, |body| send(false, body).map(|(reply, _)| reply))?;
-            let rows: Vec<AlterMirrorRow> = typed_all(&reply)?;
+            let Received { body: rows, json } = client.alter_named_mirrors(&link, action, &topics, false)?;
             rejected += print_rejected(&rows);
             let started = started_stops(rows);
             let shown = |topic| descriptions.get(topic).unwrap_or(topic);
             started
                 .keys()
                 .for_each(|topic| print_message(&format!("{} {}.", kind.progress_verb, shown(topic))));
-            output::show(remote.output, &Value::Array(reply), String::new)?;
+            output::show(remote.output, &json, String::new)?;
             if let Some(limit) = wait {
-                wait_for(client, &path, &started, limit)?;
+                wait_for(client, &link, &started, limit)?;
             }
             if !started.is_empty() {
                 print_message(MOVE_CLIENTS);
@@ -158,7 +138,7 @@ pub fn print_rejected(rows: &[AlterMirrorRow]) -> usize {
     rejected.map(|(topic, message)| print_message(&format!("error: '{topic}': {message}"))).count()
 }
 
-impl StopAction {
+impl StopTexts {
     /// Describes a topic by its row in the dry run.
     fn describe(&self, row: &AlterMirrorRow) -> String {
         let topic = &row.mirror_topic_name;
@@ -201,13 +181,12 @@ impl StopAction {
 /// caller to handle.
 pub fn fail_over(
     client: &Client,
-    mirrors: &str,
+    link: &LinkName,
     topics: Vec<String>,
     limit: Duration,
 ) -> Result<(), Failure> {
-    let response =
-        send_in_batches(&topics, |body| client.post(&format!("{mirrors}:{}", FAIL_OVER.action), body))?;
-    wait_for(client, mirrors, &started_stops(typed_all(&response)?), limit)
+    let rows = client.alter_named_mirrors(link, MirrorAction::Failover, &topics, false)?;
+    wait_for(client, link, &started_stops(rows.body), limit)
 }
 
 /// The topics whose stop was accepted. For a reversal or a restore, the value is the API path of the mirror
@@ -219,41 +198,15 @@ pub fn started_stops(rows: Vec<AlterMirrorRow>) -> StartedStops {
     accepted.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
 }
 
-/// Sends the topics in batches of the size that the API accepts, and returns the rows of all responses.
-///
-/// If a request fails after an earlier one has succeeded, each topic of the failed batch gets an error row.
-/// The caller can then still report the changes that were applied.
-pub fn send_in_batches(
-    topics: &[String],
-    send: impl Fn(&AlterMirrors) -> Result<Value, Failure>,
-) -> Result<Vec<Value>, Failure> {
-    let mut rows = Vec::new();
-    for batch in topics.chunks(TOPICS_MAX) {
-        let body = AlterMirrors { mirror_topic_names: Some(batch.to_vec()), mirror_topic_name_pattern: None };
-        match send(&body) {
-            Ok(mut response) => {
-                rows.extend(response["data"].as_array_mut().map(std::mem::take).into_iter().flatten())
-            }
-            Err(why) if rows.is_empty() => return Err(why),
-            Err(why) => {
-                let code = if why.is_transient { 503 } else { IN_DOUBT };
-                let row = |topic| json!({"mirror_topic_name": topic, "error_code": code, "error_message": why.message});
-                rows.extend(batch.iter().map(row));
-            }
-        }
-    }
-    Ok(rows)
-}
-
 /// Describes each topic by its lag, because the dry run of an older node has no assessment.
 fn with_lags(
     client: &Client,
-    mirrors: &str,
+    link: &LinkName,
     topics: &[String],
-    kind: &StopAction,
+    kind: &StopTexts,
 ) -> BTreeMap<String, String> {
     let one_by_one = || {
-        let found = topics.iter().map(|topic| get_mirror(client, mirrors, topic));
+        let found = topics.iter().map(|topic| client.mirror(link, topic).map(|row| row.body));
         found
             .take_while(|found| !matches!(found, Err(Failure { is_transient: true, .. })))
             .flatten()
@@ -262,7 +215,7 @@ fn with_lags(
     // Each request waits one second for a node that is down. A thousand requests would take too long during a
     // regional outage.
     let rows = match topics.len() > ONE_BY_ONE_MAX {
-        true => client.list(mirrors).and_then(|rows| typed_all(&rows)).unwrap_or_default(),
+        true => client.mirrors(link, None).map(|rows| rows.body).unwrap_or_default(),
         false => one_by_one(),
     };
     let mut rows: BTreeMap<String, MirrorRow> =
@@ -274,11 +227,7 @@ fn with_lags(
     topics.iter().cloned().zip(topics.iter().map(with_lag)).collect()
 }
 
-pub(super) fn get_mirror(client: &Client, mirrors: &str, topic: &str) -> Result<MirrorRow, Failure> {
-    typed(&client.get(&format!("{mirrors}/{}", escaped(topic)))?)
-}
-
-fn prompt(kind: &StopAction, link: &LinkRow, descriptions: &BTreeMap<String, String>) -> String {
+fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, String>) -> String {
     let shown: Vec<String> = descriptions.values().cloned().collect();
     let (link, cluster) = (&link.link_name, &link.destination_cluster);
     format!(

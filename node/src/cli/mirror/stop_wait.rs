@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use api_model::MirrorRow;
 use api_model::states::MirrorStatus;
 use api_model::text::printable;
 
-use super::stop::{StartedStops, get_mirror, stop_summary, with_transition_errors};
-use super::{Client, Failure, MirrorRow, print_message, typed};
+use super::stop::{StartedStops, stop_summary, with_transition_errors};
+use super::{Client, Failure, print_message};
+use crate::cli::client::LinkName;
 use crate::cli::terminal::progress::{ProgressBar, Share};
 
 const POLL: Duration = Duration::from_millis(500);
@@ -16,7 +18,7 @@ const POLL: Duration = Duration::from_millis(500);
 /// Polls until every topic is STOPPED or reversed. Prints what a topic is waiting for whenever that changes.
 pub fn wait_for(
     client: &Client,
-    mirrors: &str,
+    link: &LinkName,
     started: &StartedStops,
     limit: Duration,
 ) -> Result<(), Failure> {
@@ -40,11 +42,13 @@ pub fn wait_for(
                 remaining.insert(topic, previous);
                 continue;
             }
-            let progress = get_mirror(client, mirrors, &topic).map(StopProgress::from_row);
+            let progress = client.mirror(link, &topic).map(|row| StopProgress::from_row(row.body));
             let stopping = match &started[&topic] {
-                Some(reversed) => {
-                    StopProgress::reversed(&topic, progress, client.get(reversed).and_then(|row| typed(&row)))
-                }
+                Some(reversed) => StopProgress::reversed(
+                    &topic,
+                    progress,
+                    client.reversed_mirror(reversed).map(|row| row.body),
+                ),
                 None => progress,
             };
             match stopping {

@@ -8,10 +8,9 @@ use std::time::{Duration, SystemTime};
 use api_model::MirrorRow;
 use api_model::states::Health;
 use api_model::text::printable;
-use serde_json::Value;
 
 use super::display;
-use crate::cli::client::{Client, typed_all};
+use crate::cli::client::Received;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal::progress::Share;
@@ -29,9 +28,13 @@ pub fn parse_interval(text: &str) -> Result<Duration, String> {
     interval.ok_or_else(|| "must be a duration of at least 500ms, such as 5s".to_owned())
 }
 
-/// Shows the list at `path` after every `interval`. After the first list, an outage does not end the command.
-pub fn run(client: &Client, path: &str, format: Format, interval: Duration) -> Result<(), Failure> {
-    let mut found: Result<Vec<Value>, Failure> = Ok(client.list(path)?);
+/// Shows the result of `list` after every `interval`. After the first list, an outage does not end the command.
+pub fn run(
+    list: impl Fn() -> Result<Received<Vec<MirrorRow>>, Failure>,
+    format: Format,
+    interval: Duration,
+) -> Result<(), Failure> {
+    let mut found: Result<_, Failure> = Ok(list()?);
     let mut start = CLEAR_SCREEN;
     loop {
         let size = terminal::stdout_size().filter(|_| format == Format::Human && terminal::can_redraw());
@@ -39,7 +42,7 @@ pub fn run(client: &Client, path: &str, format: Format, interval: Duration) -> R
             (Err(failure), _) if !failure.is_transient => return Err(failure),
             (found, Some(size)) => {
                 let body = match found {
-                    Ok(rows) => worst_first(typed_all(&rows)?, size),
+                    Ok(rows) => worst_first(rows.body, size),
                     // The previous list would show a lag that may no longer be true.
                     Err(failure) => fit::wrap(&outage(&failure), size.columns).join("\n"),
                 };
@@ -49,7 +52,7 @@ pub fn run(client: &Client, path: &str, format: Format, interval: Duration) -> R
                 let lines: String = lines.iter().map(|line| format!("{CLEAR_LINE}{line}\n")).collect();
                 format!("{}{CURSOR_HOME}{lines}{CLEAR_BELOW}", std::mem::take(&mut start))
             }
-            (Ok(rows), None) => document(format, rows)?,
+            (Ok(rows), None) => document(format, &rows)?,
             (Err(failure), None) => {
                 output::print_message(&outage(&failure));
                 String::new()
@@ -59,7 +62,7 @@ pub fn run(client: &Client, path: &str, format: Format, interval: Duration) -> R
             return Ok(());
         }
         thread::sleep(interval);
-        found = client.list(path);
+        found = list();
     }
 }
 
@@ -68,11 +71,11 @@ fn outage(failure: &Failure) -> String {
 }
 
 /// Formats one list of a stream: a table and an empty line, a line of JSON, or a YAML document.
-fn document(format: Format, rows: Vec<Value>) -> Result<String, Failure> {
+fn document(format: Format, rows: &Received<Vec<MirrorRow>>) -> Result<String, Failure> {
     Ok(match format {
-        Format::Human => display::table(&typed_all::<MirrorRow>(&rows)?) + "\n\n",
-        Format::Json => output::printable_json(&Value::Array(rows).to_string()) + "\n",
-        Format::Yaml => format!("---\n{}\n", output::render(format, &rows.into(), String::new)?),
+        Format::Human => display::table(rows) + "\n\n",
+        Format::Json => output::printable_json(&rows.json.to_string()) + "\n",
+        Format::Yaml => format!("---\n{}\n", output::render(format, &rows.json, String::new)?),
     })
 }
 

@@ -6,11 +6,8 @@ use api_model::{CreateRelay, CreatedRelay, RelayRow};
 use clap::{Args, Subcommand};
 
 use super::Remote;
-use super::client::{escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, print_message};
-
-const PATH: &str = "/lockstep/v1/relays";
 
 const EXAMPLE: &str = "\
 Example:
@@ -63,9 +60,8 @@ impl RelayCommand {
         match verb {
             Verb::Create { name } => create(&remote, name),
             Verb::List => {
-                let found = remote.client().list(PATH)?;
-                let rows: Vec<RelayRow> = typed_all(&found)?;
-                output::show(remote.output, &found.into(), || table(&rows))
+                let rows = remote.client().relays()?;
+                output::show(remote.output, &rows.json, || table(&rows))
             }
             Verb::Delete { name, yes } => delete(&remote, &name, yes),
             Verb::Run(run) => run.run(),
@@ -74,20 +70,20 @@ impl RelayCommand {
 }
 
 fn create(remote: &Remote, name: String) -> Result<(), Failure> {
-    let response = remote.client().post(PATH, &CreateRelay { name })?;
-    let CreatedRelay { name, token, addresses, warnings } = typed(&response)?;
+    let response = remote.client().create_relay(&CreateRelay { name })?;
+    let CreatedRelay { name, token, addresses, warnings } = response.body;
     output::warn(&warnings);
     let connect = if addresses.is_empty() { "NODE:PORT".to_owned() } else { addresses.join(",") };
     print_message(&format!(
         "Created relay '{name}'. Its token is shown only once. Store it in a file beside the source, and run there:\n  \
          lockstep relay run --connect {connect} --token file:relay.token --allow BROKER:PORT,…"
     ));
-    output::show(remote.output, &response, || token)
+    output::show(remote.output, &response.json, || token)
 }
 
 fn delete(remote: &Remote, name: &str, yes: bool) -> Result<(), Failure> {
     let client = remote.client();
-    let rows: Vec<RelayRow> = typed_all(&client.list(PATH)?)?;
+    let rows = client.relays()?;
     // The node reports a relay that does not exist.
     if let Some(row) = rows.iter().find(|row| row.name == name && row.created_ms.is_some()) {
         let effect = match row.links.is_empty() {
@@ -99,8 +95,7 @@ fn delete(remote: &Remote, name: &str, yes: bool) -> Result<(), Failure> {
             yes,
         )?;
     }
-    let response = client.delete(&format!("{PATH}/{}", escaped(name)))?;
-    let row: RelayRow = typed(&response)?;
+    let row = client.delete_relay(name)?;
     print_message(&format!("Deleted relay '{}'.", row.name));
     if !row.links.is_empty() {
         let links = row.links.join(", ");
@@ -108,7 +103,7 @@ fn delete(remote: &Remote, name: &str, yes: bool) -> Result<(), Failure> {
             "these links cannot reach their source until a new relay '{name}' runs: {links}"
         )]);
     }
-    output::show(remote.output, &response, String::new)
+    output::show(remote.output, &row.json, String::new)
 }
 
 pub(super) fn table(rows: &[RelayRow]) -> String {

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api_model::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
+use api_model::{ConfigEntry, LinkRow, MirrorRow};
 
 use super::VerifyCommand;
 use super::configs::{combine, flag};
 use super::show::{conclude, show};
-use crate::cli::client::{Client, escaped, typed, typed_all};
+use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::progress::{ProgressBar, Share};
 use crate::cli::{configs, link, output};
@@ -120,18 +120,15 @@ fn plan(client: &Client, command: &VerifyCommand) -> Result<VerifyPlan, Failure>
     let name = command.link.as_str();
     let source_given = configs::client_configs(&command.source_config)?;
     let destination_given = configs::client_configs(&command.destination_config)?;
-    let path = link::find(client, name, &command.scope)?;
-    let link: LinkRow = typed(&client.get(&path)?)?;
-    let mirrors: Vec<MirrorRow> = typed_all(&client.list(&format!("{path}/mirrors"))?)?;
+    let found = link::find(client, name, &command.scope)?;
+    let link = client.link(&found)?.body;
+    let mirrors = client.mirrors(&found, None)?;
     let topics = choose(name, &mirrors, &command.topics)?;
-    let cluster = |name: &str| -> Result<Vec<ConfigEntry>, Failure> {
-        let row: ClusterRow = typed(&client.get(&format!("/lockstep/v1/clusters/{}", escaped(name)))?)?;
-        Ok(row.configs)
-    };
+    let cluster = |name: &str| client.cluster(name).map(|row| row.body.configs);
     let (source_name, source_configs) = match &link.source_cluster {
         Some(source) => (format!("source cluster '{source}'"), cluster(source)?),
         None => {
-            let rows: Vec<LinkConfigRow> = typed_all(&client.list(&format!("{path}/configs"))?)?;
+            let rows = client.link_configs(&found)?.body;
             let entries = rows.into_iter().map(|row| ConfigEntry { name: row.name, value: row.value });
             (format!("the source of link '{name}'"), entries.collect())
         }

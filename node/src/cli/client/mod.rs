@@ -1,15 +1,30 @@
 //! The CLI's HTTP client. It sends each request to the first node that can serve it.
+//!
+//! `clusters`, `links`, `mirrors` and `fleet` have a typed method for each route. No command knows a path.
+
+mod clusters;
+mod fleet;
+mod links;
+mod mirrors;
+mod paths;
+mod received;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Once;
 use std::time::Duration;
 
 use api_model::{ErrorBody, error};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::Value;
 use ureq::http::{HeaderValue, StatusCode, header};
 use ureq::{Agent, RequestBuilder};
 
+pub use self::fleet::EventFilter;
+pub use self::links::LinkDeletion;
+pub use self::mirrors::{MirrorAction, MirrorDeletion, MirrorResults};
+pub use self::paths::{ALL, LinkName};
+pub use self::received::Received;
 use super::connect::{CredentialArgs, Credentials, address, tls_errors};
 use super::failure::Failure;
 use super::output;
@@ -24,6 +39,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A read request moves on to the next node, if there is one, after this time.
 const READ_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node's own limits for a check add up to less than this. After it, the next node is asked.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(40);
 /// The maximum size of a response body. It is far above the size of the largest page.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
@@ -34,6 +51,15 @@ pub struct Client {
     unusable: Option<Failure>,
     limit: Duration,
     urls: Vec<String>,
+}
+
+/// The options of a request that changes the configs of a cluster or a link.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ChangeOptions {
+    /// The node validates the request and changes nothing.
+    pub dry_run: bool,
+    /// The node does not connect to the brokers.
+    pub no_validate: bool,
 }
 
 enum Method {
@@ -85,38 +111,38 @@ impl Client {
         Self { agent, authorization: credentials.authorization, unusable: None, limit, urls }
     }
 
-    pub fn get(&self, path: &str) -> Result<Value, Failure> {
+    fn get(&self, path: &str) -> Result<Value, Failure> {
         self.call(&Method::Get, path)
     }
 
     /// Works like [`Self::get`] for a response that a healthy node may need `expected` to produce.
-    pub fn get_slow(&self, path: &str, expected: Duration) -> Result<Value, Failure> {
+    fn get_slow(&self, path: &str, expected: Duration) -> Result<Value, Failure> {
         self.call_with_failover(&Method::Get, path, expected)
     }
 
-    pub fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+    fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(&Method::Post(json(body)?), path)
     }
 
-    pub fn put(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+    fn put(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(&Method::Put(json(body)?), path)
     }
 
-    pub fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+    fn patch(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(&Method::Patch(json(body)?), path)
     }
 
-    pub fn delete(&self, path: &str) -> Result<Value, Failure> {
+    fn delete(&self, path: &str) -> Result<Value, Failure> {
         self.call(&Method::Delete, path)
     }
 
     /// Returns all rows of a list, from all of its pages.
-    pub fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
+    fn list(&self, path: &str) -> Result<Value, Failure> {
         self.first(path, usize::MAX)
     }
 
     /// Returns the first `rows_max` rows of a list.
-    pub fn first(&self, path: &str, rows_max: usize) -> Result<Vec<Value>, Failure> {
+    fn first(&self, path: &str, rows_max: usize) -> Result<Value, Failure> {
         let mut rows = Vec::new();
         let mut next = Some(path.to_owned());
         while let Some(path) = next.filter(|_| rows.len() < rows_max) {
@@ -128,7 +154,7 @@ impl Client {
             next = page["metadata"]["next"].as_str().map(str::to_owned);
         }
         rows.truncate(rows_max);
-        Ok(rows)
+        Ok(rows.into())
     }
 
     fn call(&self, method: &Method, path: &str) -> Result<Value, Failure> {
@@ -346,87 +372,4 @@ fn hint(code: u32) -> Option<&'static str> {
         }
         _ => return None,
     })
-}
-
-/// Deserializes a JSON value from a response.
-pub fn typed<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
-    T::deserialize(value)
-        .map_err(|e| Failure::new(format!("this version of the CLI cannot parse the node's response: {e}")))
-}
-
-pub fn typed_all<T: DeserializeOwned>(values: &[Value]) -> Result<Vec<T>, Failure> {
-    values.iter().map(typed).collect()
-}
-
-/// Percent-encodes `text` for use as one path segment or query value.
-pub fn escaped(text: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
-    text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use std::io::{Read, Write};
-    use std::net::{Shutdown, TcpListener};
-
-    use super::*;
-
-    /// Starts a fake node that returns this response to every request, and returns its address.
-    fn node(status: &'static str, body: &'static str) -> String {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let url = listener.local_addr().expect("an address").to_string();
-        std::thread::spawn(move || {
-            for stream in listener.incoming() {
-                let Ok(mut stream) = stream else { return };
-                let _ = stream.read(&mut [0; 4_096]);
-                let length = body.len();
-                let _ = write!(
-                    stream,
-                    "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
-                );
-                // The request body may arrive after the headers. Closing a connection with unread bytes
-                // resets it, and the client then loses the response.
-                let _ = stream.shutdown(Shutdown::Write);
-                let _ = std::io::copy(&mut stream, &mut std::io::sink());
-            }
-        });
-        url
-    }
-
-    #[test]
-    fn credentials_follow_no_redirect_and_are_not_shown() {
-        let moved = node("302 Found\r\nlocation: /elsewhere", "");
-        let failure = Client::new(&[format!("ci:dummy@{moved}")]).get("/").expect_err("a redirect");
-        assert_eq!(failure.message, "the address responded with a redirect (302 Found)");
-        for url in ["http://ci:dummy@127.0.0.1:1", "ftp://ci:dummy@127.0.0.1:1"] {
-            let failure = Client::new(&[url.to_owned()]).post("/", &()).expect_err("no node");
-            assert!(failure.message.contains("://127.0.0.1:1") && !failure.message.contains("dummy"));
-        }
-    }
-
-    #[test]
-    fn request_goes_to_next_node_only_if_it_was_not_applied() {
-        let no_leader = node("503 Service Unavailable", r#"{"error_code":503,"message":"no Raft leader"}"#);
-        let in_doubt = node("503 Service Unavailable", r#"{"error_code":50301,"message":"in doubt"}"#);
-        let healthy = node("200 OK", r#"{"done":true}"#);
-        let send_to = |urls: &[&String]| {
-            let urls: Vec<String> = urls.iter().map(|url| (*url).clone()).collect();
-            let client = Client::new(&urls);
-            let text_of = |response: Result<Value, Failure>| match response {
-                Ok(value) => value.to_string(),
-                Err(failure) => failure.message,
-            };
-            [text_of(client.get("/")), text_of(client.post("/", &()))]
-        };
-        assert_eq!(send_to(&[&no_leader, &healthy]), [r#"{"done":true}"#; 2]);
-        assert_eq!(send_to(&[&in_doubt, &healthy])[1], "in doubt", "the request may have been applied");
-        assert_eq!(send_to(&[&no_leader]), ["no Raft leader"; 2]);
-        let unreachable = "127.0.0.1:1".to_owned();
-        assert_eq!(send_to(&[&no_leader, &unreachable]), ["no Raft leader"; 2]);
-        assert!(
-            send_to(&[&unreachable])[0].starts_with("cannot reach any node"),
-            "{:?}",
-            send_to(&[&unreachable])
-        );
-    }
 }

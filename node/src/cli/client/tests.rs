@@ -1,0 +1,85 @@
+//! Tests of the client against fake nodes.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener};
+
+use super::paths::{Query, escaped};
+use super::*;
+
+/// Starts a fake node that returns this response to every request, and returns its address.
+fn node(status: &'static str, body: &'static str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = listener.local_addr().expect("an address").to_string();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let Ok(mut stream) = stream else { return };
+            let _ = stream.read(&mut [0; 4_096]);
+            let length = body.len();
+            let _ = write!(
+                stream,
+                "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
+            );
+            // The request body may arrive after the headers. Closing a connection with unread bytes
+            // resets it, and the client then loses the response.
+            let _ = stream.shutdown(Shutdown::Write);
+            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        }
+    });
+    url
+}
+
+#[test]
+fn credentials_follow_no_redirect_and_are_not_shown() {
+    let moved = node("302 Found\r\nlocation: /elsewhere", "");
+    let failure = Client::new(&[format!("ci:dummy@{moved}")]).get("/").expect_err("a redirect");
+    assert_eq!(failure.message, "the address responded with a redirect (302 Found)");
+    for url in ["http://ci:dummy@127.0.0.1:1", "ftp://ci:dummy@127.0.0.1:1"] {
+        let failure = Client::new(&[url.to_owned()]).post("/", &()).expect_err("no node");
+        assert!(failure.message.contains("://127.0.0.1:1") && !failure.message.contains("dummy"));
+    }
+}
+
+#[test]
+fn request_goes_to_next_node_only_if_it_was_not_applied() {
+    let no_leader = node("503 Service Unavailable", r#"{"error_code":503,"message":"no Raft leader"}"#);
+    let in_doubt = node("503 Service Unavailable", r#"{"error_code":50301,"message":"in doubt"}"#);
+    let healthy = node("200 OK", r#"{"done":true}"#);
+    let send_to = |urls: &[&String]| {
+        let urls: Vec<String> = urls.iter().map(|url| (*url).clone()).collect();
+        let client = Client::new(&urls);
+        let text_of = |response: Result<Value, Failure>| match response {
+            Ok(value) => value.to_string(),
+            Err(failure) => failure.message,
+        };
+        [text_of(client.get("/")), text_of(client.post("/", &()))]
+    };
+    assert_eq!(send_to(&[&no_leader, &healthy]), [r#"{"done":true}"#; 2]);
+    assert_eq!(send_to(&[&in_doubt, &healthy])[1], "in doubt", "the request may have been applied");
+    assert_eq!(send_to(&[&no_leader]), ["no Raft leader"; 2]);
+    let unreachable = "127.0.0.1:1".to_owned();
+    assert_eq!(send_to(&[&no_leader, &unreachable]), ["no Raft leader"; 2]);
+    assert!(
+        send_to(&[&unreachable])[0].starts_with("cannot reach any node"),
+        "{:?}",
+        send_to(&[&unreachable])
+    );
+}
+
+#[test]
+fn names_are_escaped_as_one_path_segment() {
+    assert_eq!(escaped("a/../b?c d"), "a%2F..%2Fb%3Fc%20d");
+}
+
+#[test]
+fn a_response_keeps_the_fields_and_states_of_a_newer_node() {
+    let page = r#"{"data":[{"name":"east","cluster_id":"e","state":"NEWER","configs":[],"added":1}]}"#;
+    let clusters = Client::new(&[node("200 OK", page)]).clusters().expect("a list");
+    assert_eq!(clusters[0].state.name(), "NEWER");
+    assert_eq!(clusters.json, serde_json::from_str::<Value>(page).expect("JSON")["data"]);
+}
+
+#[test]
+fn a_query_omits_what_is_unset_because_an_older_node_would_refuse_it() {
+    let query = Query::dry_run(false).flag("half", false).optional("a", None).optional("b", Some("x&y"));
+    assert_eq!(query.to_string(), "?validate_only=false&b=x%26y");
+}
