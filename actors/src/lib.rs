@@ -39,7 +39,7 @@
 //! | `clusters/` | Holds a link's clients and metadata, and reads logs and topic configs. |
 //! | `fleet/` | Sends heartbeats, holds the lease, and coordinates placement. |
 //! | `status/` | Holds the state and the metrics that the API shows. |
-//! | `config/` | Declares config keys, topic config lists and timeouts. |
+//! | `config/` | Reads link settings, compares topic configs and declares timeouts. |
 //! | `support/` | Provides clocks, catalog access and task supervision. |
 
 // The simulation runs this crate, so randomness and time must be injected.

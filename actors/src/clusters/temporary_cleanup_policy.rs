@@ -14,8 +14,7 @@ use std::collections::BTreeMap;
 
 use catalog::{Catalog, Feature, LinkId, MirrorTopic};
 use kafka::api::topics::ConfigValue;
-
-use crate::config::link_keys::GAP_FILL_MARKERS_MAX;
+use settings::link_keys::GAP_FILL_MARKERS_MAX;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTIONS: [&str; 2] = ["retention.ms", "retention.bytes"];

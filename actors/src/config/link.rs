@@ -1,11 +1,10 @@
 //! Collects the settings that a link's data plane starts with.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::MirrorTopic;
-
-use super::{link_keys, topic};
+use settings::link_keys;
 
 /// The wait time and size limits of fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,16 +111,5 @@ impl GapFill {
             Self::Cleaner => "cleaner",
             Self::Fail => "fail",
         }
-    }
-}
-
-/// Returns the topic configs that are synced from the source in addition to those that are always synced.
-/// This is the link's configured list, or the default list.
-pub fn synced_topic_configs(configs: &BTreeMap<String, String>) -> BTreeSet<String> {
-    match link_keys::TOPIC_CONFIG_SYNC_INCLUDE.configured(configs) {
-        Some(list) => {
-            list.split(',').map(|key| key.trim().to_owned()).filter(|key| !key.is_empty()).collect()
-        }
-        None => topic::SYNCED.iter().map(|key| (*key).to_owned()).collect(),
     }
 }

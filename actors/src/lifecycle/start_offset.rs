@@ -6,131 +6,41 @@
 //! changes later. Partitions that the source gains later have no prefix and start at offset 0.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use catalog::{Action, MirrorKey, MirrorTopic, Prefix};
 use kafka::api::fetch::{self, FetchPosition, TopicPartition};
-use kafka::api::offsets;
-use kafka::api::offsets::LogEnds;
+use kafka::api::offsets::{self, LogEnds};
 use kafka::record::batch;
 use kafka::{Client, Connection, Error, PartitionMetadata};
+use settings::start_offset::StartOffsetSpec;
 
-use crate::clusters::temporary_cleanup_policy;
-use crate::clusters::{partition_leaders, topic_id};
-use crate::config::link_keys::START_OFFSET;
+use crate::clusters::{partition_leaders, temporary_cleanup_policy, topic_id};
 use crate::config::topic::{can_trim, is_compacted};
 use crate::support::catalog_port::CatalogPort;
 
-const EARLIEST: &str = "earliest";
-const LATEST: &str = "latest";
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum StartOffsetSpec {
-    #[default]
-    Earliest,
-    /// Starts at the last stable offset, so that an open transaction is mirrored whole.
-    Latest,
-    /// Starts at the first record with this timestamp or a later one. If there is none, starts at the last
-    /// stable offset.
-    At { time_ms: i64 },
-}
-
-impl StartOffsetSpec {
-    /// Parses `earliest`, `latest` or an ISO 8601 time.
-    ///
-    /// # Errors
-    /// Returns a message that lists the valid forms.
-    pub fn parse(value: &str) -> Result<Self, String> {
-        let value = value.trim();
-        if value.eq_ignore_ascii_case(EARLIEST) {
-            return Ok(Self::Earliest);
+/// Returns the first offset of a partition to mirror. The result is never below `log_start`.
+///
+/// # Errors
+/// Returns the errors of [`offsets::offset_at`].
+pub async fn resolve(
+    start: StartOffsetSpec,
+    connection: &Connection,
+    (topic, partition): (&str, i32),
+    leader_epoch: i32,
+    log_start: i64,
+) -> Result<i64, Error> {
+    let found = match start {
+        StartOffsetSpec::Earliest => Some(log_start),
+        StartOffsetSpec::Latest => None,
+        StartOffsetSpec::At { time_ms } => {
+            offsets::offset_at(connection, topic, partition, leader_epoch, time_ms).await?
         }
-        if value.eq_ignore_ascii_case(LATEST) {
-            return Ok(Self::Latest);
-        }
-        parse_time_ms(value).map(|time_ms| Self::At { time_ms }).ok_or_else(|| {
-            format!(
-                "must be {EARLIEST}, {LATEST}, or a time such as 2026-01-31T09:30:00Z or \
-                 2026-01-31T09:30:00+02:00"
-            )
-        })
-    }
-
-    /// Returns the spec in a link's or a mirror's configs, or the default. A mirror's configs store the value
-    /// that applied when the mirror was created.
-    pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
-        START_OFFSET.configured(configs).and_then(|value| Self::parse(value).ok()).unwrap_or_default()
-    }
-
-    /// Returns the first offset of a partition to mirror. The result is never below `log_start`.
-    ///
-    /// # Errors
-    /// Returns the errors of [`offsets::offset_at`].
-    pub async fn resolve(
-        self,
-        connection: &Connection,
-        (topic, partition): (&str, i32),
-        leader_epoch: i32,
-        log_start: i64,
-    ) -> Result<i64, Error> {
-        let found = match self {
-            Self::Earliest => Some(log_start),
-            Self::Latest => None,
-            Self::At { time_ms } => {
-                offsets::offset_at(connection, topic, partition, leader_epoch, time_ms).await?
-            }
-        };
-        let offset = match found {
-            Some(offset) => offset,
-            None => offsets::last_stable_offset(connection, topic, partition, leader_epoch).await?,
-        };
-        Ok(offset.max(log_start))
-    }
-}
-
-impl fmt::Display for StartOffsetSpec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Earliest => f.write_str(EARLIEST),
-            Self::Latest => f.write_str(LATEST),
-            Self::At { time_ms } => {
-                let since_1970 = Duration::from_millis(u64::try_from(*time_ms).unwrap_or_default());
-                write!(f, "{}", humantime::format_rfc3339_millis(UNIX_EPOCH + since_1970))
-            }
-        }
-    }
-}
-
-/// Parses an ISO 8601 date, with an optional time, into milliseconds since 1970. The zone defaults to UTC.
-/// Returns `None` for a time before 1970.
-fn parse_time_ms(value: &str) -> Option<i64> {
-    let (day, time) = value.split_once(['T', 't', ' ']).unwrap_or((value, "00:00:00"));
-    let zone = time.rfind(['+', '-']);
-    let (time, ahead_ms) = match zone {
-        Some(at) => (&time[..at], parse_zone_ms(&time[at..])?),
-        None => (time.strip_suffix(['Z', 'z']).unwrap_or(time), 0),
     };
-    // Seconds may be left out.
-    let seconds = if time.len() == "09:30".len() { ":00" } else { "" };
-    let time = humantime::parse_rfc3339(&format!("{day}T{time}{seconds}Z")).ok()?;
-    let since_1970 = SystemTime::duration_since(&time, UNIX_EPOCH).ok()?;
-    let time_ms = i64::try_from(since_1970.as_millis()).ok()? - ahead_ms;
-    (time_ms >= 0).then_some(time_ms)
-}
-
-/// Parses a zone offset of the form `+02:00`, `+0200` or `+02` into milliseconds.
-fn parse_zone_ms(zone: &str) -> Option<i64> {
-    const MINUTE_MS: i64 = 60_000;
-    let (sign, digits) = zone.split_at(1);
-    let digits = digits.replacen(':', "", 1);
-    if !digits.bytes().all(|byte| byte.is_ascii_digit()) || ![2, 4].contains(&digits.len()) {
-        return None;
-    }
-    let (hours, minutes) = digits.split_at(2);
-    let (hours, minutes): (i64, i64) = (hours.parse().ok()?, format!("0{minutes}").parse().ok()?);
-    let ahead_ms = (hours * 60 + minutes) * MINUTE_MS;
-    (hours <= 18 && minutes < 60).then_some(if sign == "-" { -ahead_ms } else { ahead_ms })
+    let offset = match found {
+        Some(offset) => offset,
+        None => offsets::last_stable_offset(connection, topic, partition, leader_epoch).await?,
+    };
+    Ok(offset.max(log_start))
 }
 
 /// The reason why a mirror's start offsets cannot be resolved yet.
@@ -260,7 +170,7 @@ pub struct SourceLog {
 /// Reads the offset range of each source partition and resolves where a mirror with `configs` would start.
 ///
 /// # Errors
-/// Returns the errors of [`offsets::log_ends`], [`StartOffsetSpec::resolve`] and [`first_batch_offset`].
+/// Returns the errors of [`offsets::log_ends`], [`resolve`] and [`first_batch_offset`].
 pub async fn read_source_logs<'a>(
     source: &Client,
     (topic, topic_id): (&str, uuid::Uuid),
@@ -273,7 +183,7 @@ pub async fn read_source_logs<'a>(
         let ends = offsets::log_ends(&connection, topic, index, leader_epoch).await?;
         let first_offset = match skips_leading_gap {
             true => first_batch_offset(&connection, (topic, index), topic_id, ends).await?,
-            false => start.resolve(&connection, (topic, index), leader_epoch, ends.start_offset).await?,
+            false => resolve(start, &connection, (topic, index), leader_epoch, ends.start_offset).await?,
         };
         Ok(SourceLog { start_offset: ends.start_offset, end_offset: ends.high_watermark, first_offset })
     })
@@ -333,46 +243,4 @@ fn catalog_partition(
 
 fn partitions(mirror: &MirrorTopic) -> i32 {
     i32::try_from(mirror.partitions.len()).unwrap_or(i32::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_spec_is_a_keyword_or_a_time_in_any_zone() {
-        const NINE: i64 = 1_769_850_000_000;
-        let at = |time_ms| Ok(StartOffsetSpec::At { time_ms });
-        assert_eq!(StartOffsetSpec::parse(" Earliest"), Ok(StartOffsetSpec::Earliest));
-        assert_eq!(StartOffsetSpec::parse("latest"), Ok(StartOffsetSpec::Latest));
-        for same in [
-            "2026-01-31T09:00:00Z",
-            "2026-01-31T09:00:00",
-            "2026-01-31 09:00",
-            "2026-01-31T11:00:00.000+02:00",
-            "2026-01-31T11:00+0200",
-            "2026-01-31T01:00:00-08",
-        ] {
-            assert_eq!(StartOffsetSpec::parse(same), at(NINE), "{same}");
-        }
-        assert_eq!(StartOffsetSpec::parse("2026-01-31T09:00:00.250Z"), at(NINE + 250));
-        assert_eq!(StartOffsetSpec::parse("2026-01-31"), at(NINE - 9 * 3_600_000));
-        assert_eq!(StartOffsetSpec::At { time_ms: NINE }.to_string(), "2026-01-31T09:00:00.000Z");
-    }
-
-    #[test]
-    fn the_error_for_an_invalid_spec_lists_the_valid_forms() {
-        for wrong in [
-            "",
-            "newest",
-            "17",
-            "2026-13-01",
-            "2026-01-31T09",
-            "1969-12-31T00:00:00Z",
-            "2026-01-31T09:00+1:2:3",
-        ] {
-            let message = StartOffsetSpec::parse(wrong).expect_err(wrong);
-            assert!(message.contains("must be earliest, latest, or a time such as"), "{message}");
-        }
-    }
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use catalog::{Catalog, Link, LinkId, NodeId, NodeState};
 use kafka::ClientConfig;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
+use settings::link_keys;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::config::client;
-use crate::config::link_keys;
 use crate::fleet::lags;
 use crate::status::registry::LinkView;
 use crate::supervisor::in_doubt::InDoubtPartitions;

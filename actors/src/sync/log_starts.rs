@@ -19,10 +19,10 @@ use catalog::{Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{offsets, topics};
 use kafka::{Client, Error, ErrorCode, Metadata};
+use settings::link_keys::LOG_START_SYNC_ENABLE;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
-use crate::config::link_keys::LOG_START_SYNC_ENABLE;
 use crate::config::topic;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};

@@ -6,17 +6,14 @@
 //! - [`log_starts`] trims the records that the source has deleted.
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
-//! - [`filters`] selects groups and topics by name.
 //! - `locks` holds what the syncs share with stops and partitions.
 
 pub mod acls;
 pub(crate) mod early_deletions;
-pub mod filters;
 pub mod group_offsets;
 pub(crate) mod locks;
 pub mod log_starts;
 pub(crate) mod missed_tombstones;
-pub mod name_regex;
 pub mod restored_offsets;
 pub(crate) mod round_report;
 pub mod topic_configs;

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use catalog::{Link, NodeId};
 use parking_lot::Mutex;
+use settings::link_keys::{CLIENT_WRITES_FIRST, THROUGHPUT_MAX};
 use tokio::time::Instant;
 
-use crate::config::link_keys::{CLIENT_WRITES_FIRST, THROUGHPUT_MAX};
 use crate::status::flow::{GovernorView, PacerStatus, ThrottleReason};
 use crate::throttle::governor::{ActiveBrokerGuard, Governor, Registration, TokenBucket};
 

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC};
 use broker::{ApiKey, Caller, Cluster, Fault, Profile, Quirk, TopicConfigs};
 use catalog::{Action, MirrorStatus};
 use kafka::api::topics::TopicAdminError;
@@ -18,6 +17,7 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{self as m, BrokerId, GroupId, TopicName};
+use settings::filters::{EVERY_GROUP, EVERY_TOPIC};
 use tokio::time::{Instant, sleep};
 
 use crate::SECOND;
@@ -158,7 +158,7 @@ async fn a_destination_without_group_and_acl_requests_is_reported_and_a_failover
     world.west.set_profile(Profile::default().without(&[ApiKey::OffsetCommit, ApiKey::DescribeAcls]));
     world.east.with(|state| state.acls = Some(BTreeSet::new()));
     Groups::add_to(&world.east, 1).commit("group-0", 3);
-    let acls = [("acl.sync.enable", "true"), ("acl.filters", actors::sync::acls::filters::EXAMPLE)];
+    let acls = [("acl.sync.enable", "true"), ("acl.filters", settings::acl_filters::EXAMPLE)];
     configure(&world, &[&SYNC_GROUPS[..], &acls].concat()).await;
     sleep(20 * SECOND).await;
     let tasks = world.consensus.engine(node(1)).status_registry().tasks(&mirror().link);

@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::{cluster_keys, link_keys};
 use api_model::{ConfigChange, ConfigEntry, ConfigOperation};
 use catalog::{Cluster, Link};
+use settings::validate::lookup::{Lookup, Owner, canonical_name};
+use settings::validate::{self, Draft, SOURCE_CLUSTER, ValidatedConfigs};
+use settings::{cluster_keys, link_keys};
 
 use super::error::{ApiError, ApiResult};
-use super::keys::lookup::{Lookup, Owner, canonical_name};
-use super::keys::{self, Draft, SOURCE_CLUSTER, ValidatedConfigs};
 
 const BOOTSTRAP: &str = cluster_keys::BOOTSTRAP_SERVERS.name;
 
@@ -33,7 +33,7 @@ pub fn link(link: &Link, changes: &[ConfigChange]) -> ApiResult<ValidatedConfigs
              instead";
         draft.problems.add(BOOTSTRAP, message);
     }
-    Ok(keys::finish_link(draft)?.0)
+    Ok(validate::finish_link(draft)?.0)
 }
 
 /// Returns a registered cluster's configs after `changes`.
@@ -66,7 +66,7 @@ fn check_count(changes: &[ConfigChange]) -> ApiResult<()> {
     if changes.is_empty() {
         return Err(ApiError::bad_request("request body: must contain at least one config change"));
     }
-    Ok(keys::check_count(changes.len())?)
+    Ok(validate::check_count(changes.len())?)
 }
 
 fn apply(owner: Owner, configs: BTreeMap<String, String>, changes: Vec<&ConfigChange>) -> ApiResult<Draft> {

@@ -7,7 +7,7 @@
 //! - `confluent` serves the same operations to Confluent's own clients.
 //! - [`auth`] identifies the caller and checks its permissions.
 //! - `error` defines error responses. The crate `api-model` defines all other bodies.
-//! - `extract`, `keys`, `alter` and `paging` parse and validate requests.
+//! - `extract`, `config_level`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -16,10 +16,10 @@
 pub(crate) mod alter;
 pub mod audit;
 pub mod auth;
+pub(crate) mod config_level;
 mod confluent;
 pub(crate) mod error;
 pub(crate) mod extract;
-pub(crate) mod keys;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;

@@ -6,19 +6,18 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use actors::config::cluster_keys::{CLIENT_KEYS, SASL_JAAS_CONFIG, SASL_LOGIN_HANDLER, SASL_MECHANISM};
 use axum::http::StatusCode;
 use catalog::Feature;
 use kafka::ConfigError;
 use kafka::config::access::SecretAccess;
-use kafka::config::secret::{SecretValue, is_reference, is_stored};
+use kafka::config::secret::{SecretValue, is_stored};
+use settings::cluster_keys::{CLIENT_KEYS, SASL_JAAS_CONFIG, SASL_LOGIN_HANDLER, SASL_MECHANISM};
+use settings::secrets::{HIDDEN, has_private_key, is_secret_key, redact};
 
 use super::Api;
 use super::error::{ApiError, ApiResult};
-use crate::secrets::plain::{has_private_key, is_secret_key, is_url_with_query, needs_encryption};
+use crate::secrets::plain::needs_encryption;
 use crate::secrets::{FleetKeys, KeyError};
-
-pub const HIDDEN: &str = "[hidden]";
 
 const CA_KEY: &str = "https.ca.pem";
 /// The keys whose file must be PEM for a member without [`Feature::StoredSecrets`].
@@ -31,18 +30,6 @@ const STORE_KEYS: [&str; 5] = [
 ];
 
 type Configs = BTreeMap<String, String>;
-
-pub fn is_sensitive(key: &str) -> bool {
-    let key = key.to_ascii_lowercase();
-    key.contains("secret") || key.contains("password") || is_secret_key(&key)
-}
-
-/// Returns [`HIDDEN`] if the value is a secret, and the value otherwise.
-pub fn redact(key: &str, value: &str) -> String {
-    let is_secret =
-        is_sensitive(key) || is_stored(value) || has_private_key(value) || is_url_with_query(key, value);
-    if is_secret && !is_reference(value) { HIDDEN.to_owned() } else { value.to_owned() }
-}
 
 impl Api {
     pub(crate) fn fleet_keys(&self) -> FleetKeys {
@@ -184,27 +171,5 @@ mod tests {
             check_reference(key, "https://id:hunter2@login.invalid/token", &access, true).unwrap_err();
         assert!(error.key == key && !error.message.contains("hunter2"), "{error:?}");
         assert!(check_reference(key, "https://login.invalid/a@b/token", &access, true).is_ok());
-    }
-
-    #[test]
-    fn secrets_are_hidden_and_references_are_not() {
-        for (key, value, expected) in [
-            ("sasl.password", "hunter2", HIDDEN),
-            ("SASL.PASSWORD", "hunter2", HIDDEN),
-            ("sasl.jaas.config", "… password=\"x\";", HIDDEN),
-            ("sasl.jaas.config", "… username=\"u\" password=\"${env:P}\";", HIDDEN),
-            ("sasl.password", "${env:A}hunter2${env:B}", HIDDEN),
-            ("ssl.key.password", "x", HIDDEN),
-            ("ssl.keystore.key", "-----BEGIN PRIVATE KEY-----", HIDDEN),
-            ("ssl.keystore.certificate.chain", "-----BEGIN EC PRIVATE KEY-----", HIDDEN),
-            ("ssl.keystore.certificate.chain", "lockstep-encrypted:1:…", HIDDEN),
-            ("sasl.oauthbearer.client.secret", "x", HIDDEN),
-            ("sasl.password", "env:WEST_PASSWORD", "env:WEST_PASSWORD"),
-            ("sasl.password", "${file:/run/login:password}", "${file:/run/login:password}"),
-            ("ssl.keystore.key", "file:/run/secrets/key.pem", "file:/run/secrets/key.pem"),
-            ("bootstrap.servers", "a:9092", "a:9092"),
-        ] {
-            assert_eq!(redact(key, value), expected, "{key}");
-        }
     }
 }

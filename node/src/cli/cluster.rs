@@ -4,13 +4,13 @@ use api_model::states::CapabilityState;
 use api_model::{ClusterRow, CreateCluster, UpdateCluster};
 use catalog::relays::RELAY_KEY;
 use clap::{Args, Subcommand};
+use settings::validate::lookup::Owner;
 
 use super::Remote;
 use super::client::ChangeOptions;
 use super::configs::{Changes, Input, Target};
 use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
-use crate::api::keys::lookup::Owner;
 
 const EXAMPLE: &str = "\
 Example:

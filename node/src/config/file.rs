@@ -4,47 +4,18 @@
 //! contain a join token.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, Read as _};
 use std::path::Path;
 
-use kafka::text::decode;
+use settings::file::{invisible_space_hint, read_text};
 use toml::de::{DeTable, DeValue};
 
 use super::values::{Raw, Reader};
 use super::{ConfigError, Layer};
 
-/// The maximum size of a file with settings, keys or certificates. A bundle of all public authorities has
-/// about 200 KiB.
-const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// An unknown key that is longer than this is not shown, because it may be a misplaced secret.
 const SHOWN_KEY_BYTES_MAX: usize = 30;
 /// The maximum number of typing errors in a key for which a known key is suggested.
 const SUGGESTION_DISTANCE_MAX: usize = 2;
-
-/// Reads a file with settings, keys or certificates as text. See [`decode`] for the encodings.
-///
-/// # Errors
-/// Fails if the file cannot be read or is too large.
-pub fn read_text(path: &Path) -> io::Result<String> {
-    read_bytes(path).map(|bytes| decode(&bytes))
-}
-
-pub(super) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::other(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
-    }
-    Ok(bytes)
-}
-
-/// Returns the end of a syntax error for a text with a no-break space, which looks like an ordinary space.
-pub fn invisible_space_hint(text: &str) -> String {
-    let index = text.lines().position(|line| line.contains('\u{a0}'));
-    let hint = |index: usize| format!("; line {} has a no-break space, so type its spaces again", index + 1);
-    index.map(hint).unwrap_or_default()
-}
 
 /// Returns the settings of `above`, completed by those in the file.
 pub(super) fn merge_under(above: Layer, path: &Path) -> Result<Layer, ConfigError> {
@@ -134,6 +105,7 @@ fn nearest<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use kafka::text::decode;
     use proptest::prelude::*;
 
     use super::*;

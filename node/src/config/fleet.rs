@@ -99,7 +99,7 @@ fn shared_tokens(bytes: &[u8]) -> Result<Vec<Token>, TokenError> {
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
-    super::file::read_bytes(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
+    settings::file::read_bytes(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
 }
 
 fn token_error(flag: &'static str, error: &TokenError) -> ConfigError {

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::config::link_keys::AUTO_CREATE_FILTERS;
 use actors::lifecycle::preflight::{MirrorPlan, PreflightError};
-use actors::sync::filters::Filters;
 use actors::sync::group_offsets::report::OffsetReport;
 use api_model::{MirrorRow, RelayRow};
 use catalog::{Capabilities, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::{ErrorCode, TopicMetadata};
+use settings::filters::Filters;
+use settings::link_keys::AUTO_CREATE_FILTERS;
 
 use super::needs::{Needs, Resource};
 use super::reach::{Cause, Reach};

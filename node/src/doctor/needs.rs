@@ -6,7 +6,6 @@ use actors::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 use actors::config::link::GapFill;
 use actors::config::topic::is_compacted;
 use actors::sync::acls::settings::AclSettings;
-use actors::sync::filters::Filters;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use api_model::Severity::{self, Error, Warning};
@@ -16,6 +15,7 @@ use kafka::api::acls::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use kafka::api::acls::{Acl, PatternType, ResourceType};
+use settings::filters::Filters;
 
 use super::facts::Scope;
 

@@ -4,11 +4,10 @@
 //!   client, so that stalled clients cannot lock out others.
 //! - `connection` serves one connection. `activity` records whether a connection waits for its client, and
 //!   `tracked` feeds that record from the stream and the bodies.
-//! - `tls` holds the TLS configuration and reloads it. [`pem`] parses certificates and keys.
+//! - `tls` holds the TLS configuration and reloads it.
 
 mod activity;
 mod connection;
-pub mod pem;
 #[cfg(test)]
 mod tests;
 mod tls;

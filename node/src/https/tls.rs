@@ -14,9 +14,9 @@ use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
+use settings::pem::PemFile;
 use tokio_rustls::TlsAcceptor;
 
-use super::pem::PemFile;
 use crate::config::ApiTls;
 use crate::metrics::table;
 

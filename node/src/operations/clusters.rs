@@ -9,13 +9,14 @@ use api_model::states::ClusterState;
 use api_model::{ClusterRow, ConfigChange, CreateCluster, Resource};
 use catalog::relays::relay_of;
 use catalog::{Action, Cluster};
+use settings::validate;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use super::{ChangeOptions, rebuilt_cluster};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::paging::{self, PageQuery, SelectedPage};
-use crate::api::{Api, alter, find_cluster, keys, views};
+use crate::api::{Api, alter, find_cluster, views};
 
 /// A cluster that does not respond within this time is shown as `UNAVAILABLE`.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,7 +30,7 @@ pub async fn create(
     options: ChangeOptions,
 ) -> ApiResult<Resource<ClusterRow>> {
     check_name("name", &body.name)?;
-    let mut checked = keys::check_cluster(&body.configs)?;
+    let mut checked = validate::check_cluster(&body.configs)?;
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let ChangeOptions { validate_only, should_probe } = options;
     let (cluster_id, probed) = if should_probe {

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::link_keys;
 use api_model::error::InvalidRequest;
 use api_model::states::ConfigSource;
 use api_model::{ConfigChange, LinkConfigRow, Resource};
 use catalog::{Action, Link};
+use settings::link_keys;
+use settings::validate::{self, Dialect, spelling};
 
 use super::clusters::check_cluster_id;
 use super::{ChangeOptions, links};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::keys::{self, Dialect, spelling};
-use crate::api::{Api, alter, find_link, secrets, views};
+use crate::api::{Api, alter, find_link, views};
 
 pub const KIND: &str = "KafkaLinkConfigData";
 
@@ -37,7 +37,7 @@ pub async fn change(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     let mut checked = alter::link(link, changes)?;
-    keys::check_level(&checked.configs, applied.catalog.level())?;
+    crate::api::config_level::check_level(&checked.configs, applied.catalog.level())?;
     // The filters decide which groups receive commits at the source.
     if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
         && links::check_sync_back(&applied.catalog, link.source.as_deref(), &checked.configs)?
@@ -45,7 +45,7 @@ pub async fn change(
         api.caller.require_source(&applied.catalog, link)?;
     }
     api.check_secrets(&checked.configs, &link.configs).await?;
-    let changes_client_keys = changes.iter().any(|change| keys::is_client_key(&change.name));
+    let changes_client_keys = changes.iter().any(|change| validate::is_client_key(&change.name));
     if changes_client_keys && options.should_probe {
         let info = api.preflight.probe("source", &checked.configs).await.map_err(ApiError::from_probe)?;
         check_cluster_id("bootstrap.servers", Some(&link.source_cluster_id), &info.cluster_id)?;
@@ -76,7 +76,7 @@ pub async fn change_one(
     change: ConfigChange,
     options: ChangeOptions,
 ) -> ApiResult<AlteredLink> {
-    if keys::link_key(&change.name)?.is_none() {
+    if validate::link_key(&change.name)?.is_none() {
         return Err(ApiError::invalid(&change.name, "has no effect in Lockstep"));
     }
     self::change(api, cluster, link, &[change], options, Dialect::Lockstep).await
@@ -90,7 +90,7 @@ pub fn describe(api: &Api, cluster: &str, link: &str, name: &str) -> ApiResult<R
         return Ok(row);
     }
     let unknown = |error: InvalidRequest| ApiError::not_found(error.message);
-    keys::link_key(name).map_err(unknown)?;
+    validate::link_key(name).map_err(unknown)?;
     let message = format!("'{name}' is not set on link '{}' and has no default", link.name);
     Err(ApiError::not_found(message))
 }
@@ -100,15 +100,15 @@ pub fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
     let defaults: Vec<_> = link_keys::all().filter_map(|key| Some((key.name, key.default_text()?))).collect();
     let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
     values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
-    values.extend(link.source.as_deref().map(|source| (keys::SOURCE_CLUSTER, (source, true))));
+    values.extend(link.source.as_deref().map(|source| (validate::SOURCE_CLUSTER, (source, true))));
     let set = link.configs.iter().filter(|(key, _)| !spelling::is_spelling(key));
     values.extend(set.map(|(key, value)| (key.as_str(), (value.as_str(), true))));
     values.into_iter().map(|(name, (value, was_set))| config_row(link, name, value, was_set)).collect()
 }
 
 pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resource<LinkConfigRow> {
-    let (read_only, value) = (link_keys::is_immutable(name), secrets::redact(name, value));
-    let sensitive = secrets::is_sensitive(name) || value == secrets::HIDDEN;
+    let (read_only, value) = (link_keys::is_immutable(name), settings::secrets::redact(name, value));
+    let sensitive = settings::secrets::is_sensitive(name) || value == settings::secrets::HIDDEN;
     let row = LinkConfigRow {
         cluster_id: link.destination_cluster_id.to_string(),
         link_name: link.name.to_string(),

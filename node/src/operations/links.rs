@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use actors::config::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE};
 use actors::lifecycle::preflight;
 use api_model::names::check_name;
 use api_model::{CreateLinkRequest, LinkRow, Resource};
@@ -12,11 +11,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::command::NewLink;
 use catalog::relays::relay_of;
 use catalog::{Action, Capabilities, Catalog, Cluster, Link, LinkId};
+use settings::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE};
+use settings::validate::{self, Dialect, spelling};
 
 use super::clusters::check_cluster_id;
 use super::rebuilt_cluster;
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::keys::{self, Dialect, spelling};
 use crate::api::paging::{self, PageQuery, SelectedPage};
 use crate::api::{Api, find_cluster, find_link, links_on, views};
 use crate::status::FleetSnapshot;
@@ -51,9 +51,12 @@ pub async fn create(
     let applied = api.catalog();
     let destination = find_cluster(&applied.catalog, cluster)?;
     let is_half = half || dialect == Dialect::Confluent;
-    let (mut checked, source) =
-        if is_half { keys::check_half_link(&body.configs)? } else { keys::check_link(&body.configs)? };
-    let creates_both_halves = !is_half && keys::is_bidirectional(&checked.configs);
+    let (mut checked, source) = if is_half {
+        validate::check_half_link(&body.configs)?
+    } else {
+        validate::check_link(&body.configs)?
+    };
+    let creates_both_halves = !is_half && validate::is_bidirectional(&checked.configs);
     check_cluster_id(
         "destination_cluster_id",
         body.destination_cluster_id.as_deref(),
@@ -62,7 +65,7 @@ pub async fn create(
     if body.cluster_link_id.is_some() {
         checked.warnings.push("cluster_link_id: was ignored, because Lockstep chooses the id".to_owned());
     }
-    keys::check_level(&checked.configs, applied.catalog.level())?;
+    crate::api::config_level::check_level(&checked.configs, applied.catalog.level())?;
     let syncs_back = check_sync_back(&applied.catalog, source.as_deref(), &checked.configs)?;
     if let Some(source) = source.as_deref().filter(|_| creates_both_halves || syncs_back) {
         // The source is the destination of the second link, or receives commits.
@@ -177,19 +180,19 @@ fn check_route(
     let source_configs = match source.map(|name| catalog.cluster(name)) {
         // The caller reports the unknown name.
         Some(None) => return Ok(()),
-        Some(Some(source)) if keys::is_bidirectional(configs) => {
+        Some(Some(source)) if validate::is_bidirectional(configs) => {
             source.check_is_direct("part of a BIDIRECTIONAL link")?;
             &source.configs
         }
         Some(Some(source)) => &source.configs,
-        None if keys::is_bidirectional(configs) && relay_of(configs).is_some() => {
+        None if validate::is_bidirectional(configs) && relay_of(configs).is_some() => {
             let message = "a source that is reached through a relay cannot be part of a BIDIRECTIONAL link";
             return Err(ApiError::invalid(Link::MODE_KEY, message));
         }
         None => configs,
     };
     // Confluent's clients mark one half of a bidirectional link as INBOUND. Its source needs no relay.
-    let is_half = is_half && keys::is_bidirectional(configs);
+    let is_half = is_half && validate::is_bidirectional(configs);
     if CONNECTION_MODE.keyword(configs) == "INBOUND" && relay_of(source_configs).is_none() && !is_half {
         let message = "INBOUND needs a source that is reached through a relay; create one with 'lockstep relay \
              create NAME' and register the source with --relay NAME, or omit the key";
@@ -232,7 +235,7 @@ async fn registered_source(
 ) -> ApiResult<LinkSource> {
     let unknown = || {
         ApiError::invalid(
-            keys::SOURCE_CLUSTER,
+            validate::SOURCE_CLUSTER,
             format!("cluster '{name}' is not registered; register it first"),
         )
     };
@@ -241,8 +244,8 @@ async fn registered_source(
     let mut probed = None;
     if should_probe {
         let info = api.preflight.probe(&source.name, &source.configs).await;
-        let facts = info.map_err(|e| ApiError::invalid(keys::SOURCE_CLUSTER, e))?;
-        check_cluster_id(keys::SOURCE_CLUSTER, Some(&source.cluster_id), &facts.cluster_id)?;
+        let facts = info.map_err(|e| ApiError::invalid(validate::SOURCE_CLUSTER, e))?;
+        check_cluster_id(validate::SOURCE_CLUSTER, Some(&source.cluster_id), &facts.cluster_id)?;
         probed = Some(facts.capabilities);
     }
     Ok(LinkSource { cluster_id: source.cluster_id.to_string(), name: Some(source.name.clone()), probed })

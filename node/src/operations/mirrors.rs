@@ -8,11 +8,12 @@ use api_model::states::MirrorStatus;
 use api_model::{CreateMirror, MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, Resource};
 use catalog::command::NewMirror;
 use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
+use settings::validate;
 
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::paging::{self, PageQuery, SelectedPage};
 use crate::api::views::{self, events};
-use crate::api::{ALL, Api, find_link, keys, links_on};
+use crate::api::{ALL, Api, find_link, links_on};
 use crate::status::FleetSnapshot;
 
 /// The result of a request to create a mirror topic.
@@ -94,7 +95,7 @@ fn read_request(link: &Link, body: CreateMirror, is_dry_run: bool) -> ApiResult<
         source_topic: body.source_topic_name,
         mirror_topic,
         replication_factor: body.replication_factor,
-        configs: keys::to_map(&body.configs)?,
+        configs: validate::to_map(&body.configs)?,
         adopt: body.adopt,
         estimates_gaps: is_dry_run,
     })

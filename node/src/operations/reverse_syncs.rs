@@ -1,11 +1,11 @@
 //! Compares the syncs of a link with those of its reverse link. A failback brings only what the reverse link syncs.
 
-use actors::config::key::Key;
-use actors::config::link::synced_topic_configs;
-use actors::config::link_keys::*;
-use actors::sync::filters::EVERY_GROUP;
 use catalog::Link;
 use serde_json::Value;
+use settings::filters::EVERY_GROUP;
+use settings::key::Key;
+use settings::link_keys::*;
+use settings::topic::synced_topic_configs;
 
 use crate::doctor::shell::{flag, lockstep};
 

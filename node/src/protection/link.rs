@@ -2,14 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::config::link_keys::{
-    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE,
-};
 use actors::lifecycle::auto_create;
 use actors::status::registry::GROUP_IN_USE;
-use actors::sync::acls::settings::AclSettings;
-use actors::sync::filters::Filters;
-use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_configs};
 use api_model::ErrorRow;
 use api_model::RiskSeverity::{Notice, Warning};
@@ -18,6 +12,9 @@ use catalog::risks::Names;
 use catalog::risks::RiskKind::*;
 use catalog::stop::StopKind;
 use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
+use settings::filters::Filters;
+use settings::idle_syncs::IdleSyncs;
+use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
 
 use super::Facts;
 use super::finding::Finding;
@@ -118,21 +115,10 @@ fn topic_filters(configs: &Configs) -> Filters {
 }
 
 /// Returns a warning for each task that is on and selects nothing, by the task's name.
-pub fn syncs_without_filters(configs: &Configs) -> BTreeMap<&'static str, String> {
-    let auto_creates = configs.get(Link::AUTO_CREATE_KEY).is_some_and(|on| on.eq_ignore_ascii_case("true"));
-    let no_topics = auto_creates && topic_filters(configs).is_empty();
-    let no_groups = OffsetSettings::of(configs).is_some_and(|settings| settings.filters.is_empty());
-    let no_acls = AclSettings::of(configs).is_some_and(|settings| settings.filters.is_empty());
-    let syncs = [
-        (no_topics, auto_create::TASK, Link::AUTO_CREATE_KEY, AUTO_CREATE_FILTERS.name),
-        (no_groups, group_offsets::TASK, OFFSET_SYNC_ENABLE.name, OFFSET_GROUP_FILTERS.name),
-        (no_acls, acls::TASK, ACL_SYNC_ENABLE.name, ACL_FILTERS.name),
-    ];
-    let idle = syncs.into_iter().filter(|(is_idle, ..)| *is_idle);
-    idle.map(|(_, task, key, filters)| {
-        (task, format!("{key}: is true, but nothing is copied until {filters} is set"))
-    })
-    .collect()
+fn syncs_without_filters(configs: &Configs) -> BTreeMap<&'static str, String> {
+    let IdleSyncs { acls, topics, groups } = IdleSyncs::of(configs);
+    let warnings = [(acls::TASK, acls), (auto_create::TASK, topics), (group_offsets::TASK, groups)];
+    warnings.into_iter().filter_map(|(task, warning)| Some((task, warning?))).collect()
 }
 
 /// Returns the topics that the link's filters select and that have no mirror.

@@ -1,7 +1,6 @@
 //! Finds the risks of one mirror topic.
 
 use actors::config::topic::overrides;
-use actors::lifecycle::start_offset::StartOffsetSpec;
 use actors::sync::group_offsets::share_groups;
 use api_model::LeftOutConfig;
 use api_model::RiskSeverity::Warning;
@@ -11,6 +10,7 @@ use catalog::risks::RiskKind::*;
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
+use settings::start_offset::StartOffsetSpec;
 
 use super::finding::Finding;
 use super::kinds::Effect;

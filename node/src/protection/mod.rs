@@ -22,7 +22,6 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 
 pub use self::finding::Finding;
 pub use self::kinds::Effect;
-pub use self::link::syncs_without_filters;
 pub use self::loss::{lags_without_foreign_records, last_known_lag};
 use crate::status::FleetSnapshot;
 

@@ -18,7 +18,7 @@ use crate::status::snapshot::StatusResponse;
 const NODE: NodeId = NodeId(1);
 const THEN: &str = "1970-01-01T00:00:01.000Z";
 const AUTO_CREATE: [(&str, &str); 2] =
-    [(Link::AUTO_CREATE_KEY, "true"), (Link::AUTO_CREATE_FILTERS_KEY, actors::sync::filters::EVERY_TOPIC)];
+    [(Link::AUTO_CREATE_KEY, "true"), (Link::AUTO_CREATE_FILTERS_KEY, settings::filters::EVERY_TOPIC)];
 
 /// A sound link on one node. Each mirror has one partition, for which the node sends `report`.
 struct Case {

@@ -3,11 +3,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use actors::config::key::{AUTO, Key, Section, Update, ValueType};
-use actors::config::topic::retention;
-use actors::config::{cluster_keys, link_keys, other_keys, topic};
-use actors::sync::{acls, filters};
+use actors::config::topic::{self, retention};
 use clap::{Arg, Args, Command};
+use settings::key::{AUTO, Key, Section, Update, ValueType};
+use settings::{cluster_keys, filters, link_keys, other_keys};
 
 use super::cli::{ArgumentHelp, arguments};
 use super::markdown::{Page, code, code_list, heading_link};
@@ -165,7 +164,7 @@ fn add_topic_configs(page: &mut Page) {
     page.table(
         ["Topic configs", "Value at the mirror", "Can be set with `--config`"],
         [
-            [code_list(topic::ALWAYS), "always the source's".to_owned(), "no".to_owned()],
+            [code_list(settings::topic::ALWAYS), "always the source's".to_owned(), "no".to_owned()],
             [
                 format!("those in the link's {include}"),
                 "the source's".to_owned(),
@@ -177,7 +176,7 @@ fn add_topic_configs(page: &mut Page) {
     );
     page.paragraph(&format!(
         "{include} cannot contain configs that depend on the destination's brokers: {}.",
-        code_list(topic::NEVER_SYNCED)
+        code_list(settings::topic::NEVER_SYNCED)
     ));
     page.heading(3, "Held configs");
     page.paragraph(
@@ -204,5 +203,5 @@ fn add_value_formats(page: &mut Page) {
     );
     page.code_block(&format!("{}\n{}", filters::EVERY_TOPIC, filters::EVERY_GROUP));
     page.paragraph("**ACL filters** are JSON. This filter selects every ACL:");
-    page.code_block(acls::filters::EXAMPLE);
+    page.code_block(settings::acl_filters::EXAMPLE);
 }

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::cluster_keys::{CLIENT_KEYS, OAUTH_TOKEN_ENDPOINT_URL};
-use actors::config::key::ValueType;
 use catalog::{Action, Feature};
 use kafka::config::secret::{is_reference, is_stored};
+use settings::secrets::{has_private_key, is_secret_key, is_url_with_query};
 
 use super::{FleetKeys, KeyError};
 
@@ -16,22 +15,6 @@ const ENCRYPTED: &str = "encrypted a token URL or private key that an older vers
      the credential in it, because the Raft log and backups still hold the text";
 
 type Configs = BTreeMap<String, String>;
-
-pub fn is_secret_key(name: &str) -> bool {
-    CLIENT_KEYS
-        .keys
-        .iter()
-        .any(|key| key.name == name && matches!(key.value_type, ValueType::SecretReference))
-}
-
-pub fn has_private_key(value: &str) -> bool {
-    value.contains("PRIVATE KEY-----")
-}
-
-/// Returns true for a token URL with a query. A parameter of any name can hold a credential.
-pub fn is_url_with_query(name: &str, value: &str) -> bool {
-    name.eq_ignore_ascii_case(OAUTH_TOKEN_ENDPOINT_URL.name) && value.contains('?')
-}
 
 /// Returns true if the value is a secret in plain text, which a fleet at this command level stores encrypted.
 pub fn needs_encryption(name: &str, value: &str, level: u32) -> bool {

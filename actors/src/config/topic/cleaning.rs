@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use catalog::replaced_configs::{ReplacedConfig, ReplacedConfigs};
 use catalog::{Link, MirrorTopic};
 use kafka::api::topics::{ConfigSource, ConfigValue};
+use settings::link_keys::GAP_FILL_CLEANER_SEGMENT_MS;
 
 use super::{Changes, same};
-use crate::config::link_keys::GAP_FILL_CLEANER_SEGMENT_MS;
 
 pub const DIRTY_RATIO: &str = "min.cleanable.dirty.ratio";
 pub const SEGMENT_MS: &str = "segment.ms";

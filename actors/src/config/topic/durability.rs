@@ -4,31 +4,11 @@ use catalog::MirrorTopic;
 use catalog::risks::ObservedRisk;
 use catalog::topic_checks::TopicLayout;
 use kafka::TopicMetadata;
+use settings::topic::LinkFactor;
 
 use super::Values;
-use crate::config::link_keys::REPLICATION_FACTOR;
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
-
-/// A value of the link key `mirror.replication.factor`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LinkFactor {
-    Fixed(i16),
-    Source,
-}
-
-impl LinkFactor {
-    pub fn parse(value: &str) -> Option<Self> {
-        match value.eq_ignore_ascii_case("source") {
-            true => Some(Self::Source),
-            false => value.parse().ok().filter(|factor| *factor >= 1).map(Self::Fixed),
-        }
-    }
-
-    pub fn from_configs(link_configs: &Values) -> Option<Self> {
-        Self::parse(REPLICATION_FACTOR.configured(link_configs)?)
-    }
-}
 
 /// Returns the lowest number of replicas of any partition. A reassignment adds replicas before it removes any.
 pub fn replicas(topic: &TopicMetadata) -> u32 {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use kafka::ErrorCode;
+use settings::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
 use super::{Changes, POLICY, Values, changed, is_held, retention, same};
-use crate::config::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
 pub(crate) const UNSUPPORTED_VERSION: ErrorCode = ErrorCode(35);
 pub(crate) const INVALID_CONFIG: ErrorCode = ErrorCode(40);

@@ -3,6 +3,7 @@
 use catalog::{Catalog, Link, MirrorStatus};
 use kafka::api::topics::{self, ConfigSource};
 use kafka::{Client, Error, ErrorCode, Metadata};
+use settings::filters::Filters;
 use tokio::sync::Semaphore;
 
 use super::origin::{Comparison, Origin, Signs, has_circled, is_mirror_maker_prefix, names_cluster, splits};
@@ -10,7 +11,6 @@ use super::sample;
 use super::unmirrored::Obstacle;
 use crate::config::topic::{BOUND_BEFORE_3_6, held_keys};
 use crate::status::registry::TaskError;
-use crate::sync::filters::Filters;
 
 /// The number of topics whose records are compared concurrently. Each comparison holds a batch of both logs.
 pub const COMPARED_AT_ONCE: usize = 16;

@@ -26,6 +26,8 @@ use std::time::Duration;
 use catalog::{Action, Catalog, CommandError, Feature, Link, LinkId, NodeId, NodeState};
 use consensus::SubmitError;
 use kafka::{Client, Metadata};
+use settings::filters::{EVERY_TOPIC, Filters};
+use settings::link_keys::AUTO_CREATE_FILTERS;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -35,13 +37,11 @@ use self::topic_list::{CandidateList, TopicList};
 use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::clusters::capabilities::prepare_destination;
 use crate::clusters::link_clusters::LinkClusters;
-use crate::config::link_keys::AUTO_CREATE_FILTERS;
 use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency::join_unordered;
-use crate::sync::filters::{EVERY_TOPIC, Filters};
 use crate::sync::round_report::RoundReport;
 use crate::sync::{first_owner, link_task_owner};
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::{ErrorCode, Metadata};
-
-use crate::sync::filters::Filters;
+use settings::filters::Filters;
 
 /// Topics with this prefix belong to Kafka or to related tools. Only a LITERAL filter with the exact name
 /// selects them.
@@ -79,10 +78,10 @@ fn mirrors_at<'a>(catalog: &'a Catalog, cluster_id: &str) -> BTreeMap<&'a str, (
 #[cfg(test)]
 mod tests {
     use kafka::TopicMetadata;
+    use settings::filters::EVERY_TOPIC;
 
     use super::*;
     use crate::support::fixture;
-    use crate::sync::filters::EVERY_TOPIC;
 
     fn source(topics: &[(&str, bool)]) -> Metadata {
         let topic = |is_internal| TopicMetadata {

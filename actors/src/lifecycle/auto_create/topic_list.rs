@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kafka::{Client, Error, Metadata};
+use settings::filters::Filters;
 use tokio::time::Instant;
 
 use super::origin::splits;
-use crate::sync::filters::Filters;
 
 /// A source with more partitions than this is not listed in every round.
 const MANY_PARTITIONS: usize = 25_000;

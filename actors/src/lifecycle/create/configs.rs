@@ -8,15 +8,15 @@ use kafka::api::create_topics::{self, CreatedTopic};
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
+use settings::link_keys;
+use settings::topic::{ALWAYS, SYNCED};
 
 use super::SetupError;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::topic_configs::{self, alter, search};
-use crate::clusters::topic_id;
-use crate::clusters::{chained_source, temporary_cleanup_policy};
+use crate::clusters::{chained_source, temporary_cleanup_policy, topic_id};
 use crate::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
-use crate::config::topic::{self, ALWAYS, BOUND_BEFORE_3_6, SYNCED, Values, overrides};
-use crate::config::{link, link_keys};
+use crate::config::topic::{self, BOUND_BEFORE_3_6, Values, overrides};
 use crate::lifecycle::start_offset;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
@@ -84,7 +84,7 @@ async fn request(
 pub(super) fn included(catalog: &dyn CatalogPort, key: &MirrorKey) -> BTreeSet<String> {
     let applied = catalog.applied();
     let link = applied.catalog.links.get(&key.link);
-    link::synced_topic_configs(link.map_or(&BTreeMap::new(), |link| &link.configs))
+    settings::topic::synced_topic_configs(link.map_or(&BTreeMap::new(), |link| &link.configs))
 }
 
 /// The set-up step that gives the topic its configs.

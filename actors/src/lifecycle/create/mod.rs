@@ -19,14 +19,13 @@ use kafka::api::producers;
 use kafka::api::topics::TopicAdminError;
 use kafka::{Client, Error, ErrorCode, TopicMetadata};
 use runtime::backoff::ExponentialBackoff;
+use settings::topic::LinkFactor;
 use tokio::time::Instant;
 
 use self::adoption_check::AdoptionCheck;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::error::{ReadError, TailError};
-use crate::clusters::temporary_cleanup_policy;
-use crate::clusters::{partition_leaders, topic_id};
-use crate::config::topic::durability::LinkFactor;
+use crate::clusters::{partition_leaders, temporary_cleanup_policy, topic_id};
 use crate::config::topic::left_out::{INVALID_CONFIG, INVALID_REQUEST};
 use crate::lifecycle::start_offset;
 use crate::status::registry::StatusRegistry;

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use kafka::api::create_topics;
 use kafka::api::topics::TopicAdminError;
 use kafka::{Client, Error};
+use settings::topic::LinkFactor;
 
 use crate::clusters::partition_leaders;
-use crate::config::topic::durability::{self, LinkFactor};
+use crate::config::topic::durability;
 
 /// Returns the factor to request for `topic`, or `None` for the destination's default.
 pub(crate) async fn resolve(

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use catalog::Feature;
 use kafka::api::topics;
 use kafka::{Client, ErrorCode};
+use settings::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
 use crate::clusters::topic_configs::{alter, search};
-use crate::config::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 use crate::config::topic::left_out::{self, Effect, LeftOut, Reason, Reasons};
 use crate::config::topic::{self, Changes, POLICY, Values, overrides, retention};
 

@@ -12,6 +12,8 @@ use kafka::api::offsets::LogEnds;
 use kafka::api::topics::ConfigSource;
 use kafka::client::{Client, Dial};
 use kafka::{ConfigError, TopicMetadata};
+use settings::link_keys::START_OFFSET;
+use settings::topic::ALWAYS;
 use tokio::sync::OnceCell;
 
 use super::capabilities::Destination;
@@ -24,8 +26,7 @@ use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders;
 use crate::config::client::client_configs;
 use crate::config::link;
-use crate::config::link_keys::START_OFFSET;
-use crate::config::topic::{self, ALWAYS, held_keys};
+use crate::config::topic::{self, held_keys};
 use crate::status::registry::TaskError;
 use crate::support::concurrency;
 use crate::sync::restored_offsets::Groups;
@@ -188,7 +189,7 @@ pub async fn plan(
         adopt: false,
         estimates_gaps: false,
     };
-    let include = link::synced_topic_configs(&back.configs);
+    let include = settings::topic::synced_topic_configs(&back.configs);
     // A mirror that has not stopped may still have a temporary cleanup policy. It ends with its source's
     // configs, so those are read instead.
     let found = match stopped.status {
@@ -363,7 +364,7 @@ async fn own_configs(
     topic: &str,
     back: &Link,
 ) -> Result<BTreeMap<String, String>, PreflightError> {
-    let include = link::synced_topic_configs(&back.configs);
+    let include = settings::topic::synced_topic_configs(&back.configs);
     let found = describe_configs(client, cluster, topic).await?;
     let is_kept = |key: &str| {
         !include.contains(key)

@@ -1,9 +1,9 @@
 //! Checks the value of `gap.fill` that a request sets for one mirror.
 
 use catalog::Feature;
+use settings::link_keys::{GAP_FILL, GAP_FILL_METHODS};
 
 use super::PreflightError;
-use crate::config::link_keys::{GAP_FILL, GAP_FILL_METHODS};
 use crate::config::topic::{self, Values};
 
 /// Validates and normalizes the `gap.fill` entry of a new mirror's `configs`, if they have one.

@@ -28,19 +28,18 @@ use catalog::{Capabilities, Catalog, Link, MirrorTopic, TopicId};
 use kafka::api::topics::{self, ConfigValue, TopicAdminError};
 use kafka::client::{Client, Dial};
 use kafka::{ClientConfig, Error, ErrorCode, TopicMetadata};
+use settings::link_keys::{REPLICATION_FACTOR, START_OFFSET};
+use settings::start_offset::StartOffsetSpec;
+use settings::topic::ALWAYS;
 
 use crate::clusters::capabilities::{read_identified, weaker_guarantees};
-use crate::clusters::partition_leaders;
-use crate::clusters::temporary_cleanup_policy;
+pub use crate::clusters::preflight_error::PreflightError;
+use crate::clusters::{partition_leaders, temporary_cleanup_policy};
 use crate::config::client::client_configs;
 use crate::config::link;
-use crate::config::link_keys::{REPLICATION_FACTOR, START_OFFSET};
 use crate::config::topic::left_out::LeftOut;
-use crate::config::topic::{ALWAYS, HELD, durability, is_compacted, overrides, retention, values};
-use crate::lifecycle::create;
-use crate::lifecycle::start_offset::{self, StartOffsetSpec};
-
-pub use crate::clusters::preflight_error::PreflightError;
+use crate::config::topic::{HELD, durability, is_compacted, overrides, retention, values};
+use crate::lifecycle::{create, start_offset};
 pub use capabilities::check_link;
 pub use existing::{Adoption, ExistingTopic};
 pub use plan::MirrorPlan;
@@ -141,7 +140,7 @@ pub async fn plan_mirror_with_clients(
     let destination_name = format!("cluster '{}'", link.destination);
 
     let partitions = source_topic(source, &source_name, &request.source_topic).await?.partitions.len();
-    let synced = link::synced_topic_configs(&link.configs);
+    let synced = settings::topic::synced_topic_configs(&link.configs);
     let at_source = capabilities::read_source(source, catalog, link).await?;
     let found = crate::clusters::topic_configs::source::read(source, &request.source_topic).await;
     let mut found = found.map_err(|e| unreachable(&source_name, &e))?;

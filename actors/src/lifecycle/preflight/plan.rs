@@ -6,10 +6,10 @@ use std::time::Duration;
 use catalog::command::NewMirror;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
+use settings::link_keys::START_OFFSET;
 
 use super::{Adoption, ExistingTopic};
 use crate::config::fill_rates::{self, GapCounts, GapEstimate};
-use crate::config::link_keys::START_OFFSET;
 use crate::config::topic;
 use crate::config::topic::left_out::LeftOut;
 use crate::lifecycle::start_offset::SourceLog;

@@ -3,11 +3,11 @@
 use catalog::{Catalog, Link};
 use kafka::Client;
 use kafka::record::filler::GAP_KEY;
+use settings::link_keys::GAP_FILL_PREFIX;
 
 use super::MirrorPlan;
 use crate::clusters::readers::GroupSurvey;
 use crate::config::link::GapFill;
-use crate::config::link_keys::GAP_FILL_PREFIX;
 use crate::config::topic;
 use crate::partition::readers::decide::{Choice, ReadPrefix, hold_reason, name_groups};
 

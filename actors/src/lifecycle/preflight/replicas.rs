@@ -3,12 +3,12 @@
 use catalog::Link;
 use catalog::topic_checks::TopicLayout;
 use kafka::Client;
+use settings::link_keys::REPLICATION_FACTOR;
+use settings::topic::LinkFactor;
 
 use super::{MirrorPlan, PreflightError, describe_configs, draft, unreachable};
 use crate::clusters::partition_leaders;
-use crate::config::link_keys::REPLICATION_FACTOR;
-use crate::config::topic::durability::{self, LinkFactor};
-use crate::config::topic::values;
+use crate::config::topic::{durability, values};
 use crate::lifecycle::create;
 
 /// Returns the factor that the set-up would request. Each side is a client and the name of its topic.

@@ -39,11 +39,10 @@ use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIden
 use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 use runtime::backoff::ExponentialBackoff;
+use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;
-use crate::config::link;
-use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use crate::status::fillers;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
@@ -330,7 +329,7 @@ impl StopJob {
         // Syncs start no write for a fenced mirror. Taking the lock waits for the writes that they started
         // earlier.
         drop(self.locks.sync_writes().write().await);
-        let include = link::synced_topic_configs(&link.configs);
+        let include = settings::topic::synced_topic_configs(&link.configs);
         self.set_waiting("the final sync of its topic configs".into());
         let configs = sync::topic_configs::final_sync(
             &self.clusters,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use catalog::Capabilities;
+use settings::link_keys::{GAP_FILL, GAP_FILL_MARKERS_MAX, GAP_FILL_PREFIX};
 
 use crate::config::link::GapFill;
-use crate::config::link_keys::{GAP_FILL, GAP_FILL_MARKERS_MAX, GAP_FILL_PREFIX};
 
 /// The number of groups that a message names. The others are counted.
 const NAMED_MAX: usize = 5;

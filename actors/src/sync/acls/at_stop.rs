@@ -14,6 +14,7 @@ use consensus::SubmitError;
 use kafka::api::acls::{Acl, AclError, Permission};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
+use settings::link_keys;
 use tokio::time::Instant;
 
 use super::denied_writes::{BlanketDenies, has_risk, is_blanket_deny};
@@ -25,7 +26,6 @@ use super::settings::AclSettings;
 use super::stop_plan::StopPlanInput;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
 use crate::clusters::link_clusters::LinkClusters;
-use crate::config::link_keys;
 use crate::support::catalog_port::CatalogPort;
 
 /// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.

@@ -16,7 +16,6 @@
 //! - `deny_overlap`: finds the ALLOW ACLs that must wait for a DENY.
 //! - `denied_writes`: records the mirrors that a DENY leaves unwritable after their stop.
 //! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
-//! - [`filters`], [`settings`]: the link's configuration.
 //! - `prefix`: translates resource names between the clusters.
 //! - `round`: runs one sync round.
 //! - `scope`: decides which ACLs to request from the brokers.
@@ -30,7 +29,6 @@ pub mod denied_writes;
 pub(crate) mod deny_overlap;
 #[cfg(test)]
 mod fake_kafka;
-pub mod filters;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod mirrors;

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
 use kafka::api::acls::{Acl, Permission};
+use settings::link_keys;
 
 use super::deny_overlap::MissingDenies;
 use super::mirrors::{DestinationMirrors, grants_write_by_pattern};
 use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
-use crate::config::link_keys;
 
 pub type RecordedAcls = BTreeMap<Acl, AclState>;
 

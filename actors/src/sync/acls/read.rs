@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ::settings::link_keys;
 use catalog::{Catalog, Link};
 use kafka::api::acls::{self, AclError, AclQuery, DescribedAcls, Permission};
 use kafka::client::Dial;
@@ -14,7 +15,6 @@ use super::scope::{Scope, Scopes};
 use super::settings::{self, AclSettings, AclSyncMode};
 use super::{DestinationMirrors, record};
 use crate::config::client;
-use crate::config::link_keys;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::try_join_ordered;
 

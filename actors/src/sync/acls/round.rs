@@ -11,6 +11,7 @@ use consensus::SubmitError;
 use kafka::api::acls::{Acl, Permission};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
+use settings::{acl_filters, link_keys};
 use tokio::time::Instant;
 
 use super::denied_writes::BlanketDenies;
@@ -22,8 +23,7 @@ use super::read::{
 };
 use super::scope::Scopes;
 use super::settings::{AclSettings, WriteOnMirrors};
-use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, filters, log_outcomes, record};
-use crate::config::link_keys;
+use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, log_outcomes, record};
 use crate::fleet::lease::LeaseGeneration;
 use crate::status::registry::TaskError;
 use crate::sync::link_task_owner;
@@ -61,7 +61,7 @@ impl AclSync {
             let message = format!(
                 "no ACL filter is configured: set {} to, for example, {}",
                 link_keys::ACL_FILTERS,
-                filters::EXAMPLE
+                acl_filters::EXAMPLE
             );
             return Err(TaskError::misconfiguration(message));
         }
@@ -73,7 +73,7 @@ impl AclSync {
             found.add_general_remark(format!(
                 "a filter of {} {}",
                 link_keys::ACL_FILTERS,
-                filters::NAME_ANY_WARNING
+                acl_filters::NAME_ANY_WARNING
             ));
         }
         // Read and write under the same lease generation. A node that has stalled may have very stale data.

@@ -97,9 +97,9 @@ mod tests {
     use proptest::prelude::*;
     use proptest::sample::select;
     use serde_json::{Value, json};
+    use settings::link_keys::{ACL_FILTERS, ACL_SYNC_ENABLE};
 
     use super::*;
-    use crate::config::link_keys::{ACL_FILTERS, ACL_SYNC_ENABLE};
     use crate::sync::acls::fixture::acl;
 
     fn filter(kind: &str, pattern: &str, name: &str, principal: &str) -> Value {

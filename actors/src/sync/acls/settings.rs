@@ -4,13 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kafka::api::acls::Acl;
+use settings::acl_filters::AclFilters;
+use settings::link_keys;
+use settings::principals::principals;
 
-use super::filters::AclFilters;
 use super::prefix::ResourcePrefixes;
-use crate::config::link_keys;
-
-/// The maximum number of principals in `acl.sync.own.principals`.
-const OWN_PRINCIPALS_MAX: usize = 20;
 
 /// Determines which destination ACLs are deleted when the source does not have them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,28 +87,6 @@ pub fn own_principals_of(configs: &BTreeMap<String, String>) -> BTreeSet<String>
         .unwrap_or_default()
 }
 
-/// Parses a list of principals. The separator is `;`, because certificate names contain commas.
-///
-/// # Errors
-/// Returns a message for the user if the list is empty, too long or has an invalid principal.
-pub fn principals(list: &str) -> Result<BTreeSet<String>, String> {
-    let given: BTreeSet<String> =
-        list.split(';').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect();
-    let is_principal = |name: &String| name.split_once(':').is_some_and(|(kind, _)| !kind.is_empty());
-    match given.iter().find(|name| !is_principal(name)) {
-        Some(name) => {
-            Err(format!("'{name}' is not a principal; use User:NAME, and separate several with ';'"))
-        }
-        None if given.is_empty() => {
-            Err("the list is empty; use User:NAME, and separate several with ';'".to_owned())
-        }
-        None if given.len() > OWN_PRINCIPALS_MAX => {
-            Err(format!("{} principals were given, and the limit is {OWN_PRINCIPALS_MAX}", given.len()))
-        }
-        None => Ok(given),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,14 +111,5 @@ mod tests {
             key.keywords().iter().map(|value| of(key.name, *value).write_on_mirrors).collect();
         assert_eq!(writes, [WriteOnMirrors::AtStop, WriteOnMirrors::Copy]);
         assert_eq!(of(link_keys::ACL_SYNC_MODE.name, "owned").interval, Duration::from_secs(5));
-    }
-
-    #[test]
-    fn principals_may_have_commas_and_must_have_a_type() {
-        let given = principals("User:CN=lockstep,O=Us; User:mirror").expect("two");
-        assert_eq!(given.into_iter().collect::<Vec<_>>(), ["User:CN=lockstep,O=Us", "User:mirror"]);
-        for wrong in ["", "mirror", ":mirror", "User:a;b"] {
-            principals(wrong).expect_err(wrong);
-        }
     }
 }

@@ -129,9 +129,10 @@ impl StopPlanInput<'_> {
 
 #[cfg(test)]
 mod tests {
+    use settings::acl_filters::EXAMPLE;
+    use settings::link_keys;
+
     use super::*;
-    use crate::config::link_keys;
-    use crate::sync::acls::filters::EXAMPLE;
     use crate::sync::acls::fixture::{acl, acls};
 
     const WRITE: &str = "ALLOW User:a WRITE TOPIC LITERAL team-a *";

@@ -8,6 +8,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
+use settings::link_keys::OFFSET_GROUP_FILTERS;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
@@ -16,7 +17,6 @@ use super::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
-use crate::config::link_keys::OFFSET_GROUP_FILTERS;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
 use crate::sync::ExpectedProducers;

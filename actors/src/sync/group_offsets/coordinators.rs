@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka::api::groups::{self, ListedGroup};
 use kafka::client::confirm;
 use kafka::{Client, Error, Metadata};
+use settings::filters::Filters;
 
 use super::read::{COORDINATORS_PER_REQUEST, REQUESTS_MAX};
 use crate::support::concurrency::join_unordered;
-use crate::sync::filters::Filters;
 
 /// Share groups (KIP-932) have no committed offsets that could be copied.
 const SHARE_GROUP: &str = "share";

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
 use runtime::backoff::ExponentialBackoff;
+use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
@@ -18,7 +19,6 @@ use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
 use super::scan::GroupScan;
-use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use crate::sync::round_report::RoundReport;
 use crate::sync::{ExpectedProducers, SyncWriter};
 

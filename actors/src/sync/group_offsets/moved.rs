@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use catalog::risks::{NAMES_MAX, ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorTopic};
+use settings::link_keys::OFFSET_SYNC_POLICY;
 
 use super::kept::list;
 use super::settings::KEEP_DESTINATION;
-use crate::config::link_keys::OFFSET_SYNC_POLICY;
 
 const KIND: RiskKind = RiskKind::GroupMovedForward;
 const REPORTED_FOR_MS: i64 = 24 * 3_600_000;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
 use kafka::Client;
+use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 use tokio::time::Instant;
 
 use super::findings::Findings;
@@ -20,7 +21,6 @@ use super::report::{self, OffsetState, OutOfSyncOffset};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, back, kept};
-use crate::config::link_keys::OFFSET_SYNC_BACK_ENABLE;
 use crate::sync::round_report::Errors;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

@@ -10,6 +10,7 @@ use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 use kafka::client::{Client, Dial};
+use settings::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::ledger::recorded_author;
 use super::plan::{self, Author, Rules, Targets};
@@ -19,7 +20,6 @@ use super::settings::OffsetSettings;
 use super::{REPORTED_MAX, format_error, kept, obsolete, opposite, share_groups};
 use crate::clusters::preflight_error::PreflightError;
 use crate::config::client::client_configs;
-use crate::config::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_ENABLE};
 use crate::status::group_states::GroupStates;
 use crate::sync::round_report::RoundReport;
 

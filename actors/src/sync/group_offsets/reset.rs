@@ -7,9 +7,9 @@ use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
-use kafka::client::coordinator;
-use kafka::client::{Client, Dial};
+use kafka::client::{Client, Dial, coordinator};
 use kafka::{Connection, Error, ErrorCode};
+use settings::link_keys::OFFSET_GROUP_FILTERS;
 
 use super::commit::IN_USE;
 use super::ledger::{fingerprint, recorded_author};
@@ -18,7 +18,6 @@ use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
 use super::report::{clients, mirrors, settings, unreachable};
 use crate::clusters::log::topic_partition;
 use crate::clusters::preflight_error::PreflightError;
-use crate::config::link_keys::OFFSET_GROUP_FILTERS;
 
 /// The offset that brokers return for a partition without a commit. Committing it removes a position, and needs
 /// neither the DELETE permission nor a broker with OffsetDelete.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::MirrorTopic;
+use settings::{filters, link_keys};
 use tokio::time::Instant;
 
 use super::cache::GroupCache;
@@ -14,10 +15,9 @@ use super::plan::{self, Author, OffsetSyncPolicy, Rules, Targets};
 use super::read::{self, Side};
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, share_groups};
-use crate::config::link_keys;
 use crate::status::registry::TaskError;
+use crate::sync::SyncWriter;
 use crate::sync::round_report::RoundReport;
-use crate::sync::{SyncWriter, filters};
 
 pub struct RoundOutcome {
     pub found: Findings,

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::Link;
+use settings::filters::Filters;
+use settings::link_keys;
 
 use super::plan::OffsetSyncPolicy;
-use crate::config::link_keys;
-use crate::sync::filters::Filters;
 
 /// The policy that leaves the destination's own commits alone.
 pub const KEEP_DESTINATION: &str = "keep-destination";

@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::check::TopicChecker;
 use super::findings::NextStep;
 use super::{ConfigSync, TOPICS_PER_REQUEST, read};
-use crate::config::link;
 use crate::sync::is_checked_by;
 
 /// The interval between two checks. It equals the default interval of the sync.
@@ -57,7 +56,7 @@ impl ConfigSync {
 
     async fn check(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) {
         let checker = TopicChecker { clusters: &self.clusters, catalog: &*self.catalog, link: &self.link };
-        let include = link::synced_topic_configs(&link.configs);
+        let include = settings::topic::synced_topic_configs(&link.configs);
         let (mut mirrors, keys) = (checker.current(mirrors), read::keys(&include));
         mirrors.retain(|mirror| is_checked_by(mirror, self.node));
         if mirrors.is_empty() {

@@ -14,7 +14,6 @@ use crate::clusters::chained_source;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
 use crate::clusters::topic_configs::source::assumed;
-use crate::config::link;
 use crate::config::topic::{self, Values, explicit_held_values, overrides};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::log_starts::{ListedOffset, list_offsets};
@@ -180,7 +179,7 @@ impl TopicChecker<'_> {
     ) -> Result<Option<Values>, String> {
         const UNRECORDED: &str = "the last check of the topic to be recorded";
         let link = self.catalog.applied().catalog.links.get(self.link).cloned().ok_or(UNRECORDED)?;
-        let include = link::synced_topic_configs(&link.configs);
+        let include = settings::topic::synced_topic_configs(&link.configs);
         let (mirrors, keys) = (self.current(&[mirror]), read::keys(&include));
         let mirror = mirrors.first().ok_or(UNRECORDED)?;
         // The upstream mirror is checked first, because it may stop while the source's configs are read.

@@ -9,7 +9,6 @@ use super::TOPICS_PER_REQUEST;
 use super::check::ReadTopics;
 use super::findings::{self, NextStep};
 use super::read::{self, configs_of_topic, describe_topics};
-use crate::config::link;
 
 /// Returns the changes of risks that a stop would record now. The caller looks for missing partitions.
 ///
@@ -24,7 +23,7 @@ pub async fn forecast(
 ) -> Result<Vec<RiskChange>, Error> {
     // A failover runs no final sync.
     let next = if stop == Some(StopKind::FailOver) { NextStep::Stop } else { NextStep::Nothing };
-    let include = link::synced_topic_configs(&link.configs);
+    let include = settings::topic::synced_topic_configs(&link.configs);
     let (keys, mut risks) = (read::keys(&include), Vec::new());
     let ready: Vec<&MirrorTopic> =
         mirrors.iter().copied().filter(|mirror| mirror.producer.is_some()).collect();

@@ -26,6 +26,8 @@ use consensus::Applied;
 use kafka::Error;
 use kafka::api::topics::ConfigValue;
 use kafka::net::connection::Gate;
+use settings::link_keys;
+use settings::topic::ALWAYS;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -37,9 +39,8 @@ use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::config::link::{self, LinkSettings};
-use crate::config::link_keys;
-use crate::config::topic::{self, ALWAYS, Changes, POLICY, left_out, overrides, same};
+use crate::config::link::LinkSettings;
+use crate::config::topic::{self, Changes, POLICY, left_out, overrides, same};
 use crate::status::registry::{StatusRegistry, TOPIC_CONFIGS_TASK, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
@@ -138,7 +139,7 @@ impl ConfigSync {
 
     /// Syncs these mirrors and publishes the configs that each of them did not get.
     async fn sync(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) -> ConfigSyncOutcome {
-        let include = link::synced_topic_configs(&link.configs);
+        let include = settings::topic::synced_topic_configs(&link.configs);
         let outcome = self.new_round(&include, &self.writer()).run(mirrors).await;
         if !outcome.postponed.is_empty() {
             self.locks.config_sync_requests().notify_one();
@@ -389,7 +390,7 @@ fn unknown_keys_error(
     destination_configs: &Configs,
 ) -> Option<TaskError> {
     // Many other brokers have no segment or compaction configs, and the user has not asked for the default keys.
-    let is_dispensable = |key: &str| topic::SYNCED.contains(&key) && !key.starts_with("retention.");
+    let is_dispensable = |key: &str| settings::topic::SYNCED.contains(&key) && !key.starts_with("retention.");
     let unknown = |(side, configs): (&str, &Configs)| {
         let keys = include.iter().filter(|key| !configs.contains_key(*key) && !is_dispensable(key));
         let keys: Vec<&str> = keys.map(String::as_str).collect();

@@ -7,12 +7,13 @@ use catalog::topic_checks::TopicLayout;
 use catalog::{Catalog, LinkId, MirrorTopic, TopicId};
 use kafka::api::topics;
 use kafka::{Client, Error, ErrorCode, Metadata};
+use settings::topic::ALWAYS;
 
 use super::Configs;
 use super::check::{ReadTopics, TopicChecker};
 use crate::clusters::topic_configs::source;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
-use crate::config::topic::{ALWAYS, durability, held_keys, portable, values};
+use crate::config::topic::{durability, held_keys, portable, values};
 use crate::status::registry::TaskError;
 
 pub(super) type TopicState = (Configs, TopicLayout);

@@ -5,8 +5,8 @@
 //! allowance, or headroom that must stay free.
 
 use catalog::Catalog;
+use settings::cluster_keys::{CAPACITY, FLOOR_BYTES_PER_SECOND};
 
-use crate::config::cluster_keys::{CAPACITY, FLOOR_BYTES_PER_SECOND};
 use crate::status::flow::{Budget, ClientActivity};
 
 /// Returns the configured capacity of a cluster. If the cluster is registered under several names, the lowest

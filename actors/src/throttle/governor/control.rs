@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use crate::config::cluster_keys::FLOOR_BYTES_PER_SECOND;
+use settings::cluster_keys::FLOOR_BYTES_PER_SECOND;
+
 use crate::status::flow::{Budget, ClientActivity};
 
 /// The interval between two budget decisions.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
-use actors::config::link_keys::SPELLING_PREFIX;
 use api_model::EventRow;
 use api_model::states::EventKind;
 use catalog::audit::{Change, ConfigNames, RefusedRequest};
 use catalog::events::LinkName;
+use settings::link_keys::SPELLING_PREFIX;
 
 pub(crate) fn change_kind(change: &Change) -> EventKind {
     match change {

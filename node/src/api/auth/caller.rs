@@ -3,18 +3,17 @@
 use std::fmt;
 use std::sync::Arc;
 
-use actors::config::link_keys;
 use catalog::{Catalog, Link};
 use clap::ValueEnum;
 use kafka::config::access::jaas_reads_from_node;
 use kafka::config::secret::is_reference;
 use serde::{Deserialize, Serialize};
+use settings::validate::lookup::{canonical_name, has_key_form, trim_name};
+use settings::{link_keys, validate};
 use utoipa::ToSchema;
 
 use super::key_file::ApiKey;
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::keys;
-use crate::api::keys::lookup::{canonical_name, has_key_form, trim_name};
 
 /// The words in a mechanism, a class name or a JAAS line that select a cloud identity, in lowercase.
 const CLOUD_LOGINS: [&str; 6] =
@@ -177,7 +176,7 @@ impl Caller {
         if self.role == Role::Admin {
             return Ok(());
         }
-        let found: Vec<_> = names.map(keys::link_key).collect();
+        let found: Vec<_> = names.map(validate::link_key).collect();
         for key in found.iter().flatten().flatten() {
             if !link_keys::all().any(|setting| setting.name == key.name) {
                 self.require_admin(&format!("change the client key '{}'", key.name))?;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::cluster_keys::BOOTSTRAP_SERVERS;
-use actors::config::link_keys::{self, CONNECTION_MODE, LINK_MODE};
 use api_model::{
     AlterConfigsRequest, ConfigChange, ConfigEntry, ConfigOperation, CreateLinkRequest, LinkConfigRow,
     LinkRow, Page, Resource, SetConfig,
@@ -11,6 +9,10 @@ use api_model::{
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use catalog::{Catalog, Link};
+use settings::cluster_keys::BOOTSTRAP_SERVERS;
+use settings::link_keys::{self, CONNECTION_MODE, LINK_MODE};
+use settings::validate::lookup::canonical_name;
+use settings::validate::{self, Dialect, SOURCE_CLUSTER, spelling};
 
 use super::address::Address;
 use super::rows;
@@ -18,8 +20,6 @@ use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{
     ApiJson, ApiPath, ApiQuery, DestinationPath, LinkConfigPath, LinkPath, NoParameters,
 };
-use crate::api::keys::lookup::canonical_name;
-use crate::api::keys::{self, Dialect, SOURCE_CLUSTER, spelling};
 use crate::api::paging::PageQuery;
 use crate::api::routes::link_configs::{ChangeQuery, warning_headers};
 use crate::api::routes::link_deletion::DeleteQuery;
@@ -80,7 +80,7 @@ fn choose_source(catalog: &Catalog, body: &mut CreateLinkRequest) -> ApiResult<V
 
 /// Returns false for a client key of an INBOUND link, and adds a warning about it.
 fn keep_setting(name: &str, source: &str, warnings: &mut Vec<String>) -> bool {
-    let is_client_key = keys::is_client_key(name);
+    let is_client_key = validate::is_client_key(name);
     if is_client_key {
         let name = canonical_name(name);
         warnings.push(format!(
@@ -92,7 +92,7 @@ fn keep_setting(name: &str, source: &str, warnings: &mut Vec<String>) -> bool {
 
 fn link_row(catalog: &Catalog, address: &Address, row: Resource<LinkRow>) -> Resource<LinkRow> {
     let link = catalog.link_on(&address.cluster.name, &row.body.link_name);
-    let is_bidirectional = link.is_some_and(|link| keys::is_bidirectional(&link.configs));
+    let is_bidirectional = link.is_some_and(|link| validate::is_bidirectional(&link.configs));
     address.resource(row, |row| rows::link(row, is_bidirectional))
 }
 

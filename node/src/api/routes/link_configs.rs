@@ -8,11 +8,11 @@ use api_model::{
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use serde::Deserialize;
+use settings::validate::{self, Dialect};
 use utoipa::IntoParams;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkConfigPath, LinkPath, NoParameters};
-use crate::api::keys::{self, Dialect};
 use crate::api::{Api, find_link, paging};
 use crate::operations::ChangeOptions;
 use crate::operations::link_configs::{self, KIND, config_rows};
@@ -99,7 +99,7 @@ pub async fn alter(
     let options = query.with_body(&body).options();
     let altered = link_configs::change(&api, &cluster, &link, &body.data, options, Dialect::Lockstep).await?;
     let named = |row: &Resource<LinkConfigRow>| {
-        body.data.iter().any(|change| keys::lookup::canonical_name(&change.name) == row.body.name)
+        body.data.iter().any(|change| validate::lookup::canonical_name(&change.name) == row.body.name)
     };
     Ok(Json(AlteredConfigs {
         kind: format!("{KIND}List"),

@@ -5,12 +5,12 @@ use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
+use settings::validate::Dialect;
 use utoipa::IntoParams;
 
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, DestinationPath, LinkPath};
-use crate::api::keys::Dialect;
 use crate::api::paging::PageQuery;
 use crate::operations::links::{self, CreateOptions};
 

@@ -3,6 +3,7 @@
 
 mod auth;
 mod authorities;
+mod config_defaults;
 mod configs;
 mod confluent;
 mod errors;

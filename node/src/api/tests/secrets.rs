@@ -1,11 +1,11 @@
 //! Tests of inline secrets and of the rotation of their key.
 
-use actors::config::cluster_keys::CLIENT_KEYS;
 use catalog::command::NodeDescription;
 use catalog::{Action, NodeId};
 use kafka::ClientConfig;
 use kafka::config::secret::{SecretValue, is_stored};
 use serde_json::{Value, json};
+use settings::cluster_keys::CLIENT_KEYS;
 
 use super::{CLUSTERS, LINKS, Reply, TestNode};
 

@@ -11,8 +11,8 @@ use catalog::{
     NodeId, TopicId,
 };
 use serde_json::json;
+use settings::secrets::HIDDEN;
 
-use crate::api::secrets::HIDDEN;
 use crate::api::views;
 use crate::status::FleetSnapshot;
 use crate::status::snapshot::{ObservedLink, ObservedMirror, StatusResponse};

@@ -1,9 +1,9 @@
 //! The configs with which a mirror could be created again.
 
-use actors::config::link::synced_topic_configs;
 use actors::config::topic::{self, overrides};
 use api_model::ConfigEntry;
 use catalog::{Link, MirrorTopic};
+use settings::topic::synced_topic_configs;
 
 /// Returns the mirror's configs that neither follow the source nor are held by Lockstep.
 pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {
@@ -11,7 +11,7 @@ pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {
     let mut configs = mirror.configs.clone();
     configs.retain(|key, _| {
         !(synced.contains(key)
-            || topic::ALWAYS.contains(&key.as_str())
+            || settings::topic::ALWAYS.contains(&key.as_str())
             || topic::is_held(key)
             || key == overrides::KEY)
     });

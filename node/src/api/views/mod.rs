@@ -33,7 +33,6 @@ use catalog::{
 
 pub use self::partitions::observed;
 use self::partitions::unobserved;
-use super::secrets;
 use crate::protection::{self, Facts};
 use crate::status::health::{self, LinkHealth, MirrorHealth};
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
@@ -120,7 +119,7 @@ pub fn mirror_path(link: &Link, topic: &str) -> String {
 pub fn redacted_configs(configs: &BTreeMap<String, String>) -> Vec<ConfigEntry> {
     let entry = |(name, value): (&String, &String)| ConfigEntry {
         name: name.clone(),
-        value: secrets::redact(name, value),
+        value: settings::secrets::redact(name, value),
     };
     configs.iter().map(entry).collect()
 }

@@ -6,14 +6,14 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use actors::config::cluster_keys::SASL_PASSWORD;
-use actors::config::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
 use kafka::config::properties::{self, Entry, is_continued};
 use kafka::text::decode;
 use serde_json::{Map, Value, json};
+use settings::cluster_keys::SASL_PASSWORD;
+use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
+use settings::validate::lookup::{Lookup, Owner, trim_name};
 
 use super::{Place, Setting};
-use crate::api::keys::lookup::{Lookup, Owner, trim_name};
 use crate::cli::failure::Failure;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;

@@ -3,13 +3,13 @@
 //! A value may contain commas and `=`. Errors never quote a value, and a piece of a secret never becomes the
 //! name of a key, which a later message would show.
 
-use actors::config::cluster_keys::SASL_JAAS_CONFIG;
-use actors::config::key::ValueType;
-use actors::config::other_keys::without_effect;
 use kafka::config::secret::is_reference;
+use settings::cluster_keys::SASL_JAAS_CONFIG;
+use settings::key::ValueType;
+use settings::other_keys::without_effect;
+use settings::validate::lookup::{Lookup, Owner, has_key_form};
 
 use super::file::JsonNesting;
-use crate::api::keys::lookup::{Lookup, Owner, has_key_form};
 
 /// The keys whose values are lists of `name=value`.
 const LISTS_OF_PAIRS: [&str; 3] =

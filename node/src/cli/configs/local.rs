@@ -6,13 +6,13 @@
 
 use std::path::{Path, PathBuf};
 
-use actors::config::key::Key;
 use kafka::config::properties;
 use kafka::config::secret::is_reference;
 use kafka::text::decode;
+use settings::key::Key;
+use settings::validate::providers::{ProviderKind, Providers, Reference, takes_references};
 
 use super::{Place, Setting, file};
-use crate::api::keys::providers::{ProviderKind, Providers, Reference, takes_references};
 
 /// Returns the value to send to the node, and a warning for each change.
 pub(super) fn resolve(

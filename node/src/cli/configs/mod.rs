@@ -14,17 +14,17 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use actors::config::key::ValueType;
 use api_model::{ConfigChange, ConfigEntry, ConfigOperation};
 use clap::Args;
 use kafka::config::secret::is_reference;
+use settings::key::ValueType;
+use settings::secrets::is_url_with_query;
+use settings::validate::lookup::{self, Lookup, Owner, canonical_name, has_key_form};
+use settings::validate::providers::Providers;
+use settings::validate::{self, ignored_warning};
 
 use super::failure::Failure;
 use super::output;
-use crate::api::keys::lookup::{self, Lookup, Owner, canonical_name, has_key_form};
-use crate::api::keys::providers::Providers;
-use crate::api::keys::{self, ignored_warning};
-use crate::secrets::plain::is_url_with_query;
 
 /// Flags that change an existing configuration.
 #[derive(Debug, Args)]
@@ -99,10 +99,10 @@ impl Changes {
 pub fn client_configs(arguments: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     let input = Input::read(arguments, Target::Existing(Owner::Cluster))?;
     let entries = input.entries()?;
-    let mut checked = keys::check_each(Owner::Cluster, &entries)
+    let mut checked = validate::check_each(Owner::Cluster, &entries)
         .map_err(|error| input.explain(Failure::usage(error.message)))?;
     input.warn(&checked.warnings);
-    for entry in entries.iter().filter(|entry| keys::is_client_key(&entry.name)) {
+    for entry in entries.iter().filter(|entry| validate::is_client_key(&entry.name)) {
         checked.configs.entry(canonical_name(&entry.name).to_owned()).or_default();
     }
     Ok(checked.configs)
@@ -258,9 +258,9 @@ impl Input {
             return Ok(entries);
         }
         let error = match self.target {
-            Target::New(Owner::Cluster) => keys::check_cluster(&entries).err(),
-            Target::New(Owner::Link) => keys::check_link(&entries).err(),
-            Target::Existing(owner) => keys::check_each(owner, &entries).err(),
+            Target::New(Owner::Cluster) => validate::check_cluster(&entries).err(),
+            Target::New(Owner::Link) => validate::check_link(&entries).err(),
+            Target::Existing(owner) => validate::check_each(owner, &entries).err(),
             Target::MirrorTopic => None,
         };
         let is_reported = |line: &str| {

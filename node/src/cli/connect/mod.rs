@@ -16,12 +16,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use rustls::pki_types::CertificateDer;
+use settings::file::read_text;
+use settings::pem::PemFile;
 use ureq::http::HeaderValue;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 use super::failure::Failure;
-use crate::config::file::read_text;
-use crate::https::pem::PemFile;
 
 const KEY_VARIABLE: &str = "LOCKSTEP_API_KEY";
 

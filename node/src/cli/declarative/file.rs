@@ -12,9 +12,9 @@ use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 use serde_saphyr::budget::BudgetBreach;
+use settings::file::invisible_space_hint;
 
 use crate::cli::failure::Failure;
-use crate::config::file::invisible_space_hint;
 
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The limit on keys, values, lists and mappings, in which an alias counts as what it repeats. It bounds the memory

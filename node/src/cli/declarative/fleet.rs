@@ -2,11 +2,11 @@
 
 use api_model::states::{ConfigSource, MirrorStatus};
 use api_model::{ConfigEntry, MirrorRow};
+use settings::secrets::HIDDEN;
+use settings::validate::SOURCE_CLUSTER;
 
 use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState, Values, Variables};
 use super::model::{Configs, Link, Mirror, State};
-use crate::api::keys::SOURCE_CLUSTER;
-use crate::api::secrets::HIDDEN;
 use crate::cli::client::{Client, LinkName};
 use crate::cli::failure::Failure;
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::link_keys::AUTO_CREATE_FILTERS;
-use actors::sync::filters::Filters;
 use catalog::Link as StoredLink;
+use settings::filters::Filters;
+use settings::link_keys::AUTO_CREATE_FILTERS;
+use settings::validate;
 
 use super::file::MirrorState;
-use crate::api::keys;
 use crate::cli::client::LinkName;
 
 pub type Configs = BTreeMap<String, String>;
@@ -52,7 +52,7 @@ impl Link {
 
     /// Returns the other direction of a bidirectional link.
     pub fn opposite(&self, own: &LinkName) -> Option<LinkName> {
-        let source = self.source.clone().filter(|_| keys::is_bidirectional(&self.configs))?;
+        let source = self.source.clone().filter(|_| validate::is_bidirectional(&self.configs))?;
         Some(LinkName { name: own.name.clone(), destination: source })
     }
 

@@ -2,15 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use actors::config::link_keys::{
-    self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, TOPIC_PREFIX,
-};
+use settings::link_keys::{self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, TOPIC_PREFIX};
+use settings::secrets::{HIDDEN, redact};
+use settings::validate::{SOURCE_CLUSTER, is_bidirectional};
 
 use super::file::{MirrorState, written};
 use super::model::{Configs, Link, Mirror, State, UNSET};
 use super::step::{Change, Object, Step, Verb};
-use crate::api::keys::{SOURCE_CLUSTER, is_bidirectional};
-use crate::api::secrets::{HIDDEN, redact};
 use crate::cli::client::LinkName;
 
 /// The names under which a mirror's step holds the fields that are no configs.

@@ -4,8 +4,8 @@ use std::fmt;
 
 use api_model::text::printable;
 use serde_json::{Value, json};
+use settings::secrets::redact;
 
-use crate::api::secrets::redact;
 use crate::cli::client::LinkName;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,5 +1,7 @@
 //! Tests of the planner, from the text of a file to the diff.
 
+use settings::secrets::HIDDEN;
+
 use super::execute::{self, Outcome};
 use super::file::{Document, parse_yaml};
 use super::fleet::export;
@@ -7,7 +9,6 @@ use super::model::State;
 use super::plan::{Options, Plan};
 use super::step::Step;
 use super::wanted::Reader;
-use crate::api::secrets::HIDDEN;
 use crate::cli::failure::Failure;
 
 const FILE: &str = "

@@ -3,10 +3,10 @@
 use api_model::error::InvalidRequest;
 use api_model::{ConfigEntry, names};
 use serde_json::Value;
+use settings::validate;
 
 use super::file::{Document, FROM_ENV, LinkSpec, Values};
 use super::model::{Link, Mirror, State, UNSET};
-use crate::api::{keys, secrets};
 use crate::cli::client::LinkName;
 
 pub struct Reader<'a> {
@@ -27,7 +27,7 @@ impl<'a> Reader<'a> {
             let place = format!("{file}: cluster '{}'", cluster.name);
             self.check(&place, names::check_name("name", &cluster.name));
             let entries = self.entries(&place, &cluster.configs);
-            let checked = self.check(&place, keys::check_cluster(&entries)).unwrap_or_default();
+            let checked = self.check(&place, validate::check_cluster(&entries)).unwrap_or_default();
             self.warnings.extend(checked.warnings.iter().map(|warning| format!("{place}: {warning}")));
             if self.state.clusters.insert(cluster.name, checked.configs).is_some() {
                 self.problems.push(format!("{place}: is listed twice; list it once"));
@@ -41,10 +41,10 @@ impl<'a> Reader<'a> {
         let place = format!("{file}: {name}");
         self.check(&place, names::check_name("name", &name.name));
         let mut entries = self.entries(&place, &spec.configs);
-        entries.extend(spec.source.map(|value| ConfigEntry { name: keys::SOURCE_CLUSTER.into(), value }));
-        let checked = keys::check_half_link(&entries).map_err(|mut error| {
+        entries.extend(spec.source.map(|value| ConfigEntry { name: validate::SOURCE_CLUSTER.into(), value }));
+        let checked = validate::check_half_link(&entries).map_err(|mut error| {
             // The API calls the file's field `source` by the name of its config key.
-            error.message = error.message.replace(&format!("{}: ", keys::SOURCE_CLUSTER), "source: ");
+            error.message = error.message.replace(&format!("{}: ", validate::SOURCE_CLUSTER), "source: ");
             error
         });
         let (checked, source) = self.check(&place, checked).unwrap_or_default();
@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
             let mirror = Mirror {
                 source_topic: spec.topic,
                 replication_factor: spec.replication_factor,
-                configs: self.check(&place, keys::to_map(&entries)).unwrap_or_default(),
+                configs: self.check(&place, validate::to_map(&entries)).unwrap_or_default(),
                 state: spec.state,
                 unknown_status: None,
             };
@@ -83,7 +83,10 @@ impl<'a> Reader<'a> {
     fn entries(&mut self, place: &str, values: &Values) -> Vec<ConfigEntry> {
         let mut entries = Vec::new();
         for (name, value) in values {
-            if value.as_str().is_some_and(|text| !text.is_empty() && secrets::redact(name, text) != text) {
+            if value
+                .as_str()
+                .is_some_and(|text| !text.is_empty() && settings::secrets::redact(name, text) != text)
+            {
                 self.warnings.push(format!(
                     "{place}: {name}: the file may hold a secret; use file:/PATH, env:NAME or {{{FROM_ENV}: NAME}}"
                 ));

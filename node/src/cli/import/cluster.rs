@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use actors::config::cluster_keys::CLIENT_KEYS;
-use actors::config::other_keys::ALIASES;
 use api_model::ConfigEntry;
 use api_model::names::check_name;
 use kafka::config::secret::is_reference;
+use settings::cluster_keys::CLIENT_KEYS;
+use settings::other_keys::ALIASES;
+use settings::secrets::redact;
+use settings::validate;
+use settings::validate::providers::Providers;
 
 use super::settings::{FlowKeys, Setting, Settings};
-use crate::api::keys;
-use crate::api::keys::providers::Providers;
-use crate::api::secrets::redact;
 use crate::cli::declarative::file::{self, ClusterSpec, Variables, unique_name};
 
 #[derive(Default)]
@@ -131,9 +131,9 @@ fn write(cluster: Cluster, settings: &mut Settings, names: &mut Variables) -> Cl
         }
         entries.push(ConfigEntry { name, value });
     }
-    let checked = keys::check_cluster(&entries).unwrap_or_else(|error| {
+    let checked = validate::check_cluster(&entries).unwrap_or_else(|error| {
         settings.refusals.extend(error.message.lines().map(|line| format!("cluster '{alias}': {line}")));
-        keys::ValidatedConfigs::default()
+        validate::ValidatedConfigs::default()
     });
     settings.warnings.extend(checked.warnings.iter().map(|warning| format!("cluster '{alias}': {warning}")));
     let value = |value: String| match variables.iter().find(|(reference, _)| *reference == value) {

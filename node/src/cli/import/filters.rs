@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use actors::sync::filters::{FILTERS_MAX, REGEX_FILTERS_MAX};
-use actors::sync::name_regex::NameRegex;
 use serde_json::{Value, json};
+use settings::filters::{FILTERS_MAX, REGEX_FILTERS_MAX};
+use settings::name_regex::NameRegex;
+use settings::validate::VALUE_BYTES_MAX;
 
 use super::patterns::{ANY, Selection, literal};
-use crate::api::keys::VALUE_BYTES_MAX;
 
 /// A joined pattern of this length usually stays below the limit on its compiled size.
 const JOINED_BYTES_MAX: usize = 2_000;

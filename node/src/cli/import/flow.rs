@@ -1,9 +1,9 @@
 //! Reads one of MirrorMaker 2's flows as the draft of a link.
 
-use actors::config::key::{Key, ValueType};
-use actors::config::link::synced_topic_configs;
-use actors::config::link_keys as link;
 use serde_json::json;
+use settings::key::{Key, ValueType};
+use settings::link_keys as link;
+use settings::topic::synced_topic_configs;
 
 use super::link::Draft;
 use super::patterns::{ANY, LOOK_AROUND_ADVICE, Selection, dotted_name, remove_matches};

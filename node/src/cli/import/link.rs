@@ -1,11 +1,11 @@
 //! Merges flows that one link can serve, and writes the link's filters and mirrors.
 
-use actors::config::link_keys as keys;
 use serde_json::{Value, json};
+use settings::link_keys as keys;
+use settings::validate::VALUE_BYTES_MAX;
 
 use super::filters::{self, distinct};
 use super::patterns::{Selection, dotted_name, literal, remove_matches};
-use crate::api::keys::VALUE_BYTES_MAX;
 use crate::cli::declarative::file::{LinkSpec, MirrorSpec, Values};
 
 /// A link whose topics and groups are still patterns.

@@ -19,7 +19,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use actors::config::link_keys::TOPIC_PREFIX;
+use ::settings::link_keys::TOPIC_PREFIX;
 use clap::{Args, Subcommand};
 
 use self::cluster::Clusters;

@@ -1,6 +1,6 @@
 //! Reads MirrorMaker 2's lists of regular expressions as patterns to include and to exclude.
 
-use actors::sync::name_regex::{NameRegex, fixed_start};
+use settings::name_regex::{NameRegex, fixed_start};
 
 use super::java_regex::{alternatives, group, translate};
 

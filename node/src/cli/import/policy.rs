@@ -1,7 +1,7 @@
 //! The replication policy of a flow, which names its mirror topics and withholds some topics.
 
-use actors::config::link_keys::TOPIC_PREFIX;
 use regex::escape;
+use settings::link_keys::TOPIC_PREFIX;
 
 use super::flow::{Flow, mapped_to};
 

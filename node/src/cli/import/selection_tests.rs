@@ -1,6 +1,6 @@
 //! Tests which topics an imported link selects.
 
-use actors::sync::filters::Filters;
+use settings::filters::Filters;
 
 use super::import;
 

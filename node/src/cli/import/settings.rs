@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka::config::properties;
 use serde_json::Value;
-
-use crate::api::keys::lookup::{Lookup, Owner, has_key_form, trim_name};
+use settings::validate::lookup::{Lookup, Owner, has_key_form, trim_name};
 
 /// Flows and connectors are compared with each other, so their number is limited.
 pub const FLOWS_MAX: usize = 1_000;

@@ -1,7 +1,7 @@
 //! Tests of the importer, from MirrorMaker 2's text to the names that the link selects.
 
-use actors::sync::filters::Filters;
 use serde_json::{Value, json};
+use settings::filters::Filters;
 
 use super::import;
 

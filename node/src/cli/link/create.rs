@@ -1,15 +1,15 @@
 //! `lockstep link create`. The command also takes the flags of `confluent kafka link create`.
 
-use actors::config::cluster_keys::{
-    BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_MECHANISM, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
-};
 use api_model::CreateLink;
 use clap::Args;
 use kafka::config::secret::is_reference;
+use settings::cluster_keys::{
+    BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_MECHANISM, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
+};
+use settings::validate::lookup::Owner;
+use settings::validate::{self, SOURCE_CLUSTER};
 
 use super::{deletes_acls_prompt, deletes_foreign_acls, source};
-use crate::api::keys::lookup::Owner;
-use crate::api::keys::{self, SOURCE_CLUSTER};
 use crate::cli::Remote;
 use crate::cli::client::{ChangeOptions, Client, LinkName};
 use crate::cli::configs::{Input, Target, secret_warning};
@@ -116,7 +116,8 @@ impl Create {
         let configs = input.entries()?;
         if !has_address && input.get(SOURCE_CLUSTER).is_none() {
             // A misspelled address is the likely cause, so report the problems of the file first.
-            keys::check_each(Owner::Link, &configs).map_err(|e| input.explain(Failure::usage(e.message)))?;
+            validate::check_each(Owner::Link, &configs)
+                .map_err(|e| input.explain(Failure::usage(e.message)))?;
             let message = "the link has no source; pass --source or --source-bootstrap-server, or set \
                  bootstrap.servers in --config";
             return Err(Failure::usage(message));

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 use api_model::states::{ConfigSource, LinkError};
 use api_model::{AlterConfigs, LinkConfigRow, LinkRow, TaskRow};
 use clap::{Args, Subcommand};
+use settings::validate::lookup::Owner;
 
 use super::client::{ChangeOptions, Client, LinkName, Received};
 use super::configs::Changes;
 use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
 use super::{Remote, Scope};
-use crate::api::keys::lookup::Owner;
 
 const EXAMPLE: &str = "\
 Example:

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use actors::config::link_keys::OFFSET_SYNC_BACK_ENABLE;
 use api_model::states::GroupOffsetState;
 use api_model::text::{printable, quote};
 use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use clap::Args;
 use serde_json::json;
+use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message};
 use crate::cli::terminal::progress::{ProgressBar, Share};

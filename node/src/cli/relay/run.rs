@@ -9,11 +9,11 @@ use peers::join::Channel;
 use relay::Token;
 use relay::agent::{self, AllowList, CONNECTIONS_MAX_DEFAULT, Proxy, Settings, TcpNetwork, split_address};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use settings::file::read_text;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::config::file::read_text;
 use crate::config::{LogFormat, host_name};
 use crate::metrics::telemetry;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use api_model::ConfigEntry;
 use kafka::ClientConfig;
 use kafka::config::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY};
+use settings::secrets::HIDDEN;
 
-use crate::api::secrets::HIDDEN;
 use crate::cli::failure::Failure;
 use crate::cli::output;
 use crate::verify::Side;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use actors::clusters::capabilities::weaker_guarantees;
-use actors::config::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 use api_model::Finding;
 use api_model::Severity::{self, Error, NotChecked, Warning};
 use api_model::text::quote;
 use catalog::{Capabilities, Capability, Catalog, Cluster};
+use settings::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::{count, named, or_ok, relays};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};

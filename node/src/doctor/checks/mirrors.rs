@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
-use actors::sync::filters::Filters;
 use api_model::Severity::{Error, NotChecked, Warning};
 use api_model::states::{Health, MirrorStatus};
 use api_model::{Finding, MirrorRow};
 use catalog::{MirrorError, MirrorTopic, NodeState};
 use kafka::PartitionMetadata;
+use settings::filters::Filters;
 
 use super::{NAMES_MAX, count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};

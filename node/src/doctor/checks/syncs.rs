@@ -2,16 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::config::link_keys::{
-    ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
-};
 use actors::sync::acls::settings::AclSettings;
-use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::Finding;
 use api_model::Severity::{self, Error, NotChecked, Warning};
 use kafka::api::acls::{Operation, ResourceType};
+use settings::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
+use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE};
 
 use super::{count, named, or_ok};
 use crate::doctor::facts::{LinkFacts, Scope};

@@ -20,7 +20,7 @@ struct World {
 fn world(configs: &[(&str, &str)]) -> World {
     let mut all = BTreeMap::from([
         (link_keys::ACL_SYNC_ENABLE.name.to_owned(), "true".to_owned()),
-        (link_keys::ACL_FILTERS.name.to_owned(), crate::sync::acls::filters::EXAMPLE.to_owned()),
+        (link_keys::ACL_FILTERS.name.to_owned(), settings::acl_filters::EXAMPLE.to_owned()),
     ]);
     all.extend(configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
     World {

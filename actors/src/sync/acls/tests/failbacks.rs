@@ -29,8 +29,8 @@ async fn derived_acls_are_deleted_despite_the_deletion_limit_the_filters_and_ano
     let derived: Vec<_> = (0..12).map(|i| format!("ALLOW User:u{i} WRITE TOPIC LITERAL orders *")).collect();
     let derived: Vec<&str> = derived.iter().map(String::as_str).collect();
     for (filters, other) in [
-        (filters::EXAMPLE, StopKind::Promote),
-        (filters::EXAMPLE, StopKind::FailOver),
+        (::settings::acl_filters::EXAMPLE, StopKind::Promote),
+        (::settings::acl_filters::EXAMPLE, StopKind::FailOver),
         (prefixed, StopKind::Promote),
     ] {
         let mut world = world(1, &[(link_keys::ACL_FILTERS.name, filters)]);

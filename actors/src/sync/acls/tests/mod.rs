@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use ::settings::link_keys;
 use catalog::acls::{ACL_CHANGES_MAX, ACLS_MAX, AclChange, AclRecord, AclState};
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus};
@@ -19,13 +20,10 @@ use super::read::principals_of_others;
 use super::settings::AclSyncMode;
 use super::*;
 use crate::config::link::LinkSettings;
-use crate::config::link_keys;
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
 use crate::support::clock::Uptime;
-use crate::support::fixture;
-use crate::support::fixture::{FakeCatalog, HERE};
-
+use crate::support::fixture::{self, FakeCatalog, HERE};
 use AclState::{Intended, Withheld, Written};
 
 mod denied_writes;
@@ -60,7 +58,10 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     let mut link = fixture::link(&[("orders", vec![fixture::owned_by(HERE, false)])]);
     (link.source_cluster_id, link.destination_cluster_id) = ("east".into(), "west".into());
     let configs = [
-        &[(link_keys::ACL_SYNC_ENABLE.name, "true"), (link_keys::ACL_FILTERS.name, filters::EXAMPLE)],
+        &[
+            (link_keys::ACL_SYNC_ENABLE.name, "true"),
+            (link_keys::ACL_FILTERS.name, ::settings::acl_filters::EXAMPLE),
+        ],
         configs,
     ]
     .concat();

@@ -3,9 +3,9 @@ use std::sync::Arc;
 use catalog::MirrorStatus;
 use catalog::replaced_configs::ReplacedConfig;
 use catalog::risks::RiskKind::*;
+use settings::topic::synced_topic_configs;
 
 use super::*;
-use crate::config::link::synced_topic_configs;
 use crate::support::fixture;
 
 const DEFAULTS: &str = "cleanup.policy=delete retention.ms=70 retention.bytes=-1 delete.retention.ms=50 \

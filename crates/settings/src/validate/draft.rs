@@ -2,10 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::cluster_keys::{
-    BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
-};
-use actors::config::link_keys;
 use api_model::ConfigEntry;
 use api_model::error::InvalidRequest;
 use kafka::ClientConfig;
@@ -14,6 +10,10 @@ use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker
 use super::problems::{Problems, line};
 use super::providers::Providers;
 use super::{ValidatedConfigs, check_sizes, values};
+use crate::cluster_keys::{
+    BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
+};
+use crate::link_keys;
 
 /// Replaces an invalid address while the other keys are validated. Nothing connects to it.
 const VALID_ADDRESS: &str = "broker.invalid:9092";

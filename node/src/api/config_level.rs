@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::link_keys::{
+use actors::sync::group_offsets::settings::KEEP_DESTINATION;
+use catalog::Feature;
+use settings::acl_filters::AclFilters;
+use settings::filters::Filters;
+use settings::link_keys::{
     ACL_FILTERS, AUTO_CREATE_FILTERS, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
     OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
 };
-use actors::sync::acls::filters::AclFilters;
-use actors::sync::filters::Filters;
-use actors::sync::group_offsets::settings::KEEP_DESTINATION;
-use catalog::Feature;
 
 use crate::api::error::{ApiError, ApiResult};
 
@@ -52,7 +52,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
 
 #[cfg(test)]
 mod tests {
-    use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC};
+    use settings::filters::{EVERY_GROUP, EVERY_TOPIC};
 
     use super::*;
 

@@ -1,11 +1,10 @@
 //! Decides what the name of a config key means to Lockstep.
 
-use actors::config::cluster_keys::{self, CLIENT_KEYS};
-use actors::config::key::Key;
-use actors::config::link_keys;
-use actors::config::other_keys::{ALIASES, FOREIGN_PREFIXES, without_effect};
-
 use super::providers;
+use crate::cluster_keys::{self, CLIENT_KEYS};
+use crate::key::Key;
+use crate::link_keys;
+use crate::other_keys::{ALIASES, FOREIGN_PREFIXES, without_effect};
 
 /// The maximum edit distance at which a name counts as a misspelled key. Short names get a lower limit.
 const NEAR_EDITS_MAX: usize = 3;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 /// The maximum number of filters in the config value.
 pub const FILTERS_MAX: usize = 1_000;
 
-pub(super) const NAME_ANY_WARNING: &str = "has the name 'any', which matches every name; write '*' for every name, \
+pub const NAME_ANY_WARNING: &str = "has the name 'any', which matches every name; write '*' for every name, \
      or use the field exactName instead of name for the resource that is called 'any'";
 
 /// An example of the format, for error messages. It matches every ACL.
@@ -106,7 +106,7 @@ impl AclFilters {
         self.0.iter().any(|filter| filter.name_form == NameForm::Exact)
     }
 
-    pub(super) fn has_name_any(&self) -> bool {
+    pub fn has_name_any(&self) -> bool {
         self.0.iter().any(|filter| filter.name_form == NameForm::AnyWord)
     }
 
@@ -119,7 +119,7 @@ impl AclFilters {
     }
 
     /// Returns broker queries that together match at least the ALLOW ACLs that the filters select.
-    pub(super) fn allow_queries(&self) -> impl Iterator<Item = AclQuery> {
+    pub fn allow_queries(&self) -> impl Iterator<Item = AclQuery> {
         self.0.iter().filter(|filter| filter.permission != Some(Permission::Deny)).map(|filter| AclQuery {
             resource_type: filter.resource_type,
             covering: filter.name.as_deref().map(Into::into),
@@ -252,7 +252,22 @@ fn parse_enum<T>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::acls::fixture::acl;
+
+    fn acl(text: &str) -> Acl {
+        let words: Vec<&str> = text.split(' ').collect();
+        let [permission, principal, operation, resource, pattern, name, host] = words[..] else {
+            panic!("'{text}' must have seven words");
+        };
+        Acl {
+            resource_type: ResourceType::of_name(resource).expect(resource),
+            pattern_type: PatternType::of_name(pattern).expect(pattern),
+            resource_name: name.into(),
+            principal: principal.into(),
+            host: host.into(),
+            operation: Operation::of_name(operation).expect(operation),
+            permission: Permission::of_name(permission).expect(permission),
+        }
+    }
 
     fn included(json: &str, acls: &[&str]) -> Vec<bool> {
         let filters = AclFilters::parse(json).expect("valid");

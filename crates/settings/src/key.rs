@@ -7,8 +7,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::topic;
-
 /// The value of a key whose default is not a fixed number. Setting the key to this value removes the key.
 pub const AUTO: &str = "auto";
 
@@ -67,7 +65,7 @@ pub enum ValueType {
 pub enum DefaultValue {
     Text(&'static str),
     Number(i64),
-    /// [`topic::SYNCED`] without [`topic::ALWAYS`].
+    /// [`crate::topic::SYNCED`] without [`crate::topic::ALWAYS`].
     SyncedTopicConfigs,
 }
 
@@ -156,7 +154,8 @@ impl Key {
             DefaultValue::Text(text) => text.to_owned(),
             DefaultValue::Number(number) => number.to_string(),
             DefaultValue::SyncedTopicConfigs => {
-                let optional = topic::SYNCED.into_iter().filter(|key| !topic::ALWAYS.contains(key));
+                let optional =
+                    crate::topic::SYNCED.into_iter().filter(|key| !crate::topic::ALWAYS.contains(key));
                 optional.collect::<Vec<_>>().join(",")
             }
         })

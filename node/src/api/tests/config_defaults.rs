@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 
 use actors::clusters::temporary_cleanup_policy;
-use actors::config::link::{self, LinkSettings};
-use actors::config::topic::ALWAYS;
-use actors::config::{cluster_keys, link_keys};
-use actors::lifecycle::start_offset::StartOffsetSpec;
+use actors::config::link::LinkSettings;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use api_model::ConfigEntry;
 use catalog::{Cluster, Link, LinkId};
 use kafka::ClientConfig;
-
-use super::lookup::Owner;
-use super::values::check_value;
-use super::{check_each, is_bidirectional, link_key};
+use settings::start_offset::StartOffsetSpec;
+use settings::topic::ALWAYS;
+use settings::validate::lookup::Owner;
+use settings::validate::values::check_value;
+use settings::validate::{check_each, is_bidirectional, link_key};
+use settings::{cluster_keys, link_keys};
 
 type Configs = BTreeMap<String, String>;
 
@@ -35,13 +34,13 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         risks: Default::default(),
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
-    let mut synced = link::synced_topic_configs(configs);
+    let mut synced = settings::topic::synced_topic_configs(configs);
     synced.extend(ALWAYS.map(String::from));
     let read = (
         (LinkSettings::from_configs(configs), synced, OffsetSettings::of(configs), AclSettings::of(configs)),
         (
             StartOffsetSpec::from_configs(configs),
-            actors::config::topic::durability::LinkFactor::from_configs(configs),
+            settings::topic::LinkFactor::from_configs(configs),
             temporary_cleanup_policy::markers_max(configs),
             link_keys::GAP_FILL_PREFIX.keyword(configs),
             link_keys::GAP_FILL_CLEANER_SEGMENT_MS.number(configs),

@@ -11,7 +11,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
-use crate::config::file::read_text;
+use crate::file::read_text;
 
 /// The contents of a PEM file, and the flag that names the file.
 #[derive(Clone, PartialEq, Eq)]

@@ -1,9 +1,9 @@
-use actors::config::{cluster_keys, other_keys};
 use proptest::prelude::*;
 
 use super::providers::Providers;
 use super::values::check_value;
 use super::*;
+use crate::{cluster_keys, other_keys};
 
 fn entries(pairs: &[(&str, &str)]) -> Vec<ConfigEntry> {
     pairs.iter().map(|(n, v)| ConfigEntry { name: (*n).into(), value: (*v).into() }).collect()
@@ -111,7 +111,7 @@ fn an_invalid_config_is_rejected_with_its_key_and_a_next_step() {
 
 #[test]
 fn documented_acl_filters_are_accepted_and_errors_show_the_format() {
-    let form = actors::sync::acls::filters::EXAMPLE;
+    let form = crate::acl_filters::EXAMPLE;
     for filters in [
         form,
         r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any"},"accessFilter":{"operation":"any","permissionType":"any"}}]}"#,

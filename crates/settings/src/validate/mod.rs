@@ -1,34 +1,30 @@
-//! Normalizes and validates the configs of links and registered clusters against the tables in
-//! [`actors::config`].
+//! Normalizes and validates the configs of links and registered clusters against the tables of keys.
 //!
 //! A file with which another Kafka client connects must work, so keys without effect are left out with a
 //! warning. A misspelled key is rejected, so that no user relies on a setting that does nothing. An error has
 //! one line for each problem.
 
-#[cfg(test)]
-mod default_tests;
 mod draft;
-mod level;
 pub mod lookup;
 mod problems;
 pub mod providers;
 pub mod spelling;
 #[cfg(test)]
 mod tests;
-mod values;
+pub mod values;
 
 use std::collections::BTreeMap;
 
-use actors::config::cluster_keys::{BOOTSTRAP_SERVERS, CLIENT_KEYS, CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS};
-use actors::config::key::Key;
-use actors::config::link_keys;
 use api_model::ConfigEntry;
 use api_model::error::InvalidRequest;
 use catalog::Link;
 
 pub use self::draft::{Draft, ignored_warning};
-pub use self::level::check_level;
 use self::lookup::{Lookup, Owner, canonical_name};
+use crate::cluster_keys::{BOOTSTRAP_SERVERS, CLIENT_KEYS, CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS};
+use crate::idle_syncs::IdleSyncs;
+use crate::key::Key;
+use crate::link_keys;
 
 pub const SOURCE_CLUSTER: &str = link_keys::SOURCE_CLUSTER.name;
 
@@ -153,7 +149,8 @@ pub fn finish_link(mut draft: Draft) -> Result<(ValidatedConfigs, Option<String>
         draft.problems.add(link_keys::ACL_SYNC_MODE.name, message);
     }
     let mut checked = draft.finish()?;
-    checked.warnings.extend(crate::protection::syncs_without_filters(&checked.configs).into_values());
+    let IdleSyncs { acls, topics, groups } = IdleSyncs::of(&checked.configs);
+    checked.warnings.extend([acls, topics, groups].into_iter().flatten());
     Ok((checked, source))
 }
 

@@ -1,18 +1,17 @@
 //! Normalizes one value, and validates it against the declared type of its key.
 
-use actors::config::cluster_keys::{BOOTSTRAP_SERVERS, REQUEST_TIMEOUT_MS};
-use actors::config::key::{AUTO, Key, ValueType};
-use actors::config::other_keys::PATH_ALIASES;
-use actors::config::topic;
-use actors::lifecycle::start_offset::StartOffsetSpec;
-use actors::sync::acls::filters::AclFilters;
-use actors::sync::acls::settings::principals;
-use actors::sync::filters::{self, Filters};
 use api_model::names::check_prefix;
 use catalog::Link;
 use kafka::config::{REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MIN_MS};
 
 use super::providers::{Providers, takes_references};
+use crate::acl_filters::AclFilters;
+use crate::cluster_keys::{BOOTSTRAP_SERVERS, REQUEST_TIMEOUT_MS};
+use crate::filters::{self, Filters};
+use crate::key::{AUTO, Key, ValueType};
+use crate::other_keys::PATH_ALIASES;
+use crate::principals::principals;
+use crate::start_offset::StartOffsetSpec;
 
 /// A node does not resolve such a reference, because any reader of the config would then see the result.
 const NO_REFERENCE: &str = "a node resolves config providers only in credentials and certificates; write the \
@@ -92,7 +91,7 @@ pub fn check_value(key: &Key, value: &str) -> Result<Vec<String>, String> {
             && !key.is_unset_by(value))
         .then(|| format!("must be an integer from {min} to {max}, or {AUTO}")),
         ValueType::TopicConfigs => {
-            value.split(',').map(str::trim).find(|name| topic::is_never_synced(name)).map(|name| {
+            value.split(',').map(str::trim).find(|name| crate::topic::is_never_synced(name)).map(|name| {
                 format!(
                     "'{name}' is never synced from the source, because it depends on the destination's \
                      brokers; remove it from the list"
@@ -104,7 +103,7 @@ pub fn check_value(key: &Key, value: &str) -> Result<Vec<String>, String> {
         ValueType::TopicFilters => return Ok(Filters::parse_topics(value)?.warnings()),
         ValueType::Principals => principals(value).err(),
         ValueType::StartOffset => StartOffsetSpec::parse(value).err(),
-        ValueType::ReplicationFactor => topic::durability::LinkFactor::parse(value)
+        ValueType::ReplicationFactor => crate::topic::LinkFactor::parse(value)
             .is_none()
             .then(|| format!("must be an integer from 1 to {}, or source", i16::MAX)),
         ValueType::TopicPrefix => check_prefix(key.name, value)

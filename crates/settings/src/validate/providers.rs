@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::key::{Key, ValueType};
-use actors::config::other_keys::PATH_ALIASES;
+use crate::key::{Key, ValueType};
+use crate::other_keys::PATH_ALIASES;
 
 pub const LIST_KEY: &str = "config.providers";
 const PREFIX: &str = "config.providers.";

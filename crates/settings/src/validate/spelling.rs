@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::key::Key;
-use actors::config::link_keys::{self, SPELLING_PREFIX};
-
 use super::providers::Providers;
 use super::{SOURCE_CLUSTER, values};
+use crate::key::Key;
+use crate::link_keys::{self, SPELLING_PREFIX};
 
 type Configs = BTreeMap<String, String>;
 
