@@ -26,8 +26,6 @@ pub mod relays;
 pub mod secrets;
 mod server;
 pub mod status;
-#[cfg(feature = "audit")]
-mod verify;
 pub mod wiring;
 
 pub use cli::run;

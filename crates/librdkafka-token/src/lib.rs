@@ -1,7 +1,9 @@
 //! Hands librdkafka an OAUTHBEARER token with SASL extensions, for `lockstep verify`.
 //!
 //! The token callback of the `rdkafka` crate cannot pass extensions, which Confluent Cloud requires. This crate
-//! makes the one call into C that can, so that the node's library can forbid unsafe code.
+//! makes the one call into C that can, so that the crate `verify` can forbid unsafe code.
+
+#![cfg(feature = "librdkafka")]
 
 use std::ffi::{CStr, CString, c_char};
 

@@ -6,10 +6,10 @@ use api_model::ConfigEntry;
 use kafka::ClientConfig;
 use kafka::config::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY};
 use settings::secrets::HIDDEN;
+use verify::Side;
 
 use crate::cli::failure::Failure;
 use crate::cli::output;
-use crate::verify::Side;
 
 /// Pairs of key groups that exclude each other. A given key removes the registered keys of the other group.
 const ALTERNATIVES: [[&[&str]; 2]; 3] = [

@@ -6,6 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api_model::{ConfigEntry, LinkRow, MirrorRow};
+use verify::Side;
+use verify::audit::{Audit, AuditAborted, MirrorTopic, Progress};
+use verify::extent::Limit;
+use verify::rate_limiter::ReadRateLimiter;
+use verify::reader::{Reader, VerifyReadError};
+use verify::report::{Report, TopicReport, overall_outcome};
+use verify::settings::{self, ReaderSettings};
 
 use super::VerifyCommand;
 use super::configs::{combine, flag};
@@ -14,13 +21,6 @@ use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::terminal::progress::{ProgressBar, Share};
 use crate::cli::{configs, link, output};
-use crate::verify::Side;
-use crate::verify::audit::{Audit, AuditAborted, MirrorTopic, Progress};
-use crate::verify::extent::Limit;
-use crate::verify::rate_limiter::ReadRateLimiter;
-use crate::verify::reader::{Reader, VerifyReadError};
-use crate::verify::report::{Report, TopicReport, overall_outcome};
-use crate::verify::settings::{self, ReaderSettings};
 
 /// The source or destination cluster, as the API describes it.
 struct ClusterTarget {

@@ -1,10 +1,10 @@
 //! Formats a verification report for the terminal, and turns its result into a message and an exit code.
 
 use api_model::text::printable;
+use verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, or_dash, print_message};
-use crate::verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
 
 /// Formats one table row per partition, followed by any differences, errors and notes.
 pub fn show(report: &Report) -> String {
@@ -101,9 +101,10 @@ fn unfinished(report: &Report) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use verify::Side;
+    use verify::report::{Difference, DifferenceKind, overall_outcome};
+
     use super::*;
-    use crate::verify::Side;
-    use crate::verify::report::{Difference, DifferenceKind, overall_outcome};
 
     fn report() -> Report {
         let equal = PartitionReport {

@@ -20,6 +20,8 @@
 //! queues. It cannot compare what librdkafka does not expose: batch boundaries, and the part of a header name
 //! after a NUL character.
 
+#![cfg(feature = "librdkafka")]
+
 pub mod audit;
 mod compaction;
 pub mod comparison;
