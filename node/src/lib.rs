@@ -1,4 +1,4 @@
-//! The Lockstep node (`lockstep server`) and the CLI commands that call its API.
+//! The Lockstep node (`lockstep server`) and the command line of the binary.
 //!
 //! The binary calls [`run`]. The other public modules are public so that the simulation can run them
 //! unchanged: [`api`] serves the REST API, [`status`] collects status from other nodes, [`peering`] handles
@@ -10,7 +10,7 @@
 #![allow(rustdoc::private_intra_doc_links)]
 
 pub mod api;
-mod cli;
+mod commands;
 mod config;
 mod console;
 mod demo;
@@ -28,4 +28,4 @@ mod server;
 pub mod status;
 pub mod wiring;
 
-pub use cli::run;
+pub use commands::run;

@@ -10,6 +10,8 @@
 //! - [`validate`] checks the configs of a request or a file, and [`secrets`] hides their secrets.
 //! - [`mod@file`] and [`pem`] read the files that flags name.
 
+// The documentation of a public module may link to its private parts.
+#![allow(rustdoc::private_intra_doc_links)]
 // The simulation runs this crate, so randomness and time must be injected.
 #![warn(clippy::disallowed_methods)]
 

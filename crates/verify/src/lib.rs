@@ -20,6 +20,8 @@
 //! queues. It cannot compare what librdkafka does not expose: batch boundaries, and the part of a header name
 //! after a NUL character.
 
+// The documentation of a public module may link to its private parts.
+#![allow(rustdoc::private_intra_doc_links)]
 #![cfg(feature = "librdkafka")]
 
 pub mod audit;

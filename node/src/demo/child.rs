@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use cli::Failure;
 use tokio::time::Instant;
 
 use super::operator::is_responding;
-use crate::cli::Failure;
 
 const START_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(20);

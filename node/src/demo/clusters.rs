@@ -3,9 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use broker::{Settings, TcpCluster, TopicConfigs, system_clock};
+use cli::Failure;
 
 use super::{NODES, OTHER_PORTS, PARTITIONS, TOPIC};
-use crate::cli::Failure;
 
 pub struct Clusters {
     pub east: TcpCluster,

@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use cli::Failure;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
-use crate::cli::Failure;
 use clusters::{BROKERS, Clusters};
 use load::Load;
 use nodes::Nodes;

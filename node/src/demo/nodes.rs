@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{self, ExitStatus};
 use std::time::Duration;
 
+use cli::Failure;
 use tokio::time::Instant;
 
 use super::child::NodeProcess;
 use super::{NODES, OTHER_PORTS};
-use crate::cli::Failure;
 
 /// A node exits within 10 seconds of a stop request.
 const STOP_MAX: Duration = Duration::from_secs(10);

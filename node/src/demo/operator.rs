@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use api_model::states::{MirrorStatus, RaftRole};
 use api_model::{AlterMirrorRow, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow};
+use cli::Failure;
+use cli::client::{ChangeOptions, Client, LinkName, MirrorAction};
 use tokio::time::Instant;
 
 use super::clusters::Clusters;
 use super::{NODES, TOPIC};
-use crate::cli::Failure;
-use crate::cli::client::{ChangeOptions, Client, LinkName, MirrorAction};
 
 /// Longer than a node waits for other nodes to report the status of their partitions.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -4,11 +4,12 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
+use cli::{Failure, output};
+
 use super::load::Load;
 use super::operator::Mirror;
 use super::verifier::Verifier;
 use super::{NODES, TOPIC};
-use crate::cli::{Failure, output};
 
 /// The terminal size that the table needs.
 const COLUMNS_MIN: u16 = 60;

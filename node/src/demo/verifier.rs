@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use cli::output;
 use kafka_protocol::records::Record;
 use parking_lot::Mutex;
 
 use super::TOPIC;
 use super::kafka_client::PartitionClient;
-use crate::cli::output;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before the next fetch when the mirror has no new records.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::{Arg, Command, CommandFactory};
 
 use super::markdown::{Page, code, code_list, heading_link, sentence};
-use crate::cli::Cli;
+use crate::commands::Cli;
 
 const COLUMNS: [&str; 2] = ["Argument", "Description"];
 

@@ -1,0 +1,166 @@
+//! Sends the steps of a plan to the API.
+
+use std::collections::BTreeSet;
+
+use api_model::{
+    AlterConfigs, ConfigChange, ConfigEntry, ConfigOperation, CreateCluster, CreateLink, CreateMirror,
+    UpdateCluster,
+};
+
+use super::plan::{REPLICATION_FACTOR, SOURCE_TOPIC};
+use super::step::{Change, Object, Step, Verb};
+use crate::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction, MirrorDeletion};
+use crate::failure::Failure;
+use crate::{output, protection};
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Done,
+    /// The step depends on a step that was not applied.
+    Skipped,
+    Failed(String),
+}
+
+/// Applies the steps in order, or only validates them. A failure skips the steps that depend on the failed one, and
+/// every step that deletes something.
+pub fn run(steps: &[Step], dry_run: bool, send: impl Fn(&Step) -> Result<(), Failure>) -> Vec<Outcome> {
+    let (mut unapplied, mut has_failed, mut is_unreachable) = (BTreeSet::new(), false, false);
+    let mut outcomes = Vec::new();
+    for step in steps {
+        let is_held = has_failed && !dry_run && step.risk.is_some() && !step.verb.is_stop();
+        let outcome =
+            match is_unreachable || is_held || step.needs.iter().any(|need| unapplied.contains(need)) {
+                true => Outcome::Skipped,
+                false => send(step).map_or_else(
+                    |failure| {
+                        (has_failed, is_unreachable) = (true, failure.reached_no_node);
+                        Outcome::Failed(failure.message)
+                    },
+                    |()| Outcome::Done,
+                ),
+            };
+        if dry_run || !matches!(outcome, Outcome::Done) {
+            unapplied.insert(step.object.clone());
+        }
+        outcomes.push(outcome);
+    }
+    outcomes
+}
+
+pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
+    let options = ChangeOptions { dry_run, no_validate: false };
+    let warnings = match (&step.object, step.verb) {
+        (Object::Cluster(name), Verb::Create) => {
+            let body = CreateCluster { name: name.clone(), configs: entries(step), cluster_id: None };
+            client.create_cluster(&body, options)?.body.warnings
+        }
+        (Object::Cluster(name), Verb::Delete) => client.delete_cluster(name, dry_run)?.body.warnings,
+        (Object::Cluster(name), _) => {
+            client.update_cluster(name, &UpdateCluster { configs: changes(step) }, options)?.body.warnings
+        }
+        (Object::Link(link), Verb::Create) => {
+            let body = CreateLink { source_cluster_id: None, configs: entries(step) };
+            client.create_link(link, &body, step.is_half, options)?.body.warnings
+        }
+        (Object::Link(link), Verb::Delete) => {
+            client.delete_link(link, LinkDeletion::RequireStopped, dry_run)?.body.warnings
+        }
+        (Object::Link(link), _) => {
+            client.alter_link_configs(link, &AlterConfigs { data: changes(step) }, options)?.body.warnings
+        }
+        (Object::Mirror(link, topic), _) => return send_mirror(client, step, link, topic, dry_run),
+    };
+    warn(step, &warnings);
+    Ok(())
+}
+
+fn send_mirror(
+    client: &Client,
+    step: &Step,
+    link: &LinkName,
+    topic: &str,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let action = match step.verb {
+        Verb::Create => return create_mirror(client, step, link, topic, dry_run),
+        Verb::Update => return Err(Failure::new("a mirror's settings cannot be changed")),
+        Verb::Delete => {
+            let deleted = client.delete_mirror(link, topic, MirrorDeletion::default(), dry_run)?.body;
+            warn(step, &[deleted.mirror.warnings, deleted.mirror.weaker_guarantees].concat());
+            return deleted.error_message.map_or(Ok(()), |message| Err(Failure::new(message)));
+        }
+        Verb::Pause => MirrorAction::Pause,
+        Verb::Resume => MirrorAction::Resume,
+        Verb::Promote => MirrorAction::Promote,
+        Verb::Failover => MirrorAction::Failover,
+    };
+    let row = client
+        .alter_named_mirrors(link, action, &[topic.to_owned()], dry_run)?
+        .body
+        .pop()
+        .unwrap_or_default();
+    warn(step, &row.warnings);
+    // Only the dry run of a stop is assessed.
+    if step.verb.is_stop() && row.protection.is_some() {
+        output::print_message(&format!("{step}:"));
+        protection::print(row.protection.as_ref());
+    }
+    row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
+}
+
+fn create_mirror(
+    client: &Client,
+    step: &Step,
+    link: &LinkName,
+    topic: &str,
+    dry_run: bool,
+) -> Result<(), Failure> {
+    let mut configs = entries(step);
+    let mut take = |name: &str| {
+        let index = configs.iter().position(|entry| entry.name == name)?;
+        Some(configs.remove(index).value)
+    };
+    let body = CreateMirror {
+        source_topic_name: take(SOURCE_TOPIC).unwrap_or_else(|| topic.to_owned()),
+        mirror_topic_name: Some(topic.to_owned()),
+        replication_factor: take(REPLICATION_FACTOR).and_then(|factor| factor.parse().ok()),
+        configs,
+        adopt: false,
+    };
+    let plan = client.plan_mirror(link, &body)?.body;
+    // The topic may be a mirror that has stopped, and that the fleet no longer lists.
+    if plan.adopts_existing {
+        return Err(Failure::new(
+            "the topic already exists, and apply never takes over a topic; run 'lockstep mirror create' once, or set \
+             the mirror's state to stopped",
+        ));
+    }
+    let warnings = if dry_run {
+        [plan.warnings, plan.weaker_guarantees]
+    } else {
+        let created = client.create_mirror(link, &body)?.body;
+        [created.warnings, created.weaker_guarantees]
+    };
+    warn(step, &warnings.concat());
+    Ok(())
+}
+
+fn entries(step: &Step) -> Vec<ConfigEntry> {
+    let entry = |change: &Change| Some(ConfigEntry { name: change.name.clone(), value: change.to.clone()? });
+    step.changes.iter().filter_map(entry).collect()
+}
+
+fn changes(step: &Step) -> Vec<ConfigChange> {
+    let change = |change: &Change| ConfigChange {
+        name: change.name.clone(),
+        value: change.to.clone(),
+        operation: if change.to.is_some() { ConfigOperation::Set } else { ConfigOperation::Delete },
+    };
+    step.changes.iter().map(change).collect()
+}
+
+fn warn(step: &Step, warnings: &[String]) {
+    for warning in warnings {
+        output::warn(&[format!("{}: {warning}", step.object)]);
+    }
+}

@@ -1,0 +1,227 @@
+//! Tests of the planner, from the text of a file to the diff.
+
+use settings::secrets::HIDDEN;
+
+use super::execute::{self, Outcome};
+use super::file::{Document, parse_yaml};
+use super::fleet::export;
+use super::model::State;
+use super::plan::{Options, Plan};
+use super::step::Step;
+use super::wanted::Reader;
+use crate::failure::Failure;
+
+const FILE: &str = "
+clusters:
+- {name: east, configs: {bootstrap.servers: [a:1, b:1]}}
+- name: west
+  configs: {bootstrap.servers: c:1, security.protocol: SASL_SSL, sasl.mechanism: PLAIN, sasl.username: u,
+            sasl.password: {from_env: SET}}
+links:
+- name: l
+  source: east
+  destination: west
+  configs:
+    batch.coalesce: off
+    auto.create.mirror.topics.enable: true
+    auto.create.mirror.topics.filters: {topicFilters: [{name: 'a\\..*', patternType: REGEX, filterType: INCLUDE}]}
+  mirrors:
+  - orders
+  - {topic: pay, mirror_topic: pay2, replication_factor: 3, configs: {retention.ms: 5}, state: paused}
+";
+const PRUNE: Options = Options { prune: true, stop_mirrors: false, update_secrets: false };
+const STOP: Options = Options { stop_mirrors: true, ..PRUNE };
+
+fn state(text: &str) -> State {
+    let variable = |name: &str| (name == "SET").then(|| "hunter2".to_owned());
+    let mut reader = Reader::new(&variable);
+    parse_yaml::<Document>(text).expect("YAML").into_iter().for_each(|document| reader.add("f", document));
+    assert_eq!(reader.problems, [""; 0]);
+    reader.state
+}
+
+/// Returns the fleet that has applied `FILE`, with other entries in place of the mirror `orders`.
+fn fleet(mirrors: &str) -> State {
+    let mut fleet = state(&FILE.replace("- orders", mirrors));
+    fleet.clusters.get_mut("west").expect("west").insert("sasl.password".into(), HIDDEN.into());
+    fleet
+}
+
+fn running() -> State {
+    fleet("- {topic: orders, state: active}")
+}
+
+fn steps(text: &str, fleet: &State, options: Options) -> Result<Vec<String>, String> {
+    let plan = Plan::new(&state(text), fleet, options);
+    let steps = plan.steps.iter().map(|step| step.to_string().replace(" of link 'l' on 'west'", ""));
+    if plan.problems.is_empty() { Ok(steps.collect()) } else { Err(plan.problems.join("\n")) }
+}
+
+#[test]
+fn an_empty_fleet_gets_its_mirrors_before_auto_create_and_the_diff_has_no_secret() {
+    let expected = [
+        "create cluster 'east'",
+        "create cluster 'west'",
+        "create link 'l' on 'west'",
+        "create mirror 'orders'",
+        "create mirror 'pay2'",
+        "pause mirror 'pay2'",
+        "update link 'l' on 'west'",
+    ];
+    assert_eq!(steps(FILE, &State::default(), PRUNE).expect("a plan"), expected);
+    let diff: String =
+        Plan::new(&state(FILE), &State::default(), PRUNE).steps.iter().map(Step::diff).collect();
+    assert!(diff.contains("+ sasl.password: [hidden]") && !diff.contains("hunter2"), "{diff}");
+}
+
+#[test]
+fn the_file_and_the_export_change_nothing() {
+    let exported = export(&running()).to_yaml().expect("YAML");
+    assert!(exported.contains("from_env: WEST_SASL_PASSWORD"), "{exported}");
+    for text in [FILE, &exported] {
+        assert_eq!(steps(text, &running(), PRUNE), Ok(vec![]), "{text}");
+    }
+    assert!(steps(&exported, &State::default(), PRUNE).is_err_and(|e| e.contains("WEST_SASL_PASSWORD")));
+    let update = Options { update_secrets: true, ..PRUNE };
+    assert_eq!(steps(FILE, &running(), update).expect("a plan"), ["update cluster 'west'"]);
+}
+
+#[test]
+fn a_stopped_mirror_is_neither_revived_nor_pruned() {
+    let stopped = fleet("- {topic: orders, state: stopped}");
+    for entry in ["- orders", "- {topic: orders, state: active}", ""] {
+        assert_eq!(steps(&FILE.replace("- orders", entry), &stopped, PRUNE), Ok(vec![]), "{entry}");
+    }
+    let back = "- {name: back, source: west, destination: east, mirrors: [orders]}\n";
+    let reversed = state(&(FILE.replace("- orders", "") + back));
+    assert_eq!(steps(FILE, &reversed, Options::default()), Ok(vec![]));
+}
+
+#[test]
+fn deletions_and_failovers_need_their_flags() {
+    let (without, automatic) = (FILE.replace("- orders", ""), fleet("- orders\n  - a.auto"));
+    assert_eq!(steps(&without, &automatic, Options::default()), Ok(vec![]));
+    assert_eq!(steps(&without, &automatic, PRUNE).expect("a plan"), ["delete mirror 'orders'"]);
+    assert!(steps("links: []", &running(), PRUNE).is_err_and(|e| e.contains("cannot be pruned")));
+    let failed_over = FILE.replace("- orders", "- {topic: orders, state: failed-over}");
+    assert!(steps(&failed_over, &running(), PRUNE).is_err_and(|e| e.contains("--stop-mirrors")));
+    assert_eq!(steps(&failed_over, &running(), STOP).expect("a plan"), ["failover mirror 'orders'"]);
+}
+
+#[test]
+fn an_omitted_key_is_reset_but_a_pause_stays_and_a_fixed_key_is_refused() {
+    let with = |line: &str| FILE.replace("batch.coalesce: off", line);
+    assert_eq!(steps(&with(""), &running(), PRUNE).expect("a plan"), ["update link 'l' on 'west'"]);
+    assert_eq!(
+        steps(&with("link.mode: destination"), &state(&with("cluster.link.paused: true")), PRUNE),
+        Ok(vec![])
+    );
+    assert!(
+        steps(&with("cluster.link.prefix: x."), &running(), PRUNE)
+            .is_err_and(|e| e.contains("cannot be changed"))
+    );
+}
+
+#[test]
+fn each_listed_half_of_a_bidirectional_link_is_created_with_its_own_settings() {
+    let link = |source, destination| {
+        format!(
+            "- {{name: b, source: {source}, destination: {destination}, configs: {{link.mode: BIDIRECTIONAL}}}}\n"
+        )
+    };
+    let both = format!("{FILE}{}{}", link("east", "west"), link("west", "east"));
+    let one = format!("{FILE}{}", link("east", "west"));
+    let halves = |text: &str, fleet: &State| -> Vec<bool> {
+        Plan::new(&state(text), fleet, PRUNE).steps.iter().map(|step| step.is_half).collect()
+    };
+    assert_eq!(halves(&both, &running()), [true, true]);
+    assert_eq!(halves(&one, &running()), [false], "one request creates the pair");
+    assert_eq!(halves(&one, &state(&format!("{FILE}{}", link("west", "east")))), [true]);
+    assert_eq!(steps(&one, &state(&both), PRUNE), Ok(vec![]));
+}
+
+fn with_state(topic: &str, state: &str) -> String {
+    FILE.replace("- orders", &format!("- {{topic: {topic}, state: {state}}}"))
+}
+
+#[test]
+fn only_the_state_stopped_may_name_an_unknown_mirror() {
+    for stop in ["promoted", "failed-over"] {
+        let refusal = steps(&with_state("odrers", stop), &running(), STOP).expect_err(stop);
+        assert!(refusal.contains("'odrers'") && refusal.contains("no such mirror"), "{refusal}");
+        let mut stopping = state(&with_state("orders", stop));
+        stopping
+            .clusters
+            .values_mut()
+            .for_each(|configs| configs.retain(|name, _| name == "bootstrap.servers"));
+        let exported = export(&stopping).to_yaml().expect("YAML");
+        assert!(steps(&exported, &State::default(), PRUNE).is_ok(), "{exported}");
+    }
+}
+
+#[test]
+fn a_stop_is_sent_unless_mirroring_has_ended() {
+    let plan = |wanted, fleet: &State| steps(&with_state("orders", wanted), fleet, STOP).expect("a plan");
+    let (waiting, failed) = (fleet("- {topic: orders, state: promoted}"), fleet("- orders"));
+    assert_eq!(plan("failed-over", &waiting), ["failover mirror 'orders'"]);
+    assert_eq!(plan("promoted", &failed), ["promote mirror 'orders'"]);
+
+    let back = "- {name: back, destination: east, configs: {bootstrap.servers: c:1}, mirrors: [orders]}\n";
+    let mut reversed = state(&(FILE.replace("- orders", "") + back));
+    for (link, (source, destination)) in reversed.links.values_mut().zip([("W", "E"), ("E", "W")]) {
+        link.cluster_ids = Some((source.into(), destination.into()));
+    }
+    for ended in
+        [state(&with_state("orders", "failed-over")), state(&with_state("orders", "stopped")), reversed]
+    {
+        let plan = Plan::new(&state(&with_state("orders", "failed-over")), &ended, Options::default());
+        assert!(plan.steps.is_empty() && plan.problems.is_empty(), "{:?}", plan.problems);
+        assert!(plan.notes[0].contains("'orders'"), "{:?}", plan.notes);
+    }
+}
+
+#[test]
+fn a_failure_holds_back_deletions_but_not_other_failovers() {
+    let file = with_state("orders", "failed-over").replace("paused", "failed-over").replace("b:1", "b:2");
+    let plan = Plan::new(&state(&file), &fleet("- orders\n  - unlisted"), STOP);
+    let send = |step: &Step| match step.to_string() {
+        name if name.contains("'east'") || name.contains("'orders'") => Err(Failure::new("no")),
+        _ => Ok(()),
+    };
+    let failed = || Outcome::Failed("no".into());
+    assert_eq!(execute::run(&plan.steps, false, send), [failed(), failed(), Outcome::Done, Outcome::Skipped]);
+}
+
+#[test]
+fn each_exported_secret_has_its_own_variable() {
+    let cluster = |name: &str| (name.to_owned(), [("sasl.password".to_owned(), HIDDEN.to_owned())].into());
+    let document = export(&State { clusters: ["a-b", "a.b", "A_B"].map(cluster).into(), ..State::default() });
+    let variables: Vec<_> =
+        document.clusters.iter().map(|c| &c.configs["sasl.password"]["from_env"]).collect();
+    assert_eq!(variables, ["A_B_SASL_PASSWORD", "A_B_SASL_PASSWORD_2", "A_B_SASL_PASSWORD_3"]);
+}
+
+#[test]
+fn many_mirrors_may_share_an_anchor_but_aliases_cannot_multiply_without_limit() {
+    let more: String = (0..300).map(|n| format!("  - {{topic: t{n}, configs: *short}}\n")).collect();
+    let links = state(&(FILE.replace("{retention", "&short {retention") + &more)).links;
+    assert_eq!(links.values().next().expect("a link").mirrors["t299"].configs["retention.ms"], "5");
+
+    let level = |n: u32| format!("- &a{n} [{}]\n", format!("*a{}, ", n - 1).repeat(10));
+    let multiplied = format!("- &a0 x\n{}", (1..10).map(level).collect::<String>());
+    let refusal = parse_yaml::<serde_json::Value>(&multiplied).expect_err("too large");
+    assert!(refusal.contains("split it into several files"), "{refusal}");
+}
+
+#[test]
+fn a_mirror_with_an_unknown_status_is_neither_paused_nor_pruned() {
+    let (mut fleet, mut row) = (running(), crate::tests::a_mirror());
+    row.mirror_status = "ARCHIVED".into();
+    let link = fleet.links.values_mut().next().expect("a link");
+    link.mirrors.insert("orders".into(), super::fleet::mirror(row));
+    for entry in ["- {topic: orders, state: active}", "- {topic: orders, state: paused}", ""] {
+        let plan = Plan::new(&state(&FILE.replace("- orders", entry)), &fleet, PRUNE);
+        assert!(plan.steps.iter().all(|step| !step.to_string().contains("'orders'")), "{entry}");
+        assert!(plan.notes.iter().any(|note| note.contains("does not know its status ARCHIVED")), "{entry}");
+    }
+}

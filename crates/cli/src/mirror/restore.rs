@@ -1,0 +1,208 @@
+//! `lockstep mirror truncate-and-restore`. Before anything is deleted, the command counts the records that
+//! would be lost, asks for confirmation and optionally exports them.
+
+use std::collections::BTreeSet;
+use std::fs::OpenOptions;
+use std::io::{self, BufWriter, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api_model::text::printable;
+use api_model::{AlterMirrorRow, DivergentPartition, RecordRow, RestoreMirrors};
+use clap::Args;
+use serde::Serialize;
+
+use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
+use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
+use crate::client::{LinkName, Received};
+
+/// A message names at most this many groups.
+const GROUPS_NAMED_MAX: usize = 50;
+
+#[derive(Debug, Args)]
+pub struct Restore {
+    #[command(flatten)]
+    several: TopicSelection,
+    /// First export the records that would be lost to this new file (JSON Lines, with keys, values and
+    /// headers in base64). Only you can read the file. A dry run does not create it
+    #[arg(long, value_name = "FILE")]
+    export: Option<PathBuf>,
+    /// Link in the reverse direction (needed if there are several and none has the same name as --link)
+    #[arg(long, value_name = "LINK")]
+    back_link: Option<String>,
+    /// If the logs cannot be compared, count from the offset where mirroring ended. This misses records that
+    /// the source wrote in place of truncated ones. Also proceed if the committed offsets cannot be read
+    #[arg(long)]
+    skip_comparison: bool,
+    /// Wait until the source topics are recreated as mirrors, but not until they catch up (60s if no time is
+    /// given)
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
+    /// Skip the confirmation prompt (required without a terminal)
+    #[arg(long, visible_alias = "force")]
+    yes: bool,
+}
+
+/// One line of the export file.
+#[derive(Serialize)]
+struct ExportLine<'a> {
+    topic: &'a str,
+    #[serde(flatten)]
+    record: &'a RecordRow,
+}
+
+impl Restore {
+    pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        let Self { several, export, back_link, skip_comparison, wait, yes } = self;
+        let (link, back_link) = (several.of.find(client)?, back_link.as_deref());
+        let send =
+            |dry_run: bool, body: &RestoreMirrors| client.restore_mirrors(&link, back_link, body, dry_run);
+        let body = several.body();
+        let Received { body: rows, json } = send(
+            true,
+            &RestoreMirrors {
+                mirror_topic_names: body.mirror_topic_names,
+                mirror_topic_name_pattern: body.mirror_topic_name_pattern,
+                skip_comparison,
+                ..RestoreMirrors::default()
+            },
+        )?;
+        several.require_match(remote, &rows)?;
+        let (total, mut rejected) = (rows.len(), print_rejected(&rows));
+        let shown = print_warnings(&rows, &[]);
+        print_restored_groups(&rows);
+        let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
+        let topics: Vec<(String, Vec<DivergentPartition>)> =
+            accepted.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
+        let descriptions: Vec<String> =
+            topics.iter().map(|(topic, partitions)| describe_loss(topic, partitions)).collect();
+        let link_row = client.link(&link)?.body;
+        let source = match link_row.source_cluster {
+            Some(name) => format!("cluster '{name}'"),
+            None => format!("the cluster with id '{}'", link_row.source_cluster_id),
+        };
+        if !several.dry_run && !topics.is_empty() {
+            let prompt = format!(
+                "On {source}, delete the source topic of {} and recreate it as a mirror? Records that only \
+                 the source has will be lost.",
+                abbreviated_list(&descriptions)
+            );
+            output::confirm(&prompt, yes)?;
+        }
+        match export.filter(|_| !topics.is_empty()) {
+            Some(file) if several.dry_run => {
+                print_message(&format!("Would export the records to {}.", file.display()));
+            }
+            Some(file) => {
+                let records = export_records(client, &link, back_link, &topics, &file)?;
+                print_message(&format!("Exported {records} records to {}.", file.display()));
+            }
+            None => {}
+        }
+        if several.dry_run {
+            descriptions.iter().for_each(|topic| {
+                print_message(&format!(
+                    "Would delete the source topic of {topic} on {source} and recreate it as a mirror."
+                ))
+            });
+            output::show(remote.output, &json, String::new)?;
+        } else if !topics.is_empty() {
+            let ends = |partitions: Vec<DivergentPartition>| {
+                partitions.into_iter().map(|partition| partition.log_end_offset).collect()
+            };
+            // Restore only the topics that the user confirmed, and only if their log end offsets have not
+            // changed since.
+            let body = RestoreMirrors {
+                mirror_topic_names: Some(topics.iter().map(|(topic, _)| topic.clone()).collect()),
+                mirror_topic_name_pattern: None,
+                skip_comparison,
+                source_log_ends: topics
+                    .into_iter()
+                    .map(|(topic, partitions)| (topic, ends(partitions)))
+                    .collect(),
+            };
+            let Received { body: rows, json } = send(false, &body)?;
+            rejected += print_rejected(&rows);
+            print_warnings(&rows, &shown);
+            let started = started_stops(rows);
+            started
+                .keys()
+                .for_each(|topic| print_message(&format!("Restoring the source topic of '{topic}'.")));
+            output::show(remote.output, &json, String::new)?;
+            if let Some(limit) = wait {
+                if started.values().any(Option::is_none) {
+                    return Err(Failure::new(
+                        "the node's version is too old to support --wait; run 'lockstep mirror list' to \
+                         follow the progress",
+                    ));
+                }
+                wait_for(client, &link, &started, limit)?;
+            }
+        }
+        match rejected {
+            0 => Ok(()),
+            _ => Err(Failure::new(format!("{rejected} of {total} mirror topics failed"))),
+        }
+    }
+}
+
+fn print_restored_groups(rows: &[AlterMirrorRow]) {
+    let groups: BTreeSet<&String> = rows.iter().flat_map(|row| &row.restored_groups).collect();
+    if !groups.is_empty() {
+        print_message(&printable(&format!(
+            "The restore keeps the committed offsets of {}, capped where the logs diverge, unless the offset sync \
+             brings newer ones. Keep their consumers stopped on that cluster until the mirror has caught up.",
+            api_model::text::groups(groups.into_iter(), GROUPS_NAMED_MAX)
+        )));
+    }
+}
+
+fn describe_loss(topic: &str, partitions: &[DivergentPartition]) -> String {
+    let lost: i64 = partitions.iter().map(DivergentPartition::offsets).sum();
+    format!("{topic} ({lost} offsets that only the source has)")
+}
+
+/// Exports the divergent records to a new file and returns their count. The file is synced to disk, because
+/// the records are deleted next.
+fn export_records(
+    client: &Client,
+    link: &LinkName,
+    back_link: Option<&str>,
+    topics: &[(String, Vec<DivergentPartition>)],
+    path: &Path,
+) -> Result<u64, Failure> {
+    let failed = |error: io::Error| Failure::new(format!("cannot write {}: {error}", path.display()));
+    // Records can be as sensitive as any secret.
+    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
+    let mut file = BufWriter::new(file.map_err(failed)?);
+    let mut records = 0;
+    for (topic, partitions) in topics {
+        let ranges = partitions
+            .iter()
+            .flat_map(|divergent| divergent.ranges().map(|range| (divergent.partition, range)));
+        for (partition, range) in ranges {
+            let mut next = range.start;
+            while next < range.end {
+                let found = client.divergent_records(link, back_link, topic, partition, next)?;
+                if found.next_offset <= next {
+                    let message = format!(
+                        "cannot export {topic}[{partition}]: the partition now ends at offset {next}; run \
+                         the command again"
+                    );
+                    return Err(Failure::new(message));
+                }
+                for record in found.records.iter().filter(|record| record.offset < range.end) {
+                    serde_json::to_writer(&mut file, &ExportLine { topic, record })
+                        .map_err(|e| failed(e.into()))?;
+                    file.write_all(b"\n").map_err(failed)?;
+                    records += 1;
+                }
+                next = found.next_offset;
+            }
+        }
+    }
+    let file = file.into_inner().map_err(|error| failed(error.into_error()))?;
+    file.sync_all().map_err(failed)?;
+    Ok(records)
+}

@@ -1,0 +1,269 @@
+//! `lockstep mirror promote`, `failover`, `reverse-and-start` and `reverse-and-pause`. These operations
+//! cannot be undone, so each command shows their effect and asks for confirmation. With `--wait`, it then
+//! polls until they finish. `lockstep link delete --failover-mirrors` uses this module too.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use api_model::{AlterMirrorRow, LinkRow, MirrorRow, Protection, ProtectionLevel};
+use clap::Args;
+
+use super::display::{last_known_lag, total_lag};
+pub use super::stop_wait::wait_for;
+use super::{Client, Failure, Remote, TopicSelection, output, print_message};
+use crate::client::{LinkName, MirrorAction, Received};
+use crate::output::or_unknown;
+use crate::protection;
+
+/// For more topics than this, the command lists all mirror topics of the link instead of fetching each one.
+const ONE_BY_ONE_MAX: usize = 3;
+
+/// A confirmation prompt names at most this many topics.
+const NAMED_MAX: usize = 20;
+
+const MOVE_CLIENTS: &str = "To move clients, stop them, change their address, and then start them. A running client \
+     whose address is moved can skip or double records.";
+
+#[derive(Debug, Args)]
+pub struct Stop {
+    #[command(flatten)]
+    pub several: TopicSelection,
+    /// Wait until the topics are STOPPED or reversed (60s if no time is given)
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
+    /// Skip the confirmation prompt (required without a terminal)
+    #[arg(long, visible_alias = "force")]
+    yes: bool,
+}
+
+/// The user-facing texts of one kind of stop.
+pub struct StopTexts {
+    prompt_verb: &'static str,
+    dry_run_verb: &'static str,
+    progress_verb: &'static str,
+    /// The text after "N offsets" that explains what happens to the lag.
+    lag: &'static str,
+    /// The text after "fillers" that explains what happens to them.
+    fillers: &'static str,
+    /// The warning at the end of the confirmation prompt.
+    warning: &'static str,
+}
+
+pub const PROMOTE: StopTexts = StopTexts {
+    prompt_verb: "Promote",
+    dry_run_verb: "Would promote",
+    progress_verb: "Promoting",
+    lag: "to catch up",
+    fillers: "must be removed first",
+    warning: "This cannot be undone.",
+};
+
+pub const FAIL_OVER: StopTexts = StopTexts {
+    prompt_verb: "Fail over",
+    dry_run_verb: "Would fail over",
+    progress_verb: "Failing over",
+    lag: "will be lost",
+    fillers: "stay visible until the topic is compacted",
+    warning: "This cannot be undone.",
+};
+
+pub const REVERSE: StopTexts = StopTexts {
+    prompt_verb: "Reverse",
+    dry_run_verb: "Would reverse",
+    progress_verb: "Reversing",
+    lag: "to catch up",
+    fillers: "must be removed first",
+    warning: "Producers must no longer write to the source topics.",
+};
+
+impl Stop {
+    /// Previews the stop, asks for confirmation and starts the stop.
+    pub fn run(
+        self,
+        remote: &Remote,
+        client: &Client,
+        action: MirrorAction<'_>,
+        kind: &StopTexts,
+    ) -> Result<(), Failure> {
+        let Self { several, wait, yes } = self;
+        let link = several.of.find(client)?;
+        let (rows, assessed) = client.alter_mirrors(&link, action, &several.body(), true)?;
+        several.require_match(remote, &rows)?;
+        super::print_warnings(&rows, &[]);
+        let mut rejected = print_rejected(&rows);
+        let total = rows.len();
+        let accepted = || rows.iter().filter(|row| row.error_code.is_none());
+        let topics: Vec<String> = accepted().map(|row| row.mirror_topic_name.clone()).collect();
+        let descriptions = match assessed {
+            Some(assessed) => {
+                if assessed.level != ProtectionLevel::Unprotected {
+                    protection::print(Some(&assessed));
+                }
+                accepted().map(|row| (row.mirror_topic_name.clone(), kind.describe(row))).collect()
+            }
+            None => with_lags(client, &link, &topics, kind),
+        };
+        if several.dry_run {
+            descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
+            output::show(remote.output, &rows.json, String::new)?;
+        } else if !topics.is_empty() {
+            if !yes {
+                output::confirm(&prompt(kind, &several.of.link_row(client)?, &descriptions), yes)?;
+            }
+            // Send the names, because the pattern might now match topics that the user did not confirm.
+            let Received { body: rows, json } = client.alter_named_mirrors(&link, action, &topics, false)?;
+            rejected += print_rejected(&rows);
+            let started = started_stops(rows);
+            let shown = |topic| descriptions.get(topic).unwrap_or(topic);
+            started
+                .keys()
+                .for_each(|topic| print_message(&format!("{} {}.", kind.progress_verb, shown(topic))));
+            output::show(remote.output, &json, String::new)?;
+            if let Some(limit) = wait {
+                wait_for(client, &link, &started, limit)?;
+            }
+            if !started.is_empty() {
+                print_message(MOVE_CLIENTS);
+            }
+        }
+        match rejected {
+            0 => Ok(()),
+            _ => Err(Failure::new(format!("{rejected} of {total} mirror topics failed"))),
+        }
+    }
+}
+
+pub fn print_rejected(rows: &[AlterMirrorRow]) -> usize {
+    let rejected = rows.iter().filter_map(|row| Some((&row.mirror_topic_name, row.error_message.as_ref()?)));
+    rejected.map(|(topic, message)| print_message(&format!("error: '{topic}': {message}"))).count()
+}
+
+impl StopTexts {
+    /// Describes a topic by its row in the dry run.
+    fn describe(&self, row: &AlterMirrorRow) -> String {
+        let topic = &row.mirror_topic_name;
+        let Some(assessed) = &row.protection else { return topic.clone() };
+        let has_stopped = assessed.level == ProtectionLevel::Unprotected;
+        let effect = if has_stopped { "were left by the stop" } else { self.fillers };
+        let fillers = super::fillers::clauses(&row.uncleaned_fillers, &row.follower_fillers, effect);
+        format!("{topic} ({}{fillers})", self.loss(assessed))
+    }
+
+    fn loss(&self, Protection { level, summary, loss, .. }: &Protection) -> String {
+        if *level == ProtectionLevel::Unprotected {
+            return summary.clone();
+        }
+        let last_known =
+            loss.last_known_sentence().map(|sentence| format!("; {sentence}")).unwrap_or_default();
+        format!("{} {}{last_known}", loss.amount("offset"), self.lag)
+    }
+
+    pub fn with_lag(&self, row: &MirrorRow) -> String {
+        let (topic, lags) = (&row.mirror_topic_name, &row.mirror_lags);
+        let fillers = super::fillers::preview(row, self.fillers);
+        if let Some(assessed) = &row.protection {
+            return format!("{topic} ({}{fillers})", self.loss(assessed));
+        }
+        // A node of an older version reports only the lag.
+        match (total_lag(lags), last_known_lag(lags)) {
+            (None, Some((lag, at))) => {
+                format!(
+                    "{topic} (an unknown number of offsets {}; the last known lag was {lag} at {at}{fillers})",
+                    self.lag
+                )
+            }
+            (lag, _) => format!("{topic} ({} offsets {}{fillers})", or_unknown(lag), self.lag),
+        }
+    }
+}
+
+/// Fails over mirror topics and waits until they are STOPPED. Topics that the node rejects are left for the
+/// caller to handle.
+pub fn fail_over(
+    client: &Client,
+    link: &LinkName,
+    topics: Vec<String>,
+    limit: Duration,
+) -> Result<(), Failure> {
+    let rows = client.alter_named_mirrors(link, MirrorAction::Failover, &topics, false)?;
+    wait_for(client, link, &started_stops(rows.body), limit)
+}
+
+/// The topics whose stop was accepted. For a reversal or a restore, the value is the API path of the mirror
+/// that the source topic becomes.
+pub type StartedStops = BTreeMap<String, Option<String>>;
+
+pub fn started_stops(rows: Vec<AlterMirrorRow>) -> StartedStops {
+    let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
+    accepted.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
+}
+
+/// Describes each topic by its lag, because the dry run of an older node has no assessment.
+fn with_lags(
+    client: &Client,
+    link: &LinkName,
+    topics: &[String],
+    kind: &StopTexts,
+) -> BTreeMap<String, String> {
+    let one_by_one = || {
+        let found = topics.iter().map(|topic| client.mirror(link, topic).map(|row| row.body));
+        found
+            .take_while(|found| !matches!(found, Err(Failure { is_transient: true, .. })))
+            .flatten()
+            .collect()
+    };
+    // Each request waits one second for a node that is down. A thousand requests would take too long during a
+    // regional outage.
+    let rows = match topics.len() > ONE_BY_ONE_MAX {
+        true => client.mirrors(link, None).map(|rows| rows.body).unwrap_or_default(),
+        false => one_by_one(),
+    };
+    let mut rows: BTreeMap<String, MirrorRow> =
+        rows.into_iter().map(|row: MirrorRow| (row.mirror_topic_name.clone(), row)).collect();
+    let with_lag = |topic: &String| match rows.remove(topic) {
+        Some(row) => kind.with_lag(&row),
+        None => format!("{topic} (lag currently unavailable)"),
+    };
+    topics.iter().cloned().zip(topics.iter().map(with_lag)).collect()
+}
+
+fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, String>) -> String {
+    let shown: Vec<String> = descriptions.values().cloned().collect();
+    let (link, cluster) = (&link.link_name, &link.destination_cluster);
+    format!(
+        "{} {} of link '{link}' on cluster '{cluster}'? {}",
+        kind.prompt_verb,
+        abbreviated_list(&shown),
+        kind.warning
+    )
+}
+
+/// Joins the first `NAMED_MAX` items and appends the number of the remaining ones.
+pub fn abbreviated_list(descriptions: &[String]) -> String {
+    let named: Vec<&str> = descriptions.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let more = match descriptions.len().checked_sub(NAMED_MAX) {
+        None | Some(0) => String::new(),
+        Some(more) => format!(" and {more} more"),
+    };
+    format!("{}{more}", named.join(", "))
+}
+
+/// Describes which records a STOPPED topic has, and any problems that occurred during its stop.
+pub(super) fn stop_summary(row: &MirrorRow) -> String {
+    let lost = match (&row.stop_result, total_lag(&row.mirror_lags)) {
+        (Some(result), _) => result.summary.clone(),
+        // A node of an older version reports only the lag.
+        (None, Some(lost)) => format!("the last {lost} offsets of the source were not mirrored"),
+        (None, None) => {
+            "the source did not respond, so the number of records that were not mirrored is unknown"
+                .to_owned()
+        }
+    };
+    with_transition_errors(lost, row)
+}
+
+pub(super) fn with_transition_errors(summary: String, row: &MirrorRow) -> String {
+    row.mirror_state_transition_errors
+        .iter()
+        .fold(summary, |text, error| format!("{text}; {}", error.error_message))
+}

@@ -1,0 +1,184 @@
+//! Formats a verification report for the terminal, and turns its result into a message and an exit code.
+
+use api_model::text::printable;
+use verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
+
+use crate::failure::Failure;
+use crate::output::{self, or_dash, print_message};
+
+/// Formats one table row per partition, followed by any differences, errors and notes.
+pub fn show(report: &Report) -> String {
+    let rows = report.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
+    let table = output::table(
+        &["TOPIC", "PARTITION", "FROM", "TO", "RECORDS", "BYTES", "RESULT"],
+        rows.map(|(topic, partition)| row(topic, partition)),
+    );
+    let lines = report.topics.iter().flat_map(remarks);
+    let words: Vec<String> = lines.map(|line| printable(&line)).collect();
+    if words.is_empty() { table } else { format!("{table}\n\n{}", words.join("\n")) }
+}
+
+fn row(topic: &TopicReport, partition: &PartitionReport) -> Vec<String> {
+    let result = match partition.result {
+        VerifyOutcome::Equal => "equal",
+        VerifyOutcome::Different => "DIFFERENT",
+        VerifyOutcome::Unfinished => "UNFINISHED",
+    };
+    vec![
+        topic.mirror_topic_name.clone(),
+        partition.partition.to_string(),
+        or_dash(partition.from_offset),
+        or_dash(partition.to_offset),
+        partition.records.to_string(),
+        partition.bytes.to_string(),
+        result.to_owned(),
+    ]
+}
+
+fn remarks(topic: &TopicReport) -> Vec<String> {
+    let name = &topic.mirror_topic_name;
+    let mut lines = Vec::new();
+    for partition in &topic.partitions {
+        let at = format!("{name}, partition {}", partition.partition);
+        let difference = partition.difference.iter().map(|what| format!("{at}: first difference: {what}"));
+        lines.extend(difference);
+        lines.extend(partition.error.iter().map(|why| format!("{at}: unfinished: {why}")));
+        lines.extend(partition.notes.iter().map(|note| format!("{at}: note: {note}")));
+    }
+    lines.extend(topic.error.iter().map(|why| format!("{name}: unfinished: {why}")));
+    lines
+}
+
+/// Prints a summary if all partitions are equal. Otherwise returns a failure, so that the command exits with
+/// 1.
+pub fn conclude(report: &Report) -> Result<(), Failure> {
+    let partitions = || report.topics.iter().flat_map(|topic| &topic.partitions);
+    let count = |result: VerifyOutcome| partitions().filter(|partition| partition.result == result).count();
+    let all = partitions().count();
+    let records: u64 = partitions().map(|partition| partition.records).sum();
+    let bytes: u64 = partitions().map(|partition| partition.bytes).sum();
+    let reason = || {
+        let topic_error = || report.topics.iter().find_map(|topic| topic.error.as_ref());
+        let partition_error = || partitions().find_map(|partition| partition.error.as_ref());
+        let reason = report.error.as_ref().or_else(topic_error).or_else(partition_error);
+        reason.map_or("nothing was compared", String::as_str)
+    };
+    match report.result {
+        VerifyOutcome::Equal if records == 0 => {
+            print_message(&format!("Equal, but the {all} partitions had no records to compare."));
+            Ok(())
+        }
+        VerifyOutcome::Equal => {
+            let (topics, link) = (report.topics.len(), &report.link_name);
+            print_message(&format!(
+                "Equal: {records} records ({bytes} bytes) in {all} partitions of {topics} topics on link \
+                 '{link}'."
+            ));
+            Ok(())
+        }
+        VerifyOutcome::Different => Err(Failure::new(format!(
+            "{} of {all} partitions differ{}",
+            count(VerifyOutcome::Different),
+            if unfinished(report) {
+                format!(", and some could not be compared: {}", reason())
+            } else {
+                String::new()
+            }
+        ))),
+        VerifyOutcome::Unfinished => Err(Failure::new(format!(
+            "verification did not finish (no difference found so far): {}",
+            reason()
+        ))),
+    }
+}
+
+fn unfinished(report: &Report) -> bool {
+    let in_topic = |topic: &TopicReport| {
+        topic.error.is_some() || topic.partitions.iter().any(|p| p.result == VerifyOutcome::Unfinished)
+    };
+    report.error.is_some() || report.topics.iter().any(in_topic)
+}
+
+#[cfg(test)]
+mod tests {
+    use verify::Side;
+    use verify::report::{Difference, DifferenceKind, overall_outcome};
+
+    use super::*;
+
+    fn report() -> Report {
+        let equal = PartitionReport {
+            result: VerifyOutcome::Equal,
+            from_offset: Some(4),
+            to_offset: Some(10),
+            records: 6,
+            bytes: 600,
+            notes: vec!["offsets 0 to 3 were left out (see --last)".into()],
+            ..PartitionReport::new(0)
+        };
+        let mut differs = PartitionReport { from_offset: Some(0), to_offset: Some(7), ..equal.clone() };
+        differs.partition = 1;
+        differs.notes.clear();
+        differs.conclude(Some(Difference {
+            kind: DifferenceKind::OnlyAtMirror,
+            offset: Some(7),
+            fields: vec![],
+        }));
+        let missing = PartitionReport::only_at(Side::Source, 2);
+        let topic = TopicReport {
+            mirror_topic_name: "orders".into(),
+            source_topic_name: "orders".into(),
+            partitions: vec![equal, differs, missing],
+            error: None,
+        };
+        Report {
+            link_name: "east-west".into(),
+            source_cluster_id: "e".into(),
+            destination_cluster_id: "w".into(),
+            result: overall_outcome(std::slice::from_ref(&topic), None),
+            topics: vec![topic],
+            error: None,
+        }
+    }
+
+    #[test]
+    fn human_output_has_a_row_and_the_first_difference_per_partition() {
+        let expected = "\
+TOPIC   PARTITION  FROM  TO  RECORDS  BYTES  RESULT
+orders  0          4     10  6        600    equal
+orders  1          0     7   6        600    DIFFERENT
+orders  2          -     -   0        0      DIFFERENT
+
+orders, partition 0: note: offsets 0 to 3 were left out (see --last)
+orders, partition 1: first difference: offset 7: only the mirror has a record
+orders, partition 2: first difference: only the source has this partition";
+        assert_eq!(show(&report()), expected);
+        let failure = conclude(&report()).expect_err("they differ");
+        assert_eq!(failure.message, "2 of 3 partitions differ");
+    }
+
+    #[test]
+    fn json_output_has_result_names_and_numbers() {
+        let shown = serde_json::to_value(report()).expect("JSON");
+        assert_eq!(shown["result"], "DIFFERENT");
+        let row = &shown["topics"][0]["partitions"][1];
+        assert_eq!(row["difference"]["kind"], "ONLY_AT_MIRROR");
+        assert_eq!((&row["difference"]["offset"], &row["records"]), (&7.into(), &6.into()));
+        assert_eq!(row["error"], serde_json::Value::Null);
+    }
+
+    #[test]
+    fn unfinished_verification_fails_with_its_reason() {
+        let mut report = report();
+        report.topics[0].partitions.truncate(1);
+        report.result = overall_outcome(&report.topics, None);
+        assert_eq!(conclude(&report), Ok(()));
+        report.error = Some("the source did not respond".into());
+        report.result = overall_outcome(&report.topics, report.error.as_deref());
+        let failure = conclude(&report).expect_err("unfinished");
+        assert_eq!(
+            failure.message,
+            "verification did not finish (no difference found so far): the source did not respond"
+        );
+    }
+}

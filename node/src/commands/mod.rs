@@ -1,0 +1,118 @@
+//! The command line of the binary. It combines the commands of the crate `cli` with those that run a server or work
+//! on a node's files.
+
+mod api_key;
+mod completions;
+mod recover;
+mod run_relay;
+mod shared_flags;
+#[cfg(test)]
+mod tests;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser, Subcommand};
+use cli::Failure;
+
+use crate::config::{ConfigError, ServerArgs};
+use crate::demo::DemoCommand;
+use crate::server;
+
+const EXAMPLE: &str = "Example: mirror topic 'orders' from cluster east to cluster west:\n  lockstep server --data-dir \
+     /var/lib/lockstep --bootstrap &\n  lockstep cluster create east --bootstrap-server east-1:9092\n  \
+     lockstep cluster create west --bootstrap-server west-1:9092\n  lockstep link create east-west --source \
+     east --destination west\n  lockstep mirror create orders --link east-west\n  lockstep mirror describe \
+     orders --link east-west\n\nThe flags --url, -o, --cluster, --api-key, --ca-file, --client-cert and --client-key may also \
+     come\nbefore the command:\n  lockstep --url http://node-1:7780 -o json status";
+
+const SERVER_EXAMPLE: &str = "Examples:\n  lockstep server --data-dir /var/lib/lockstep --bootstrap   first start of a new fleet\n  \
+     lockstep server --data-dir /var/lib/lockstep               later starts\n  lockstep server --config \
+     /etc/lockstep.toml                settings from a file";
+
+const DEMO_EXAMPLE: &str = "\
+Examples:
+  lockstep demo
+  lockstep demo --for 2m --port 7800 --records-per-second 10000";
+
+/// Offset-exact, byte-exact cluster linking for Apache Kafka
+#[derive(Debug, Parser)]
+#[command(name = "lockstep", version, after_help = EXAMPLE)]
+pub struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Run a self-contained demo on this machine that mirrors a topic and verifies every record
+    #[command(after_help = DEMO_EXAMPLE)]
+    Demo(DemoCommand),
+    /// Run a node
+    #[command(after_help = SERVER_EXAMPLE)]
+    Server(Box<ServerArgs>),
+    /// Register and manage Kafka clusters
+    Cluster(cli::cluster::ClusterCommand),
+    /// Manage links from a source cluster to a destination cluster
+    Link(cli::link::LinkCommand),
+    /// Manage mirror topics
+    Mirror(cli::mirror::MirrorCommand),
+    /// Create and update clusters, links and mirrors from a YAML file
+    Apply(cli::declarative::ApplyCommand),
+    /// Print the clusters, links and mirrors as a file for 'lockstep apply'
+    Export(cli::declarative::ExportCommand),
+    /// Convert the configuration of another tool into a file for 'lockstep apply'
+    Import(cli::import::ImportCommand),
+    /// Manage the nodes of the fleet
+    Node(cli::node::NodeCommand<recover::RecoverArgs>),
+    /// Manage and run relays, which reach a source behind a firewall
+    Relay(cli::relay::RelayCommand<run_relay::Run>),
+    /// List and rotate the keys that encrypt stored secrets
+    SecretKey(cli::secret_key::SecretKeyCommand),
+    /// Create, list and delete API keys in a node's API keys file
+    ApiKey(api_key::ApiKeyCommand),
+    /// Show the status of the fleet, its nodes and its links
+    Status(cli::status::StatusCommand),
+    /// Find out what is wrong with a link or a cluster, and whether a failover would work
+    Doctor(cli::doctor::DoctorCommand),
+    /// List recent events with their time, cause and initiator
+    Events(cli::events::EventsCommand),
+    /// Compare mirror topics with their sources record by record, using an independent Kafka client
+    Verify(cli::verify::VerifyCommand),
+    /// Print a script that completes commands and flags in a shell
+    Completions(completions::CompletionsCommand),
+}
+
+pub fn run() -> ExitCode {
+    let arguments = shared_flags::place(Cli::command(), std::env::args_os());
+    let result = match Cli::parse_from(arguments).command {
+        Command::Demo(command) => return command.run().unwrap_or_else(Failure::report),
+        Command::Server(args) => serve(*args),
+        Command::Cluster(command) => command.run(),
+        Command::Link(command) => command.run(),
+        Command::Mirror(command) => command.run(),
+        Command::Apply(command) => command.run(),
+        Command::Export(command) => command.run(),
+        Command::Import(command) => command.run(),
+        Command::Node(command) => command.run(recover::RecoverArgs::run),
+        Command::Relay(command) => command.run(run_relay::Run::run),
+        Command::SecretKey(command) => command.run(),
+        Command::ApiKey(command) => command.run(),
+        Command::Status(command) => command.run(),
+        Command::Doctor(command) => command.run(),
+        Command::Events(command) => command.run(),
+        Command::Verify(command) => command.run(),
+        Command::Completions(command) => command.run(),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.report(),
+    }
+}
+
+fn serve(args: ServerArgs) -> Result<(), Failure> {
+    let settings = args.settings(|name| std::env::var(name).ok()).map_err(|error| match error {
+        ConfigError::Read { .. } => Failure::from(anyhow::Error::new(error)),
+        other => Failure::usage(other.to_string()),
+    })?;
+    server::run(&settings).map_err(Failure::from)
+}
