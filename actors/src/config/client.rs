@@ -8,12 +8,12 @@ use kafka::{ClientConfig, ConfigError};
 /// # Errors
 /// Returns [`ConfigError`] if a key is invalid or a cluster is not registered.
 pub fn client_configs(catalog: &Catalog, link: &Link) -> Result<(ClientConfig, ClientConfig), ConfigError> {
-    let registered = |name: &str| {
-        catalog.clusters.get(name).map(|c| &c.configs).ok_or_else(|| ConfigError {
-            key: "source.cluster".into(),
-            message: format!("cluster '{name}' is not registered"),
-        })
-    };
+    let registered =
+        |name: &str| {
+            catalog.clusters.get(name).map(|c| &c.configs).ok_or_else(|| {
+                ConfigError::new("source.cluster", format!("cluster '{name}' is not registered"))
+            })
+        };
     let source = match &link.source {
         Some(name) => registered(name)?,
         None => &link.configs,

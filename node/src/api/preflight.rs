@@ -308,7 +308,9 @@ impl Preflight for LivePreflight {
             let result = tokio::time::timeout(TIMEOUT, preview(self.0.clone(), catalog, link)).await;
             let previewed =
                 result.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
-            previewed.unwrap_or_else(|error| vec![format!("cannot preview the changes of AclSync: {error}")])
+            previewed
+                .map(|preview| preview.lines)
+                .unwrap_or_else(|error| vec![format!("cannot preview the changes of AclSync: {error}")])
         })
     }
 }

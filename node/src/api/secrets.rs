@@ -120,7 +120,7 @@ fn check_reference(
     access: &SecretAccess,
     is_upgraded: bool,
 ) -> Result<(), ConfigError> {
-    let invalid = |message: &str| ConfigError { key: name.into(), message: message.into() };
+    let invalid = |message: &str| ConfigError::new(name, message);
     let is_url = ["http://", "https://"].iter().any(|scheme| value.to_ascii_lowercase().starts_with(scheme));
     if is_url && name.ends_with(".url") {
         // A URL without a query is stored and shown as it is.

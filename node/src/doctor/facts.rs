@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors::lifecycle::preflight::{MirrorPlan, PreflightError};
+use actors::sync::acls::preview::AclPreview;
 use actors::sync::group_offsets::report::OffsetReport;
 use api_model::{MirrorRow, RelayRow};
 use catalog::{Capabilities, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
@@ -133,7 +134,7 @@ pub struct LinkFacts {
     pub source_groups: Option<Vec<String>>,
     pub dry_run: Option<Result<MirrorPlan, PreflightError>>,
     pub offsets: Option<Result<OffsetReport, String>>,
-    pub acl_preview: Option<Result<Vec<String>, String>>,
+    pub acl_preview: Option<Result<AclPreview, String>>,
     /// The mirrors in the scope that have not stopped.
     pub mirrors: Vec<MirrorRow>,
     pub observed: Option<ObservedLink>,

@@ -103,7 +103,7 @@ impl SecretStore {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("the file system did not respond within {CHECK_TIMEOUT:?}; check its mounts"),
         };
-        Err(ConfigError { key: "configs".into(), message: format!("cannot check the references: {cause}") })
+        Err(ConfigError::new("configs", format!("cannot check the references: {cause}")))
     }
 
     /// Returns true if `stored` is a readable ciphertext of `plain` under the config key `name`.

@@ -19,12 +19,20 @@ use crate::config::client;
 const LINES_MAX: usize = 100;
 const NO_DELETION: &str = "AclSync would delete nothing now";
 
-/// Returns one line for each change or remark. Returns no lines if the link does not sync ACLs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AclPreview {
+    /// One line for each change or remark.
+    pub lines: Vec<String>,
+    /// The first line that announces the creation or deletion of an ACL.
+    pub first_change: Option<String>,
+}
+
+/// Returns the preview, which is empty if the link does not sync ACLs.
 ///
 /// # Errors
 /// Returns a message if a cluster's ACLs or Lockstep's principals cannot be determined.
-pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<Vec<String>, String> {
-    let Some(settings) = AclSettings::of(&link.configs) else { return Ok(Vec::new()) };
+pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<AclPreview, String> {
+    let Some(settings) = AclSettings::of(&link.configs) else { return Ok(AclPreview::default()) };
     let (source, destination) = client::client_configs(catalog, link).map_err(|error| error.to_string())?;
     let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
     let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
@@ -37,16 +45,11 @@ pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Res
     let AclSnapshot { lists, .. } = snapshot.await.map_err(|error| error.message)?;
     let mut plan = plan_link(catalog, link, &settings, &lists);
     let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
-    Ok(guard_message.into_iter().chain(describe(&plan, settings.mode)).collect())
+    let described = describe(&plan, settings.mode);
+    Ok(AclPreview { lines: guard_message.into_iter().chain(described.lines).collect(), ..described })
 }
 
-/// Returns true if a line of the preview announces the creation or deletion of an ACL.
-pub fn is_change(line: &str) -> bool {
-    let starts = ["AclSync would create ", "AclSync would delete "];
-    line != NO_DELETION && starts.iter().any(|start| line.starts_with(start))
-}
-
-fn describe(plan: &AclPlan, mode: AclSyncMode) -> Vec<String> {
+fn describe(plan: &AclPlan, mode: AclSyncMode) -> AclPreview {
     let mut lines = Vec::new();
     let mut add = |all: Vec<String>| {
         let more = all.len().saturating_sub(LINES_MAX);
@@ -55,11 +58,15 @@ fn describe(plan: &AclPlan, mode: AclSyncMode) -> Vec<String> {
             lines.push(format!("and {more} more"));
         }
     };
-    add(plan.deletions().iter().map(|acl| format!("AclSync would delete {acl}")).collect());
+    let deletions: Vec<String> =
+        plan.deletions().iter().map(|acl| format!("AclSync would delete {acl}")).collect();
     let denies = plan.creations(Permission::Deny);
     let blocked = plan.blocked(&denies);
     let created = plan.create.iter().filter(|acl| !blocked.contains_key(*acl));
-    add(created.map(|acl| format!("AclSync would create {acl}")).collect());
+    let creations: Vec<String> = created.map(|acl| format!("AclSync would create {acl}")).collect();
+    let first_change = deletions.first().or(creations.first()).cloned();
+    add(deletions);
+    add(creations);
     add(blocked
         .iter()
         .map(|(acl, deny)| format!("AclSync would leave {acl}: {}", deny_overlap::blocked_remark(deny)))
@@ -69,7 +76,7 @@ fn describe(plan: &AclPlan, mode: AclSyncMode) -> Vec<String> {
     if mode == AclSyncMode::Mirror && plan.delete.is_empty() {
         lines.push(NO_DELETION.to_owned());
     }
-    lines
+    AclPreview { lines, first_change }
 }
 
 #[cfg(test)]
@@ -89,12 +96,18 @@ mod tests {
             format!("AclSync would create {words}"),
             format!("AclSync would leave {words}: why"),
         ];
-        assert_eq!(describe(&plan, AclSyncMode::Mirror), expected);
-        assert_eq!(describe(&AclPlan::default(), AclSyncMode::Mirror), ["AclSync would delete nothing now"]);
-        assert!(describe(&AclPlan::default(), AclSyncMode::Owned).is_empty());
+        assert_eq!(describe(&plan, AclSyncMode::Mirror).lines, expected);
+        assert_eq!(describe(&plan, AclSyncMode::Mirror).first_change.as_ref(), expected.first());
+        assert_eq!(describe(&AclPlan::default(), AclSyncMode::Mirror).first_change, None);
+        assert_eq!(
+            describe(&AclPlan::default(), AclSyncMode::Mirror).lines,
+            ["AclSync would delete nothing now"]
+        );
+        assert!(describe(&AclPlan::default(), AclSyncMode::Owned).lines.is_empty());
         let many: Vec<String> = (0..150).map(|i| format!("ALLOW User:a READ TOPIC LITERAL t{i} *")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        let lines = describe(&AclPlan { create: acls(&many), ..AclPlan::default() }, AclSyncMode::Owned);
+        let lines =
+            describe(&AclPlan { create: acls(&many), ..AclPlan::default() }, AclSyncMode::Owned).lines;
         assert_eq!((lines.len(), lines[100].as_str()), (101, "and 50 more"));
     }
 }

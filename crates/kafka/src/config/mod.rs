@@ -46,8 +46,6 @@ const RACK_BYTES_MAX: usize = 255;
 /// The client id that is sent to brokers if `client.id` is not set.
 pub const CLIENT_ID_DEFAULT: &str = "lockstep";
 
-const UNUSED_KEY: &str = "has no effect";
-
 /// The settings for connecting to one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientConfig {
@@ -70,21 +68,22 @@ pub struct ClientConfig {
 pub struct ConfigError {
     pub key: String,
     pub message: String,
+    is_unused_key: bool,
 }
 
 impl ConfigError {
-    pub(crate) fn new(key: &str, message: impl Into<String>) -> Self {
-        Self { key: key.to_owned(), message: message.into() }
+    pub fn new(key: &str, message: impl Into<String>) -> Self {
+        Self { key: key.to_owned(), message: message.into(), is_unused_key: false }
     }
 
     /// Returns the error for a key that the chosen protocol or mechanism does not use.
     pub(crate) fn unused_key(key: &str, cause_and_fix: &str) -> Self {
-        Self::new(key, format!("{UNUSED_KEY} {cause_and_fix}"))
+        Self { is_unused_key: true, ..Self::new(key, format!("has no effect {cause_and_fix}")) }
     }
 
     /// Returns true if the key is rejected only because the chosen protocol or mechanism does not use it.
     pub fn is_unused_key(&self) -> bool {
-        self.message.starts_with(UNUSED_KEY)
+        self.is_unused_key
     }
 }
 

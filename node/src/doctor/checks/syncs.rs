@@ -189,13 +189,13 @@ pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
 }
 
 pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
-    let lines = match &facts.acl_preview {
+    let preview = match &facts.acl_preview {
         _ if AclSettings::of(&scope.link.configs).is_none() => return Vec::new(),
         None => return vec![NotChecked.of(ACLS, NEEDS_BOTH)],
         Some(Err(why)) => return vec![NotChecked.of(ACLS, why)],
-        Some(Ok(lines)) => lines,
+        Some(Ok(preview)) => preview,
     };
-    let pending = lines.iter().find(|line| actors::sync::acls::preview::is_change(line)).map(|line| {
+    let pending = preview.first_change.as_ref().map(|line| {
         Warning.of(ACLS, format!("the destination's ACLs are not in step; for example, {line}")).fix(
             "If this stays after the next round, see what holds the sync back.",
             [scope.link_command("task list", "")],
