@@ -14,6 +14,7 @@ pub(crate) mod collector;
 pub(crate) mod health;
 pub(crate) mod history;
 pub(crate) mod measures;
+mod released_text;
 pub(crate) mod snapshot;
 
 pub use collector::StatusCollector;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actors::status::group_states::GroupStates;
 use actors::status::registry::{LinkView, StatusRegistry, TaskError, TaskView};
-use actors::sync::group_offsets::{self, kept};
 use api_model::states::{Health, LinkError, LinkState, PartitionState};
 use api_model::{ErrorRow, LagRow, LeftOutConfig};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
@@ -13,8 +12,8 @@ use peers::tls::Trust;
 use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
 
-use super::health;
 use super::measures::{FleetMeasures, NodeMeasures};
+use super::{health, released_text};
 use crate::api::views;
 
 /// A request for a node's status. An empty request only checks that the node responds.
@@ -204,17 +203,6 @@ fn join(known: &mut String, message: &str) {
     }
 }
 
-/// Reads the states of groups from the remarks of a released node, which reports them in no other way.
-fn released_group_states(link: &ObservedLink) -> GroupStates {
-    let Some(remarks) = link.remarks.get(group_offsets::TASK) else { return GroupStates::default() };
-    let ahead = remarks.iter().filter(|(_, remark)| remark.starts_with(kept::AHEAD));
-    GroupStates {
-        ahead: ahead.map(|(group, _)| group.clone()).collect(),
-        has_more_ahead: remarks.get("").is_some_and(|remark| remark.ends_with("remarks more")),
-        ..GroupStates::default()
-    }
-}
-
 impl From<LinkView> for ObservedLink {
     fn from(view: LinkView) -> Self {
         let LinkView { state, error, error_message, source_available, destination_error, since_ms } = view;
@@ -250,7 +238,8 @@ impl FleetSnapshot {
     /// fleet.
     pub fn add(&mut self, node: NodeId, name: Option<&str>, response: StatusResponse) {
         for (id, mut link) in response.links {
-            let mut groups = link.group_states.take().unwrap_or_else(|| released_group_states(&link));
+            let mut groups =
+                link.group_states.take().unwrap_or_else(|| released_text::group_states(&link.remarks));
             let (node_tasks, node_remarks) =
                 (std::mem::take(&mut link.tasks), std::mem::take(&mut link.remarks));
             self.link_views.entry(id.clone()).or_default().insert(node, link.clone());

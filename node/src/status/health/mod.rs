@@ -14,6 +14,7 @@ use api_model::states::{Health, LinkState};
 use catalog::model::MirrorPartition;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
+use super::released_text;
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
 use crate::protection::Facts;
 pub use partition::of_view;
@@ -208,7 +209,9 @@ fn outage(catalog: &Catalog, node: NodeId, view: &ObservedLink) -> Option<Assess
         _ => return None,
     };
     let mut errors = view.error_message.clone().unwrap_or_else(|| view.error.to_string());
-    if let Some(error) = view.destination_error.as_ref().filter(|_| !errors.starts_with("destination")) {
+    if let Some(error) =
+        view.destination_error.as_ref().filter(|_| !released_text::is_about_destination(&errors))
+    {
         errors = format!("{errors}; destination: {error}");
     }
     Some(health.because(format!("node {} cannot use the link: {errors}", node_name(catalog, node))))
