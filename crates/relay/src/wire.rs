@@ -126,7 +126,7 @@ pub async fn send_queued<T: Serialize + Default>(
 }
 
 /// Returns text from the other side in a form that is safe for logs and terminals.
-pub fn printable(text: &str) -> String {
+pub fn bounded_ascii(text: &str) -> String {
     text.chars()
         .take(TEXT_CHARS_MAX)
         .map(|c| if c == ' ' || c.is_ascii_graphic() { c } else { '?' })
@@ -146,6 +146,6 @@ mod tests {
 
     #[test]
     fn text_from_the_other_side_cannot_control_a_terminal() {
-        assert_eq!(printable("a\u{1b}[2J\nb\u{202e}"), "a?[2J?b?");
+        assert_eq!(bounded_ascii("a\u{1b}[2J\nb\u{202e}"), "a?[2J?b?");
     }
 }

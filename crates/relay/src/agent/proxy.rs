@@ -10,7 +10,7 @@ use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{Network, split_address};
-use crate::wire::printable;
+use crate::wire::bounded_ascii;
 
 const RESPONSE_BYTES_MAX: usize = 16 * 1024;
 const HEADERS_MAX: usize = 100;
@@ -78,7 +78,7 @@ async fn check_response(stream: &mut BoxedStream) -> io::Result<()> {
             _ => "check that it allows CONNECT to this host and port",
         };
         let (code, reason) =
-            (response.code.unwrap_or_default(), printable(response.reason.unwrap_or_default()));
+            (response.code.unwrap_or_default(), bounded_ascii(response.reason.unwrap_or_default()));
         return Err(io::Error::other(format!("it responded with {code} {reason}; {hint}")));
     }
     Err(io::Error::other("it sent no complete response to CONNECT"))

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{Agent, DISCOVERED_MAX, propagate_panic, split_address, tunnel};
-use crate::wire::{self, Command, Greeting, Hello, Purpose, Report, printable};
+use crate::wire::{self, Command, Greeting, Hello, Purpose, Report, bounded_ascii};
 
 /// The limit for connecting to a node, through the proxy if there is one, and for both proofs.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,10 +96,10 @@ impl Session {
             wire::send(&mut stream, &Hello { relay, proof, session: self.id, purpose }).await?;
             match wire::receive(&mut stream).await? {
                 Greeting::Welcome { proof, node } if settings.token.accepts_node_proof(&binding, &proof) => {
-                    Ok((stream, printable(&node)))
+                    Ok((stream, bounded_ascii(&node)))
                 }
                 Greeting::Welcome { .. } => Err(ConnectError::Unproven),
-                Greeting::Refused { reason } => Err(ConnectError::Refused(printable(&reason))),
+                Greeting::Refused { reason } => Err(ConnectError::Refused(bounded_ascii(&reason))),
             }
         };
         timeout(CONNECT_TIMEOUT, attempt).await.unwrap_or(Err(ConnectError::Timeout))

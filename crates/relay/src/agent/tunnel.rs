@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Agent;
 use super::session::Session;
-use crate::wire::{Purpose, Report, printable};
+use crate::wire::{Purpose, Report, bounded_ascii};
 
 /// The limit for resolving a broker's name and connecting to it. The node gives up after 4.5 s, and should
 /// receive the reason before that.
@@ -39,7 +39,11 @@ pub(super) fn report_failure(
     reason: String,
 ) {
     if agent.warnings.allows() {
-        tracing::warn!(broker = printable(address), reason, "the relay did not open a requested connection");
+        tracing::warn!(
+            broker = bounded_ascii(address),
+            reason,
+            "the relay did not open a requested connection"
+        );
     }
     // If the queue is full, the node is not reading, and its request times out.
     let _ = reports.try_send(Report::Failed { request, reason });

@@ -20,7 +20,7 @@ use super::Hub;
 use super::session::Session;
 use crate::token;
 use crate::warning_limit::WarningLimit;
-use crate::wire::{self, Command, Greeting, Hello, Purpose, printable};
+use crate::wire::{self, Command, Greeting, Hello, Purpose, bounded_ascii};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Each of these connections can make the node buffer about 100 KiB.
@@ -110,7 +110,7 @@ impl Listener {
             Err(reason) => {
                 if self.warnings.allows() {
                     tracing::warn!(
-                        relay = printable(&hello.relay),
+                        relay = bounded_ascii(&hello.relay),
                         from,
                         reason,
                         "refused a relay's connection"

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::stream::RelayedStream;
 use super::{Counters, State};
-use crate::wire::{self, Command, HEARTBEAT_INTERVAL, Process, Report, printable};
+use crate::wire::{self, Command, HEARTBEAT_INTERVAL, Process, Report, bounded_ascii};
 
 /// A process that sends nothing during this many heartbeat intervals is lost. Intervals are counted, so that a
 /// pause of the node itself does not count against the relay.
@@ -60,8 +60,8 @@ impl Session {
             relay,
             process: Process {
                 id: process.id,
-                host: printable(&process.host),
-                version: printable(&process.version),
+                host: bounded_ascii(&process.host),
+                version: bounded_ascii(&process.version),
             },
             from,
             dialled,
@@ -159,7 +159,7 @@ impl Session {
                 Ok(Report::Heartbeat) => {}
                 Ok(Report::Failed { request, reason }) => {
                     if let Some(reply) = self.take_request(request) {
-                        let _ = reply.send(Err(self.describe(&printable(&reason))));
+                        let _ = reply.send(Err(self.describe(&bounded_ascii(&reason))));
                     }
                 }
                 Err(error) => return error,

@@ -57,8 +57,8 @@ fn describe(refusal: &Refusal) -> RefusedRequest {
     // A query can contain a secret that a client put in the wrong place.
     let path = refusal.path.split('?').next().unwrap_or_default();
     RefusedRequest {
-        method: printable(refusal.method.as_str(), METHOD_BYTES_MAX),
-        path: printable(path, PATH_BYTES_MAX),
+        method: percent_encoded(refusal.method.as_str(), METHOD_BYTES_MAX),
+        path: percent_encoded(path, PATH_BYTES_MAX),
         status: refusal.status.as_u16(),
         // The port differs for each connection, so it would prevent merging.
         peer: refusal.peer.map(|peer| peer.ip().to_canonical().to_string().into()),
@@ -66,7 +66,7 @@ fn describe(refusal: &Refusal) -> RefusedRequest {
 }
 
 /// Returns at most `bytes_max` bytes of visible ASCII characters. Other bytes are percent-encoded.
-fn printable(text: &str, bytes_max: usize) -> Arc<str> {
+fn percent_encoded(text: &str, bytes_max: usize) -> Arc<str> {
     let mut shown = String::new();
     for byte in text.bytes() {
         match byte.is_ascii_graphic() {

@@ -229,14 +229,14 @@ fn read_variable(name: &str, access: &SecretAccess) -> Result<String, String> {
 }
 
 fn file_error(path: &Path, cause: &str) -> String {
-    format!("cannot read {}: {cause}", printable(&path.to_string_lossy()))
+    format!("cannot read {}: {cause}", without_controls(&path.to_string_lossy()))
 }
 
 fn variable_error(name: &str, cause: &str) -> String {
-    format!("cannot read environment variable {}: {cause}", printable(name))
+    format!("cannot read environment variable {}: {cause}", without_controls(name))
 }
 
 /// Replaces control characters, so that a name cannot forge a log line or drive a terminal.
-fn printable(name: &str) -> String {
+fn without_controls(name: &str) -> String {
     name.replace(char::is_control, "\u{fffd}")
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Secret, file_error, is_variable_name, printable, read_file, read_variable};
+use super::{Secret, file_error, is_variable_name, read_file, read_variable, without_controls};
 use crate::config::access::{FILE_BYTES_MAX, SecretAccess};
 use crate::config::properties;
 
@@ -66,7 +66,8 @@ impl Template {
                 Part::Property { path, key } => {
                     let content = access.read_file(path).map_err(|e| file_error(path, &e))?;
                     let file = properties::parse(&content);
-                    let missing = || file_error(path, &format!("it has no property '{}'", printable(key)));
+                    let missing =
+                        || file_error(path, &format!("it has no property '{}'", without_controls(key)));
                     bytes.extend_from_slice(file.get(key).ok_or_else(missing)?.as_bytes());
                 }
             }
