@@ -76,7 +76,8 @@ enum Command {
         /// The first seed
         #[arg(long)]
         seed: u64,
-        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+        /// The number of seeds. Each kind of event that this check requires occurs in five seeds
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
     },
     /// Run consecutive seeds for a given time

@@ -7,7 +7,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
@@ -414,28 +414,13 @@ fn http_agent() -> ureq::Agent {
     config.into()
 }
 
-/// Returns the binary named in the environment or, by default, the newest binary in this target directory.
+/// Returns the binary under test. It must be named, because a binary in `target/` may be stale.
 pub fn find_binary() -> Result<PathBuf> {
-    if let Some(path) = std::env::var_os(BINARY_VARIABLE) {
-        let path = PathBuf::from(path);
-        ensure!(path.is_file(), "{BINARY_VARIABLE} names {}, which is not a file", path.display());
-        return Ok(path);
-    }
-    let test = std::env::current_exe().context("find the running test")?;
-    // target/<profile>/deps/<test>
-    let target = test.ancestors().nth(3).context("the test lies in no target directory")?;
-    let built = |profile: &str| {
-        let path = target.join(profile).join("lockstep");
-        let modified = fs::metadata(&path).and_then(|metadata| metadata.modified());
-        modified.ok().map(|modified: SystemTime| (modified, path))
-    };
-    let newest = ["release", "sim", "debug"].into_iter().filter_map(built).max();
-    let (_, path) = newest.with_context(|| {
+    let path = std::env::var_os(BINARY_VARIABLE).map(PathBuf::from).with_context(|| {
         format!(
-            "no lockstep binary in {}; build it with `cargo build --release -p lockstep \
-             --features audit`, or name one in {BINARY_VARIABLE}",
-            target.display()
+            "{BINARY_VARIABLE} must name the binary under test. `cargo xtask test-kafka` builds and names it"
         )
     })?;
+    ensure!(path.is_file(), "{BINARY_VARIABLE} names {}, which is not a file", path.display());
     Ok(path)
 }

@@ -32,7 +32,6 @@ pub struct Browser {
 impl Browser {
     /// Starts a browser with a temporary profile. The log of its driver goes to `directory`.
     pub fn start(directory: &Path) -> Result<Browser> {
-        ensure_installed()?;
         let port = PortLease::take()?;
         let mut command = Command::new("chromedriver");
         command.arg(format!("--port={}", port.port()));
@@ -159,29 +158,4 @@ impl Drop for Browser {
         // If this fails, the browser ends with its driver.
         let _ = self.agent.delete(&self.session).call();
     }
-}
-
-/// Installs Debian's Chromium if it is missing, which needs root.
-fn ensure_installed() -> Result<()> {
-    if Command::new("chromedriver").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        return Ok(());
-    }
-    let hint = "this test needs Chromium; run as root: apt-get install chromium chromium-driver";
-    ensure!(rustix::process::geteuid().is_root(), hint);
-    let install = "install -y -q --no-install-recommends chromium chromium-driver fonts-dejavu-core";
-    // Another test may hold the package manager's lock.
-    let installed = wait_until("Chromium is installed", 5 * LIMIT, || {
-        for arguments in ["update -q", install] {
-            let mut command = Command::new("apt-get");
-            let output =
-                command.env("DEBIAN_FRONTEND", "noninteractive").args(arguments.split(' ')).output()?;
-            ensure!(
-                output.status.success(),
-                "apt-get {arguments}: {}",
-                String::from_utf8_lossy(&output.stderr)
-            );
-        }
-        Ok(())
-    });
-    installed.context(hint)
 }

@@ -92,9 +92,8 @@ fn unpack(home: &Path) -> Result<()> {
         if root.join("usr/bin").join(package).is_file() {
             continue;
         }
-        let download = || run(Command::new("apt-get").args(["download", package]).current_dir(&scratch));
-        // The package lists of a new machine may be missing or stale.
-        download().or_else(|_| run(Command::new("apt-get").arg("update")).and_then(|()| download()))?;
+        run(Command::new("apt-get").args(["download", package]).current_dir(&scratch))
+            .context("the package lists may be stale. Run `apt-get update` as root")?;
         let extract = format!("dpkg-deb --extract {package}_*.deb root");
         run(Command::new("sh").args(["-c", &extract]).current_dir(&scratch))?;
     }

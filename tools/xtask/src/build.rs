@@ -1,61 +1,41 @@
 //! Builds the binaries that tests and benchmarks run.
 //!
-//! Every test build selects the whole workspace and one profile. Cargo unifies the features of the packages that
+//! Every test build selects the whole workspace. Cargo unifies the features of the packages that
 //! a command selects, so any other selection would rebuild most dependencies.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use harness::workspace_root;
 use serde_json::Value;
 
 use crate::exec::{self, cargo};
 
-/// The profile of all tests: optimised, with assertions. See `Cargo.toml`.
-pub const PROFILE: &str = "sim";
 /// Enables `lockstep verify`, which a release has and a plain build does not.
-pub const AUDIT: [&str; 2] = ["--features", "lockstep/audit"];
-/// Optimises the `lockstep` crate, which nearly halves the time of a seed. For the few seeds of the suite, the
-/// longer build costs more than that saves.
-pub const LONG_SIMULATION: [&str; 2] = ["--config", "profile.sim.package.lockstep.opt-level=1"];
-/// A rustc wrapper that turns optimisation off for test binaries. A profile cannot express that.
-const UNOPTIMISED_TESTS: &str = "tools/xtask/unoptimised-tests";
+const AUDIT: [&str; 2] = ["--features", "lockstep/audit"];
+/// Enables all code that links librdkafka, whose build needs CMake and several C libraries.
+pub const LIBRDKAFKA: [&str; 2] =
+    ["--features", "lockstep/audit,tests/witness,raw-path/librdkafka,bench-runner/timing"];
 const LOCKSTEP: &str = "lockstep";
-/// The test target that runs against real Kafka.
-const KAFKA_TESTS: &str = "kafka";
 
-/// The binaries under test, with assertions on.
-pub struct Binaries {
-    pub lockstep: PathBuf,
-    pub simulation: PathBuf,
-    /// The tests against real Kafka.
-    pub kafka_tests: PathBuf,
+/// The cargo profiles of the tests. Both have every assertion on.
+#[derive(Debug, Clone, Copy)]
+pub enum Profile {
+    Dev,
+    Optimised,
 }
 
-impl Binaries {
-    pub fn build() -> Result<Binaries> {
-        Binaries::build_with(&["--test", KAFKA_TESTS])
+impl Profile {
+    pub fn name(self) -> &'static str {
+        match self {
+            Profile::Dev => "dev",
+            Profile::Optimised => "sim",
+        }
     }
 
-    /// Also builds the unit tests, so that their build fills the idle core.
-    pub fn build_with_unit_tests() -> Result<Binaries> {
-        Binaries::build_with(&["--tests"])
-    }
-
-    /// Builds for a run of more than a few dozen seeds.
-    pub fn build_for_long_simulation() -> Result<Binaries> {
-        Binaries::build_with(&[&["--test", KAFKA_TESTS], &LONG_SIMULATION[..]].concat())
-    }
-
-    fn build_with(flags: &[&str]) -> Result<Binaries> {
-        let built = build_tests("build", &[&["--bins"], flags].concat())?;
-        let kafka_tests = built.into_iter().find(TestBinary::needs_kafka);
-        Ok(Binaries {
-            lockstep: built_binary(PROFILE, LOCKSTEP)?,
-            simulation: built_binary(PROFILE, "sim")?,
-            kafka_tests: kafka_tests.context("the build did not produce the Kafka tests")?.path,
-        })
+    /// Returns the path of a binary that was built with this profile.
+    pub fn binary(self, name: &str) -> Result<PathBuf> {
+        built_binary(if matches!(self, Profile::Dev) { "debug" } else { self.name() }, name)
     }
 }
 
@@ -68,10 +48,6 @@ pub struct TestBinary {
 }
 
 impl TestBinary {
-    fn needs_kafka(&self) -> bool {
-        self.name == KAFKA_TESTS && self.folder == workspace_root().join("tests")
-    }
-
     /// Parses one line of cargo's JSON messages.
     fn parse(line: &str) -> Option<TestBinary> {
         let message: Value = serde_json::from_str(line).ok()?;
@@ -86,23 +62,33 @@ impl TestBinary {
     }
 }
 
-/// Builds the tests that need no Kafka.
+/// Builds the programs and tests that need no librdkafka, and returns the tests.
 pub fn unit_tests() -> Result<Vec<TestBinary>> {
-    let mut built = build_tests("test", &["--no-run", "--lib", "--bins", "--tests"])?;
-    built.retain(|tests| !tests.needs_kafka());
-    Ok(built)
+    build(Profile::Dev, &[], &["--bins", "--tests"])
+}
+
+/// Builds the end-to-end tests, and returns the `lockstep` binary for them.
+pub fn for_kafka(profile: Profile) -> Result<PathBuf> {
+    build(profile, &LIBRDKAFKA, &["--bin", LOCKSTEP, "--test", "kafka"])?;
+    profile.binary(LOCKSTEP)
+}
+
+/// Builds the optimised simulation. The features only decide with which other builds it shares its crates.
+pub fn simulation(features: &[&str]) -> Result<PathBuf> {
+    build(Profile::Optimised, features, &["--bin", "sim"])?;
+    Profile::Optimised.binary("sim")
 }
 
 /// Builds the integration test target `name`, which must be unique in the workspace.
 pub fn test_target(name: &str) -> Result<TestBinary> {
-    let built = build_tests("build", &["--test", name])?.into_iter().find(|tests| tests.name == name);
+    let built = build(Profile::Optimised, &LIBRDKAFKA, &["--test", name])?;
+    let built = built.into_iter().find(|tests| tests.name == name);
     built.with_context(|| format!("the build did not produce the tests '{name}'"))
 }
 
-fn build_tests(subcommand: &str, targets: &[&str]) -> Result<Vec<TestBinary>> {
-    let mut command = cargo(&[subcommand, "--workspace", "--profile", PROFILE]);
-    command.env("RUSTC_WRAPPER", workspace_root().join(UNOPTIMISED_TESTS));
-    command.args(AUDIT).args(targets).arg("--message-format=json-render-diagnostics");
+fn build(profile: Profile, features: &[&str], targets: &[&str]) -> Result<Vec<TestBinary>> {
+    let mut command = cargo(&["build", "--workspace", "--profile", profile.name()]);
+    command.args(features).args(targets).arg("--message-format=json-render-diagnostics");
     let output = exec::output(command.stderr(Stdio::inherit()))?;
     Ok(output.lines().filter_map(TestBinary::parse).collect())
 }
@@ -130,6 +116,8 @@ pub fn built_binary(profile: &str, name: &str) -> Result<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use harness::workspace_root;
+
     use super::*;
 
     #[test]
@@ -145,9 +133,8 @@ mod tests {
         let parse = |package, is_test| TestBinary::parse(&line(package, is_test));
         assert!(
             parse("tests", true)
-                .is_some_and(|tests| tests.needs_kafka() && tests.path == Path::new("/t/kafka-1"))
+                .is_some_and(|tests| tests.folder.ends_with("tests") && tests.path == Path::new("/t/kafka-1"))
         );
-        assert!(parse("kafka", true).is_some_and(|tests| !tests.needs_kafka()), "another package's");
         assert!(parse("tests", false).is_none(), "a program");
         assert!(TestBinary::parse(r#"{"reason":"build-finished","success":true}"#).is_none());
     }

@@ -1,44 +1,55 @@
-//! `cargo xtask check`: the checks that need no broker.
+//! The checks of Rust code that need no broker.
 
 use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, ensure};
 
-use crate::build::{self, AUDIT, PROFILE};
+use crate::build::{self, TestBinary};
 use crate::exec::{self, cargo};
 
-const NO_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
+/// The slowest test binary takes about a minute. After 60 seconds, a binary names each test that is still running.
+const TEST_BINARY_LIMIT: Duration = Duration::from_secs(600);
 
+/// Runs `cargo xtask check`.
 pub fn run() -> Result<()> {
     format()?;
-    lints()?;
-    docs()?;
-    unit_tests()
+    lints(&[])?;
+    run_tests(&build::unit_tests()?)
 }
 
 pub fn format() -> Result<()> {
     exec::run(&mut cargo(&["fmt", "--all", "--check"]))
 }
 
-/// Runs clippy on all code, with and without the `audit` feature.
-pub fn lints() -> Result<()> {
-    let clippy = || cargo(&["clippy", "--workspace", "--all-targets", "--profile", PROFILE]);
-    exec::run(clippy().args(AUDIT).args(NO_WARNINGS))?;
-    exec::run(clippy().args(NO_WARNINGS))
+/// Runs clippy on all code. A newer toolchain has new lints, so warnings are errors only if `CI` is set.
+pub fn lints(features: &[&str]) -> Result<()> {
+    let mut clippy = cargo(&["clippy", "--workspace", "--all-targets"]);
+    clippy.args(features);
+    if std::env::var_os("CI").is_some() {
+        clippy.args(["--", "-D", "warnings"]);
+    }
+    exec::run(&mut clippy)
 }
 
 /// Fails on a broken link in the API documentation.
 pub fn docs() -> Result<()> {
-    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--profile", PROFILE]);
-    exec::run(doc.args(AUDIT).env("RUSTDOCFLAGS", "-D warnings"))
+    let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--keep-going"]);
+    exec::run(doc.args(build::LIBRDKAFKA).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
-/// Runs one test binary at a time, because some tests have time limits.
-pub fn unit_tests() -> Result<()> {
-    for tests in build::unit_tests()? {
-        eprintln!("\n{}: {}", tests.folder.display(), tests.name);
-        exec::run(Command::new(&tests.path).arg("--quiet").current_dir(&tests.folder))
-            .with_context(|| format!("the tests '{}' of {}", tests.name, tests.folder.display()))?;
+/// Runs one test binary at a time, because some tests have deadlines.
+pub fn run_tests(binaries: &[TestBinary]) -> Result<()> {
+    ensure!(!binaries.is_empty(), "the build produced no tests");
+    let mut failures = Vec::new();
+    for tests in binaries {
+        let mut command = Command::new(&tests.path);
+        if let Err(error) =
+            exec::run_within(command.arg("--quiet").current_dir(&tests.folder), TEST_BINARY_LIMIT)
+        {
+            failures.push(format!("the tests '{}' of {}: {error:#}", tests.name, tests.folder.display()));
+        }
     }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
 }

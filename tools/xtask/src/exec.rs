@@ -1,23 +1,31 @@
 //! Runs other programs. Each command is printed before it starts, and a failure names the command.
 
-use std::io::{BufRead, BufReader, Read};
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use harness::workspace_root;
 
 /// A process with this niceness gets a tenth of a contended core. See sched(7).
 const NICE: i32 = 10;
+/// The standard library cannot wait for a process with a time limit.
+const EXIT_POLL: Duration = Duration::from_millis(20);
 
 /// Returns a command for the cargo that started xtask, in the workspace's root.
 pub fn cargo(arguments: &[&str]) -> Command {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut command = Command::new(cargo);
-    command.args(arguments).current_dir(workspace_root());
+    let mut command = in_workspace(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(arguments);
+    command
+}
+
+/// Returns a command for cargo or one of its plug-ins, in the workspace's root.
+pub fn in_workspace(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    command.current_dir(workspace_root());
     // `cargo run` sets these variables for xtask. Some build scripts (ring's) watch them, so passing them on
     // would rebuild half of the workspace.
     for (name, _) in std::env::vars_os() {
@@ -33,10 +41,25 @@ pub fn cargo(arguments: &[&str]) -> Command {
 
 /// Runs a command to its end. A failure of the command is an error.
 pub fn run(command: &mut Command) -> Result<()> {
+    run_within(command, Duration::MAX)
+}
+
+/// Works like [`run`], and kills a command that exceeds `limit`.
+pub fn run_within(command: &mut Command, limit: Duration) -> Result<()> {
     let shown = show(command);
     eprintln!("\n> {shown}");
     let started = Instant::now();
-    let status = command.status().with_context(|| format!("start `{shown}`"))?;
+    let mut child = command.spawn().with_context(|| format!("start `{shown}`"))?;
+    let status = loop {
+        if let Some(status) = child.try_wait()? {
+            break status;
+        }
+        if started.elapsed() > limit {
+            child.kill().and_then(|()| child.wait()).with_context(|| format!("kill `{shown}`"))?;
+            bail!("`{shown}` exceeded its time limit of {limit:?}");
+        }
+        thread::sleep(EXIT_POLL);
+    };
     if !status.success() {
         bail!("`{shown}` failed ({status})");
     }
@@ -75,32 +98,19 @@ pub fn capture(command: &mut Command) -> Result<(bool, String)> {
     Ok((output.status.success(), text))
 }
 
-/// Works like [`capture`], and also prints each line as it arrives.
-pub fn follow(command: &mut Command) -> Result<(bool, String)> {
-    let shown = show(command);
-    let mut child = command
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .with_context(|| format!("start `{shown}`"))?;
-    let text = Mutex::new(String::new());
-    let pass_on = |from: &mut dyn Read| {
-        // A read error ends the output. The exit status still decides the result.
-        for line in BufReader::new(from).split(b'\n').map_while(Result::ok) {
-            let line = String::from_utf8_lossy(&line);
-            eprintln!("{line}");
-            let mut text = text.lock().unwrap_or_else(PoisonError::into_inner);
-            text.push_str(&line);
-            text.push('\n');
-        }
-    };
-    let (mut out, mut err) = (child.stdout.take().context("stdout")?, child.stderr.take().context("stderr")?);
-    thread::scope(|scope| {
-        scope.spawn(|| pass_on(&mut err));
-        pass_on(&mut out);
-    });
-    let passed = child.wait().context("wait for it")?.success();
-    Ok((passed, text.into_inner().unwrap_or_else(PoisonError::into_inner)))
+/// Runs a command and returns whether it succeeded. Each line of its stderr is printed and passed to `on_line`.
+pub fn follow(command: &mut Command, mut on_line: impl FnMut(&str) -> Result<()>) -> Result<bool> {
+    let mut child =
+        command.stderr(Stdio::piped()).spawn().with_context(|| format!("start `{}`", show(command)))?;
+    let mut handled = Ok(());
+    // A read error ends the output. The exit status still decides the result.
+    for line in BufReader::new(child.stderr.take().context("stderr")?).split(b'\n').map_while(Result::ok) {
+        let line = String::from_utf8_lossy(&line);
+        eprintln!("{line}");
+        handled = handled.and_then(|()| on_line(&line));
+    }
+    let status = child.wait().with_context(|| format!("wait for `{}`", show(command)))?;
+    handled.map(|()| status.success())
 }
 
 /// Formats a command as a user would type it.
@@ -109,4 +119,15 @@ fn show(command: &Command) -> String {
     let program = program.file_name().unwrap_or_default().to_string_lossy();
     let arguments = command.get_args().map(|argument| argument.to_string_lossy());
     std::iter::once(program).chain(arguments).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_exceeds_its_limit_fails() {
+        let error = run_within(Command::new("sleep").arg("60"), Duration::from_millis(50)).unwrap_err();
+        assert!(error.to_string().contains("exceeded its time limit"), "{error}");
+    }
 }

@@ -5,13 +5,15 @@ mod check;
 mod deploy;
 mod dist;
 mod kafka;
-mod kafka_tests;
+mod linters;
 mod mutants;
+mod nextest;
 mod nightly;
-mod prerequisites;
+mod progress;
 mod released;
-mod secured;
+mod setup;
 mod sim;
+mod sources;
 mod suite;
 
 use std::ffi::OsString;
@@ -20,7 +22,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use xtask::{build, checkouts, exec, fresh_seed, reports};
 
-use prerequisites::ensure_debian_packages;
+use build::Profile;
 
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask", about = "Commands for working on Lockstep")]
@@ -41,9 +43,11 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Run the format check, lints, documentation build and unit tests
+    /// Run the format check, clippy and the unit tests
     Check,
-    /// Run the checks that a change must pass: lints, unit tests, the simulation and real Kafka
+    /// Install what the tests on real Kafka need. It installs Debian packages with sudo
+    Setup(setup::Arguments),
+    /// Run the lints, the unit tests, a short simulation and the demo. Flags add real Kafka
     Test(suite::Arguments),
     /// Run modules of the tests on real Kafka, and nothing else
     TestKafka {
@@ -52,9 +56,17 @@ enum Command {
         /// The seed of the tests [default: 1]
         #[arg(long)]
         seed: Option<u64>,
+        /// Use the build of `cargo xtask test --kafka`. It is too slow for the tests of throughput
+        #[arg(long)]
+        unoptimised: bool,
     },
     /// Run the product on simulated hosts, networks, disks and clocks. A seed decides every event
-    Sim(sim::Arguments),
+    #[command(disable_help_flag = true)]
+    Sim {
+        /// The mode and its arguments, which sim/README.md lists
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Check the files of `deploy/` with the tools that read them
     #[command(subcommand)]
     Deploy(deploy::Command),
@@ -71,7 +83,7 @@ enum Command {
         /// A released commit from which the upgrade tests start (repeatable)
         #[arg(long, value_name = "COMMIT", default_values = released::COMMITS)]
         older: Vec<String>,
-        /// Run only these modules, such as fleet_gaps [default: all, the container image and the simulation]
+        /// Run only these modules, such as fleet_gaps [default: all modules, and the other nightly checks]
         modules: Vec<String>,
     },
 }
@@ -79,11 +91,16 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Kafka(command) => kafka::run(command),
-        Command::Bench { arguments } => ensure_debian_packages().and_then(|()| bench::run(&arguments)),
-        Command::Check => ensure_debian_packages().and_then(|()| check::run()),
+        Command::Bench { arguments } => setup::require_build_packages().and_then(|()| bench::run(&arguments)),
+        Command::Check => check::run(),
+        Command::Setup(arguments) => setup::run(&arguments),
         Command::Test(arguments) => suite::run(&arguments),
-        Command::TestKafka { modules, seed } => suite::run_kafka_modules(&modules, seed),
-        Command::Sim(arguments) => ensure_debian_packages().and_then(|()| sim::run(&arguments)),
+        Command::TestKafka { modules, seed, unoptimised } => suite::run_kafka_modules(
+            &modules,
+            seed,
+            if unoptimised { Profile::Dev } else { Profile::Optimised },
+        ),
+        Command::Sim { arguments } => sim::run(&arguments),
         Command::Deploy(command) => deploy::run(command),
         Command::Dist(arguments) => dist::run(&arguments),
         Command::Nightly { minutes, kills, older, modules } => nightly::run(minutes, kills, &older, &modules),

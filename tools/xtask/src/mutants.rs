@@ -15,7 +15,7 @@ use std::thread;
 use anyhow::{Context, Result, ensure};
 use harness::workspace_root;
 
-use crate::build::{LONG_SIMULATION, PROFILE};
+use crate::build::Profile;
 use crate::checkouts::{self, git};
 use crate::exec;
 
@@ -27,12 +27,24 @@ const NONE: &str = "";
 /// Seeds from here on run a broker profile or a relay. No lower seed reaches a bug that is listed with one of them.
 const FIRST_RESERVED_SEED: u64 = 9_000_000_000;
 
-/// Tries up to `count` seeds from `first` on each bug. Without `first`, it starts with the seed that
-/// `sim/README.md` lists for the bug.
-///
+/// Plant each bug of sim/mutants in a copy of the last commit, and check that an invariant catches it
+#[derive(Debug, clap::Parser)]
+#[command(bin_name = "cargo xtask sim mutants")]
+pub struct Arguments {
+    /// Plant only these bugs
+    names: Vec<String>,
+    /// The first seed [default: the seed that sim/README.md lists for the bug, and then 1]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// The maximum number of seeds for each bug
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
+    count: u64,
+}
+
 /// # Errors
 /// Fails if no invariant catches one of the bugs, or if a patch does not apply.
-pub fn run(named: &[String], first: Option<u64>, count: u64) -> Result<()> {
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let Arguments { names: ref named, seed: first, count } = *arguments;
     let patches = patches()?;
     let chosen = choose(known_bugs(&patches)?, named)?;
     let listed = listed_seeds()?;
@@ -109,8 +121,10 @@ fn names(patch: &str) -> BTreeSet<String> {
 }
 
 fn build(patches: &[PathBuf]) -> Result<PathBuf> {
-    let (binary, made_of) =
-        (checkouts::folder(FOLDER).join(PROFILE).join("sim"), checkouts::folder(FOLDER).join("made-of"));
+    let (binary, made_of) = (
+        checkouts::folder(FOLDER).join(Profile::Optimised.name()).join("sim"),
+        checkouts::folder(FOLDER).join("made-of"),
+    );
     let sources = sources(patches)?;
     // A commit that changes only documentation needs no new build.
     if binary.exists() && fs::read_to_string(&made_of).is_ok_and(|last| last == sources) {
@@ -122,8 +136,7 @@ fn build(patches: &[PathBuf]) -> Result<PathBuf> {
     apply(&copy, patches, &[])?;
     let target = checkouts::folder(FOLDER);
     let built = exec::run(
-        exec::cargo(&["build", "--package", "sim", "--profile", PROFILE])
-            .args(LONG_SIMULATION)
+        exec::cargo(&["build", "--package", "sim", "--profile", Profile::Optimised.name()])
             .current_dir(&copy)
             .env("CARGO_TARGET_DIR", &target),
     );
@@ -138,7 +151,7 @@ fn sources(patches: &[PathBuf]) -> Result<String> {
     let workspace = workspace_root();
     let all = git(&workspace, &["ls-tree", "-r", "HEAD"])?;
     let is_source = |line: &&str| {
-        let is_apart = ["\txtask/", "\ttests/", "\tbench/"].iter().any(|folder| line.contains(folder));
+        let is_apart = ["\ttools/", "\ttests/"].iter().any(|folder| line.contains(folder));
         !is_apart && [".rs", ".toml", ".lock"].iter().any(|end| line.ends_with(end))
     };
     let mut sources: Vec<String> = all.lines().filter(is_source).map(str::to_owned).collect();

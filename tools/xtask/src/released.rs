@@ -6,7 +6,6 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 
-use crate::build::PROFILE;
 use crate::{checkouts, exec};
 
 /// The commits of all releases, oldest first.
@@ -37,11 +36,11 @@ fn binary(revision: &str) -> Result<PathBuf> {
     if binary.is_file() {
         return Ok(binary);
     }
-    let mut build = exec::cargo(&["build", "--profile", PROFILE, "-p", "lockstep"]);
+    let mut build = exec::cargo(&["build", "--config", "profile.dev.debug=false", "-p", "lockstep"]);
     exec::run(build.current_dir(&checkout).env("CARGO_TARGET_DIR", &folder))
         .with_context(|| format!("cannot build {revision}"))?;
     // The rename keeps an interrupted copy from passing for the binary.
-    let (built, unfinished) = (folder.join(PROFILE).join("lockstep"), binary.with_extension("new"));
+    let (built, unfinished) = (folder.join("debug").join("lockstep"), binary.with_extension("new"));
     fs::copy(&built, &unfinished)
         .and_then(|_| fs::rename(&unfinished, &binary))
         .with_context(|| format!("cannot copy {} to {}", built.display(), binary.display()))?;

@@ -55,7 +55,7 @@ fn login(mechanism: &str) -> [(&str, &str); 3] {
 }
 
 #[test]
-#[ignore = "starts a real broker; `cargo xtask test` runs it"]
+#[ignore = "starts a real broker; `cargo xtask test --kafka` runs it"]
 fn a_real_broker_is_reached_over_every_protocol_with_every_mechanism() {
     // Tests that measure time take this lock exclusively.
     let machine = File::create(std::env::temp_dir().join("lockstep-tests.lock")).unwrap();

@@ -42,10 +42,7 @@ impl CommonOptions {
     /// Returns the `raw-path` binary. A build includes only the named features.
     pub fn raw_path(&self, features: &[&str]) -> Result<PathBuf> {
         let Some(given) = &self.raw_path else {
-            return released(
-                &["-p", "raw-path", "--no-default-features", "--features", &features.join(",")],
-                "raw-path",
-            );
+            return released(&["-p", "raw-path", "--features", &features.join(",")], "raw-path");
         };
         fs::canonicalize(given).with_context(|| format!("--raw-path {}", given.display()))
     }

@@ -18,7 +18,6 @@ pub fn check(settings: &KnownSettings) -> Result<DeployCheckOutcome> {
     let read =
         |path: &str| fs::read_to_string(folder().join(path)).with_context(|| format!("read deploy/{path}"));
     let mut findings = Findings::default();
-    settings.note().into_iter().for_each(|note| findings.note(note));
     findings.merge("lockstep.toml", node_file(&read("systemd/lockstep.toml")?, settings));
     findings.merge("lockstep.env", variables(&read("systemd/lockstep.env")?, settings));
     let (file, environment) = (read("systemd/lockstep.toml")?, read("systemd/lockstep.env")?);

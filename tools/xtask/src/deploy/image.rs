@@ -13,9 +13,9 @@ use harness::{poll_until, workspace_root};
 
 use super::findings::{DeployCheckOutcome, Findings};
 use super::tools;
-use crate::{exec, prerequisites};
+use crate::exec;
 
-const DEBIAN_PACKAGES: [&str; 2] = ["buildah", "mmdebstrap"];
+const PROGRAMS: [&str; 2] = ["buildah", "mmdebstrap"];
 const BASE: &str = "localhost/lockstep-build-base";
 const IMAGE: &str = "localhost/lockstep:check";
 /// The Debian release of the container file's default base image.
@@ -35,8 +35,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(10);
 const HTTP_LIMIT: Duration = Duration::from_secs(2);
 
 pub fn check(profile: &str) -> Result<DeployCheckOutcome> {
-    prerequisites::install_where_possible(&DEBIAN_PACKAGES)?;
-    for program in DEBIAN_PACKAGES {
+    for program in PROGRAMS {
         if let Err(reason) = tools::on_path(program) {
             return Ok(DeployCheckOutcome::Skipped(reason));
         }

@@ -11,15 +11,10 @@ use crate::exec;
 
 const PREFIX: &str = "LOCKSTEP_";
 
-/// The settings for fleets of several nodes, which `deploy/` uses. A binary must accept all of them or none. A binary
-/// that accepts none supports only single-node fleets.
-const FLEET: [&str; 3] = ["LOCKSTEP_ADVERTISE", "LOCKSTEP_JOIN", "LOCKSTEP_JOIN_TOKEN_FILE"];
-
 pub struct KnownSettings {
     variables: BTreeSet<String>,
     /// The variables that the CLI reads when it calls a node.
     client_variables: BTreeSet<String>,
-    has_fleet: bool,
 }
 
 impl KnownSettings {
@@ -34,19 +29,7 @@ impl KnownSettings {
     }
 
     pub fn from_help(help: &str) -> Self {
-        let mut variables = variables_in(help);
-        let has_fleet = FLEET.iter().any(|name| variables.contains(*name));
-        if !has_fleet {
-            variables.extend(FLEET.map(str::to_owned));
-        }
-        Self { variables, client_variables: BTreeSet::new(), has_fleet }
-    }
-
-    /// Returns a note for the report if the binary lacks the fleet settings.
-    pub fn note(&self) -> Option<String> {
-        (!self.has_fleet).then(|| {
-            format!("this binary founds fleets of one: its word on {} was NOT asked for", FLEET.join(", "))
-        })
+        Self { variables: variables_in(help), client_variables: BTreeSet::new() }
     }
 
     /// Reports a variable that has Lockstep's prefix but that a node does not accept.
@@ -109,18 +92,5 @@ mod tests {
         known.check_toml("logs = 'info'", &mut findings);
         known.check_toml("log: info", &mut findings);
         assert_eq!(findings.problems.len(), 3, "{findings:?}");
-    }
-
-    #[test]
-    fn a_binary_with_one_fleet_setting_must_have_all() {
-        let without = KnownSettings::from_help(HELP);
-        assert!(without.note().is_some());
-        let mut findings = Findings::default();
-        without.check_key("join", &mut findings);
-        assert!(findings.problems.is_empty());
-        let with = KnownSettings::from_help(&format!("{HELP}--advertise <A> [env: LOCKSTEP_ADVERTISE]"));
-        assert!(with.note().is_none());
-        with.check_key("join", &mut findings);
-        assert_eq!(findings.problems, ["join is no setting of `lockstep server`"]);
     }
 }

@@ -15,7 +15,7 @@ mod known_settings;
 mod protection;
 mod relay;
 mod systemd;
-mod tools;
+pub mod tools;
 
 use std::path::{Path, PathBuf};
 
@@ -25,13 +25,9 @@ use harness::workspace_root;
 
 use crate::build::built_binary;
 use crate::exec;
-use crate::prerequisites;
 
 use findings::{DeployCheckOutcome, Findings};
 use known_settings::KnownSettings;
-
-/// The packages that provide `docker-compose`, Python virtual environments and `systemd-analyze`.
-const DEBIAN_PACKAGES: [&str; 3] = ["docker-compose", "python3-venv", "systemd"];
 
 /// The Cargo profile of release builds.
 pub const RELEASE: &str = "release";
@@ -64,9 +60,8 @@ pub fn run(command: Command) -> Result<()> {
     image.map_or(Ok(()), |profile| check_image(&profile).map(drop))
 }
 
-/// Runs all checks except that of the image. They take seconds once the tools are installed.
-pub fn check(binary: &Path) -> Result<()> {
-    prerequisites::install_where_possible(&DEBIAN_PACKAGES)?;
+/// Runs all checks except that of the image, and returns those that lacked a tool.
+pub fn check(binary: &Path) -> Result<Vec<String>> {
     let settings = KnownSettings::from_binary(binary)?;
     report_outcomes(vec![
         ("examples", examples::check(&settings)?),
@@ -81,15 +76,18 @@ pub fn check(binary: &Path) -> Result<()> {
 pub fn check_image(profile: &str) -> Result<&'static str> {
     let outcome = image::check(profile)?;
     let word = if matches!(outcome, DeployCheckOutcome::Skipped(_)) { "NOT CHECKED" } else { "passed" };
-    report_outcomes(vec![("image", outcome)]).map(|()| word)
+    report_outcomes(vec![("image", outcome)]).map(|_| word)
 }
 
-fn report_outcomes(parts: Vec<(&str, DeployCheckOutcome)>) -> Result<()> {
-    let mut wrong = 0;
+fn report_outcomes(parts: Vec<(&str, DeployCheckOutcome)>) -> Result<Vec<String>> {
+    let (mut wrong, mut skipped) = (0, Vec::new());
     println!();
     for (part, outcome) in parts {
         match outcome {
-            DeployCheckOutcome::Skipped(reason) => println!("deploy: {part} SKIPPED, NOT CHECKED: {reason}"),
+            DeployCheckOutcome::Skipped(reason) => {
+                println!("deploy: {part} SKIPPED, NOT CHECKED: {reason}");
+                skipped.push(format!("the check '{part}' of deploy/: {reason}"));
+            }
             DeployCheckOutcome::Checked(Findings { problems: found, notes: told }) => {
                 told.iter().for_each(|line| println!("deploy: {part}: {line}"));
                 found.iter().for_each(|line| println!("deploy: {part} WRONG: {line}"));
@@ -100,7 +98,7 @@ fn report_outcomes(parts: Vec<(&str, DeployCheckOutcome)>) -> Result<()> {
     if wrong > 0 {
         bail!("{wrong} findings in deploy/");
     }
-    Ok(())
+    Ok(skipped)
 }
 
 fn folder() -> PathBuf {

@@ -13,7 +13,7 @@ use anyhow::{Context, Result};
 use harness::workspace_root;
 
 use crate::build::release_lockstep;
-use crate::{exec, prerequisites};
+use crate::{exec, setup};
 
 const BINARY: &str = "lockstep";
 /// The other files of the archive. They have the same paths in the repository.
@@ -42,7 +42,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Some(given) => {
             write(&fs::canonicalize(given).with_context(|| format!("--binary {}", given.display()))?)
         }
-        None => prerequisites::ensure_debian_packages().and_then(|()| write_release()),
+        None => setup::require_build_packages().and_then(|()| write_release()),
     }
 }
 
@@ -130,10 +130,14 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// A new directory outside the checkout. Dropping the value removes the directory.
-struct TemporaryDirectory(PathBuf);
+pub struct TemporaryDirectory(PathBuf);
 
 impl TemporaryDirectory {
-    fn new(purpose: &str) -> Result<TemporaryDirectory> {
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub fn new(purpose: &str) -> Result<TemporaryDirectory> {
         let path = std::env::temp_dir().join(format!("lockstep-{purpose}-{:08x}", rand::random::<u32>()));
         let path = std::path::absolute(path).context("find the temporary directory")?;
         fs::create_dir(&path).with_context(|| format!("create {}", path.display()))?;

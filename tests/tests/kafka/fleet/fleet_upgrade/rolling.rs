@@ -4,15 +4,17 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use tests::lockstep::fault_setup::TOPIC;
 use tests::lockstep::fleet::fixture::{FleetFixture, THREE_NODES};
 use tests::lockstep::node::find_binary;
+use tests::wait_until;
 
 use super::from_each_release;
 
 /// The target is one second, which the benchmark measures. In this test, many processes share two cores.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
+const LISTED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
 #[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
@@ -39,6 +41,7 @@ fn rolling_upgrade_keeps_mirroring() {
 }
 
 fn upgrade(fixture: &mut FleetFixture, name: &str, newer: &Path) -> Result<()> {
+    let released = listed_version(fixture, name)?;
     let paused = fixture.event(&format!("upgrade of {name}"), &[name], |stage| {
         stage.fleet.stop(name)?;
         stage.fleet.node(name)?.replace_binary(newer.to_path_buf());
@@ -46,7 +49,22 @@ fn upgrade(fixture: &mut FleetFixture, name: &str, newer: &Path) -> Result<()> {
         stage.fleet.wait_settled(3).map(drop)
     })?;
     ensure!(paused.touched_max <= HAND_OVER_MAX, "the upgrade of {name} stopped a mirror: {paused:?}");
-    Ok(())
+    // The upgrade guide tells operators to wait for the new version.
+    wait_until("the fleet lists the new version", LISTED_WITHIN, || {
+        let listed = listed_version(fixture, name)?;
+        ensure!(
+            listed != released && listed == env!("CARGO_PKG_VERSION"),
+            "{name} had {released}, and has {listed}"
+        );
+        Ok(())
+    })
+}
+
+fn listed_version(fixture: &FleetFixture, name: &str) -> Result<String> {
+    let nodes = fixture.fleet.any()?.get_json("/lockstep/v1/nodes")?;
+    let node = nodes["data"].as_array().and_then(|rows| rows.iter().find(|row| row["name"] == name));
+    let version = node.and_then(|node| node["version"].as_str());
+    version.map(str::to_owned).with_context(|| format!("no version of {name} in {nodes}"))
 }
 
 /// Drains a node of the upgraded fleet.

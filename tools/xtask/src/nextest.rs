@@ -1,0 +1,171 @@
+//! Runs tests with cargo-nextest, which gives each test its own process and a time limit. `.config/nextest.toml`
+//! holds the limits, and the tests of each nextest profile.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+use harness::support::namespace::Namespace;
+use harness::support::scenario::SEED_VARIABLE;
+use harness::workspace_root;
+
+use crate::build::{LIBRDKAFKA, Profile};
+use crate::{exec, released, setup};
+
+/// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
+const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
+/// These modules create network namespaces, which needs root.
+const NAMESPACE_MODULES: [&str; 2] = ["firewalled_source", "openapi_conformance"];
+
+/// A set of tests.
+#[derive(Debug, Clone, Copy)]
+pub enum Tests<'a> {
+    /// The crates' own tests that need librdkafka or a broker.
+    Crates,
+    /// One short end-to-end test of every feature.
+    Features,
+    /// These modules of the end-to-end tests. An empty list stands for all that can run here.
+    Modules(&'a [String]),
+    /// The same modules, with time limits that allow for all variants of each test.
+    AllVariants(&'a [String]),
+}
+
+/// The settings of one run.
+pub struct Run<'a> {
+    pub tests: Tests<'a>,
+    pub profile: Profile,
+    pub lockstep: &'a Path,
+    pub seed: u64,
+    /// The [`released::binaries`] from which the upgrade tests start. Without them, those tests are left out.
+    pub released: Option<OsString>,
+}
+
+impl Run<'_> {
+    /// Returns the command that runs all tests except those in `passed`.
+    pub fn command(&self, passed: &[String]) -> Result<Command> {
+        let (profile, targets): (_, &[_]) = match self.tests {
+            Tests::Crates => ("crates", &["--lib", "--test", "it"]),
+            Tests::Features => ("features", &["--test", "kafka"]),
+            Tests::Modules(_) => ("default", &["--test", "kafka"]),
+            Tests::AllVariants(_) => ("nightly", &["--test", "kafka"]),
+        };
+        let mut command = exec::in_workspace(setup::tool("cargo-nextest")?);
+        command
+            .args([
+                "nextest",
+                "run",
+                "--workspace",
+                "--color=never",
+                "--run-ignored=all",
+                "--profile",
+                profile,
+            ])
+            .args(["--cargo-profile", self.profile.name()])
+            .args(LIBRDKAFKA)
+            .args(targets)
+            .args(["-E", &self.filter(passed)])
+            .arg(if passed.is_empty() { "--no-tests=fail" } else { "--no-tests=pass" })
+            .env(SEED_VARIABLE, self.seed.to_string())
+            .env(BINARY_VARIABLE, self.lockstep)
+            .envs(self.released.iter().map(|binaries| (released::BINARY_VARIABLE, binaries)));
+        Ok(command)
+    }
+
+    fn filter(&self, passed: &[String]) -> String {
+        let mut filter = match self.tests {
+            Tests::Modules([]) | Tests::AllVariants([]) if unavailable().is_some() => {
+                format!("all() - {}", in_modules(&NAMESPACE_MODULES))
+            }
+            Tests::Modules(names) | Tests::AllVariants(names) if !names.is_empty() => in_modules(names),
+            _ => "all()".to_owned(),
+        };
+        if self.released.is_none() {
+            filter += &format!(" - {}", in_modules(&[released::UPGRADE_MODULE]));
+        }
+        if !passed.is_empty() {
+            filter += &format!(" - test(/^({})$/)", passed.join("|"));
+        }
+        filter
+    }
+}
+
+fn in_modules(names: &[impl std::borrow::Borrow<str>]) -> String {
+    format!(r"test(/^\w+::({})::/)", names.join("|"))
+}
+
+/// Names the modules that cannot run on this machine, with the reason.
+pub fn unavailable() -> Option<String> {
+    let error = Namespace::check_available().err()?;
+    Some(format!("the modules {}: {error:#}", NAMESPACE_MODULES.join(" and ")))
+}
+
+/// Refuses a name that is no module. nextest would ignore it if another name matched.
+pub fn check_modules(names: &[impl AsRef<str>]) -> Result<()> {
+    let mut known = Vec::new();
+    for folder in fs::read_dir(workspace_root().join("tests/tests/kafka"))? {
+        for module in fs::read_dir(folder?.path()).into_iter().flatten() {
+            known.push(module?.file_name().to_string_lossy().trim_end_matches(".rs").to_owned());
+        }
+    }
+    known.retain(|name| name != "mod");
+    known.sort();
+    for name in names.iter().map(AsRef::as_ref) {
+        ensure!(
+            known.iter().any(|known| known == name),
+            "no test module is named {name}. The modules are {}",
+            known.join(", ")
+        );
+    }
+    Ok(())
+}
+
+/// Returns the test that a line of nextest's output reports as passed.
+pub fn passed_test(line: &str) -> Option<&str> {
+    let line = line.trim();
+    // LEAK is a pass after which a child process still had the test's output open.
+    line.strip_prefix("PASS [").or(line.strip_prefix("LEAK ["))?.rsplit(' ').next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_named_modules_exist() {
+        check_modules(&NAMESPACE_MODULES).unwrap();
+        check_modules(&[released::UPGRADE_MODULE]).unwrap();
+        assert!(check_modules(&["core", "cores"]).unwrap_err().to_string().contains("named cores."));
+    }
+
+    /// A filter that matches nothing is no error to nextest, so a renamed test would silently leave CI.
+    #[test]
+    fn the_tests_in_the_configuration_exist() {
+        let config = include_str!("../../../.config/nextest.toml");
+        let sources = crate::sources::list().unwrap();
+        let names: Vec<_> =
+            config.split("test(").skip(1).map(|rest| rest.split(')').next().unwrap()).collect();
+        assert!(names.len() > 20);
+        for name in names {
+            let (module, test) = name.trim_start_matches("::").split_once("::").unwrap();
+            let exists = sources.iter().any(|path| {
+                path.with_extension("").iter().any(|part| part == module)
+                    && path.iter().any(|part| part == "tests")
+                    && fs::read_to_string(workspace_root().join(path))
+                        .unwrap()
+                        .contains(&format!("fn {test}"))
+            });
+            assert!(exists, "{name}");
+        }
+    }
+
+    #[test]
+    fn only_a_pass_counts_as_passed() {
+        let line = |status| format!("        {status} [  61.204s] ( 3/40) tests::kafka data::verify::a");
+        assert_eq!(passed_test(&line("PASS")), Some("data::verify::a"));
+        for status in ["FAIL", "SLOW", "TIMEOUT", "SIGINT", "LEAK-FAIL"] {
+            assert_eq!(passed_test(&line(status)), None);
+        }
+    }
+}
