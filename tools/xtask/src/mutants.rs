@@ -51,7 +51,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let binary = build(&patches)?;
     let mut missed = 0;
     for name in chosen {
-        let known = listed.get(&name).copied().flatten().filter(|_| first.is_none());
+        let known = listed.get(&name).copied().filter(|_| first.is_none());
         let by_known = known.map(|seed| search(&binary, &name, seed, 1)).transpose()?.flatten();
         let from = first.or(known.filter(|seed| *seed >= FIRST_RESERVED_SEED)).unwrap_or(1);
         let found = match by_known.filter(FailedSeed::is_by_invariant) {
@@ -73,14 +73,14 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Returns the seed that `sim/README.md` lists for each bug, if it lists one.
-fn listed_seeds() -> Result<BTreeMap<String, Option<u64>>> {
+/// Returns the seed that `sim/README.md` lists for each bug.
+fn listed_seeds() -> Result<BTreeMap<String, u64>> {
     let page = workspace_root().join("sim").join("README.md");
     let text = fs::read_to_string(&page).with_context(|| format!("read {}", page.display()))?;
     let row = |line: &str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         let [_, name, _, _, seed, _] = cells[..] else { return None };
-        Some((name.strip_prefix('`')?.strip_suffix('`')?.to_owned(), seed.parse().ok()))
+        Some((name.strip_prefix('`')?.strip_suffix('`')?.to_owned(), seed.parse().ok()?))
     };
     Ok(text.lines().filter_map(row).collect())
 }
@@ -243,7 +243,7 @@ mod tests {
         apply(&workspace_root(), &patches, &["--check"]).expect("the patches apply");
         let listed = listed_seeds().expect("the table");
         let unlisted: Vec<_> = known.iter().filter(|name| !listed.contains_key(*name)).collect();
-        assert!(unlisted.is_empty(), "sim/README.md has no row for {unlisted:?}");
+        assert!(unlisted.is_empty(), "sim/README.md has no seed for {unlisted:?}");
     }
 
     #[test]

@@ -110,6 +110,8 @@ pub async fn run_owner_cut_off(stage: &Stage) -> Result<()> {
     ensure!(!stopped.writers.acknowledged.contains(&node), "the owner acknowledged the stop despite the cut");
 
     std::iter::once(first).chain(trap.into_rest()).try_for_each(HeldRequest::release)?;
+    // The invariants run first, so that a batch that has landed is reported as a violation of CT-3.
+    sleep(Duration::from_secs(1)).await;
     watch("the fence refuses the late batches", || batches_after_stop(stage, &stopped).is_empty()).await?;
     check_fenced(&stopped)
 }
