@@ -91,10 +91,7 @@ pub fn require(tier: Tier) -> Result<()> {
         major >= JAVA_VERSION_MIN,
         "Kafka needs Java {JAVA_VERSION_MIN} or later, and this is Java {major}"
     );
-    ensure!(
-        tier < Tier::Full || has_go(),
-        "Go {GO_VERSION_MIN} or later is missing. Run `cargo xtask setup`"
-    );
+    ensure!(has_go(), "Go {GO_VERSION_MIN} or later is missing. Run `cargo xtask setup`");
     ensure!(
         tier < Tier::Nightly || tool("cargo-deny").is_ok(),
         "cargo-deny is missing. Run `cargo xtask setup --nightly`"
