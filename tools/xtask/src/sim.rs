@@ -9,13 +9,12 @@ use clap::Parser;
 
 use crate::{build, exec, fresh_seed, mutants};
 
-/// The runs of the first tier. The two profiles are the source and the destination that lack the most.
-pub const SHORT: [&str; 6] = [
-    "meta --seed=9",
-    "seeds --seed=14 --count=5",
-    "profiles --count=3 from-event-hubs to-event-hubs",
-    "relays --count=2",
-    "relays --first=2 --count=1 --twice",
+/// The runs of the first tier. They are few, because its build is not optimised. The two profiles are the source
+/// and the destination that lack the most.
+pub const SHORT: [&str; 4] = [
+    "seeds --seed=14 --count=3",
+    "profiles --count=1 from-event-hubs to-event-hubs",
+    "relays --count=1 --twice",
     "transitions --seed=9 --sample=5",
 ];
 /// These modes get a random seed if none is given.
