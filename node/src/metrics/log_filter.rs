@@ -8,7 +8,7 @@ const LEVEL_DEFAULT: &str = "info";
 const LEVELS: &str = "off, error, warn, info, debug and trace";
 
 /// The crates that a filter can name: those of Lockstep, and the libraries that write to the log.
-const PARTS: [&str; 13] = [
+const PARTS: [&str; 14] = [
     "actors",
     "broker",
     "catalog",
@@ -16,6 +16,7 @@ const PARTS: [&str; 13] = [
     "kafka",
     "lockstep",
     "peers",
+    "relay",
     "axum",
     "hyper",
     "mio",
