@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use crate::build::{self, TestBinary};
 use crate::exec::{self, cargo};
 
-/// The slowest test binary takes about a minute. After 60 seconds, a binary names each test that is still running.
+/// The slowest test binary takes about two minutes. After 60 seconds, a binary names each test that is still running.
 const TEST_BINARY_LIMIT: Duration = Duration::from_secs(600);
 
 /// Runs `cargo xtask check`.

@@ -11,12 +11,14 @@ use crate::{build, exec, fresh_seed, mutants};
 
 /// The runs of the first tier. They are few, because its build is not optimised. The two profiles are the source
 /// and the destination that lack the most.
-pub const SHORT: [&str; 4] = [
-    "seeds --seed=14 --count=3",
+pub const SHORT: [&str; 3] = [
+    "replay 16",
     "profiles --count=1 from-event-hubs to-event-hubs",
-    "relays --count=1 --twice",
-    "transitions --seed=9 --sample=5",
+    "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
+/// The second tier adds these runs while its tests wait for brokers.
+pub const BESIDE_KAFKA: [&str; 3] =
+    ["seeds --seed=14 --count=3", "relays --count=1 --twice", "transitions --seed=9 --sample=5"];
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
 /// The longest run of the suite takes minutes, but it has a low priority beside the tests on Kafka.

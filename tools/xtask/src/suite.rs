@@ -128,7 +128,10 @@ fn run_steps(tier: Tier, progress: &Progress) -> Result<Vec<String>> {
         Run { tests: Tests::Crates, profile: Profile::Dev, lockstep, seed: progress.seed(), released: None };
     progress.step("crate tests with librdkafka", || exec::run(&mut run.command(&[])?))?;
     if tier == Tier::Kafka {
-        run_recorded("every feature", &Run { tests: Tests::Features, ..run }, progress)?;
+        beside(
+            || simulate(&Profile::Dev.binary("sim")?, &sim::BESIDE_KAFKA, progress),
+            || run_recorded("every feature", &Run { tests: Tests::Features, ..run }, progress),
+        )?;
     } else {
         run_full(progress)?;
         left_out.extend(nextest::unavailable());
