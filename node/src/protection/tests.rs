@@ -205,6 +205,19 @@ fn an_outage_keeps_the_last_known_lag_and_its_time() {
 }
 
 #[test]
+fn a_lag_is_exact_only_after_the_logs_were_compared() {
+    for (state, exact) in [("RUNNING", Some(20)), ("CHECKING", None)] {
+        let mut case = Case::new(&["a"], &[]);
+        case.report = json!({"partitions": [
+            {"partition": 0, "state": state, "lag": 20, "source_end_offset": 130, "mirror_end_offset": 110}
+        ]});
+        let loss =
+            views::link(&case.catalog, &case.link, &case.snapshot(), false).body.protection.unwrap().loss;
+        assert_eq!((loss.offsets, loss.offsets_min), (exact, 20), "{state}");
+    }
+}
+
+#[test]
 fn foreign_records_do_not_count_as_mirrored() {
     for (source_end, lag, lost) in [(130, json!(20), 120), (60, Value::Null, 50)] {
         let mut case = Case::new(&["a"], &[]);
