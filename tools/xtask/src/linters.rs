@@ -64,7 +64,9 @@ fn lint(root: &Path, file: &Path) -> Result<()> {
         let (program, search) = (tool(name)?, env::var_os("PATH").unwrap_or_default());
         // tsc needs the Node.js that is installed beside it.
         let search = env::join_paths(env::split_paths(&search).chain(program.parent().map(Path::to_owned)))?;
-        run(Command::new(program).env("PATH", search).args(flags.split(' ')).arg(&path))
+        // The launcher from conda-forge finds tsc through this variable.
+        let prefix = program.ancestors().nth(2).map(|prefix| ("CONDA_PREFIX", prefix));
+        run(Command::new(&program).envs(prefix).env("PATH", search).args(flags.split(' ')).arg(&path))
     };
     let is_script = first_line.starts_with("#!") && first_line.split(' ').any(|word| word.ends_with("sh"));
     match file.extension().and_then(|extension| extension.to_str()).or(is_script.then_some("sh")) {
