@@ -58,7 +58,8 @@ impl Replica<'_> {
             let fetched = check_fetch_error(fetched, offset)?;
             if fetched.records.is_empty() {
                 // Either the cleaner has removed everything, or the high watermark lies inside the next batch, which a
-                // broker then withholds. No batch spans a log end, so only the first can be true below `log_end`.
+                // broker then withholds. No batch spans `log_end`, so once the high watermark has reached it, the
+                // broker withholds no batch below it.
                 if fetched.high_watermark >= log_end {
                     offsets.start = log_end.clamp(offset, offsets.end);
                 }
