@@ -14,6 +14,7 @@ mod fail_back;
 mod fleet;
 mod gaps;
 mod group_offsets;
+mod link_operations;
 mod link_requests;
 mod loss;
 mod mirrors;
@@ -46,6 +47,10 @@ pub use fail_back::{
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
 pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use link_operations::{
+    FailBackLink, LinkOperationRow, OperationKind, OperationState, OperationSummary, OutcomeGroup,
+    PromoteLink, TopicDeletion, TopicOutcome,
+};
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
 pub use loss::Loss;
 pub use mirrors::{
@@ -209,6 +214,12 @@ pub struct LinkRow {
     pub health_counts: Vec<HealthCount>,
     pub tasks: Vec<TaskRow>,
     pub category_counts: Vec<CategoryCount>,
+    /// The latest failover, promotion or failback of the whole link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub operation: Option<OperationSummary>,
+    /// True if an operation on the whole link has ended auto-create, whatever the link's configs say.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub auto_create_ended: bool,
     /// Warnings about the request, such as ignored configs or the effects of a forced deletion.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,

@@ -162,6 +162,8 @@ pub fn link(
     let (error, message) =
         seen.map_or((LinkError::NoError, None), |seen| (seen.error.clone(), seen.error_message.clone()));
     let row = LinkRow {
+        operation: None,
+        auto_create_ended: false,
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),
         source_cluster: link.source.as_ref().map(ToString::to_string),

@@ -1,0 +1,131 @@
+//! The bodies for the failover, promotion and failback of a whole link.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::open_enum::open_enums;
+use crate::{DivergentPartition, Protection};
+
+open_enums! {
+    /// An operation on a whole link.
+    OperationKind {
+        Failover = "FAILOVER",
+        Promotion = "PROMOTION",
+        Failback = "FAILBACK",
+    }
+
+    /// A dry run is `PLANNED` or `REFUSED`. `FAILED` means that the operation has ended and left a topic undone.
+    OperationState {
+        Planned = "PLANNED",
+        Refused = "REFUSED",
+        Running = "RUNNING",
+        Done = "DONE",
+        Failed = "FAILED",
+        Cancelled = "CANCELLED",
+    }
+
+    /// What an operation has done with a topic or, in a dry run, would do. `LOST` is a topic of which the destination
+    /// has no record. `MIRRORED` is a new topic that a failback copies to the former source.
+    TopicOutcome {
+        Stopped = "STOPPED",
+        Reversed = "REVERSED",
+        Restored = "RESTORED",
+        Mirrored = "MIRRORED",
+        Unchanged = "UNCHANGED",
+        Pending = "PENDING",
+        Lost = "LOST",
+        Conflict = "CONFLICT",
+        Failed = "FAILED",
+    }
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct PromoteLink {
+    /// Denies all writes to the source topics first. The DENY stays after the promotion, unless `reverse` is set.
+    pub block_writes: bool,
+    /// Makes the source follow the destination afterwards.
+    pub reverse: bool,
+    /// With `reverse`, the name of the reverse link. It is created if it is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub back_link: Option<String>,
+    /// Cancels the promotion, and removes its DENY from the topics that have not stopped.
+    pub cancel: bool,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct FailBackLink {
+    /// The name of the reverse link. It is created if it is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub back_link: Option<String>,
+    /// Allows the deletion of all records that only the former source holds.
+    pub discard: bool,
+    /// Allows the deletion of the records that a dry run has counted. It maps each mirror topic in `deletions` to the
+    /// `log_end_offset` of its partitions. The request is refused if a log end has changed.
+    pub source_log_ends: BTreeMap<String, Vec<i64>>,
+}
+
+/// The plan, progress or result of an operation on a whole link.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LinkOperationRow {
+    pub operation: OperationSummary,
+    /// The cluster that the clients leave. A failback deletes topics only there.
+    pub source_cluster: String,
+    /// The cluster to which clients write afterwards.
+    pub destination_cluster: String,
+    /// What the whole operation waits for.
+    #[schema(required = true)]
+    pub waiting_for: Option<String>,
+    pub topics_total: u64,
+    pub topics_pending: u64,
+    /// The topics, grouped by outcome. Those that need attention come last.
+    pub outcomes: Vec<OutcomeGroup>,
+    /// In the dry run of a failback, the topics with records that only the former source holds.
+    pub deletions: Vec<TopicDeletion>,
+    /// The loss and the risks of a failover or promotion.
+    #[schema(value_type = Option<Protection>, required = true)]
+    pub protection: Option<Protection>,
+    pub warnings: Vec<String>,
+    /// What the operator does next, as sentences.
+    pub next_steps: Vec<String>,
+    /// The total as a sentence.
+    pub total: String,
+}
+
+/// The latest operation on a whole link.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OperationSummary {
+    /// Counts the operations of the link. It is 0 in a dry run.
+    pub number: u64,
+    pub kind: OperationKind,
+    pub state: OperationState,
+    /// The link on the source cluster over which the source follows the destination.
+    #[schema(required = true)]
+    pub back_link: Option<String>,
+    /// In RFC 3339 format.
+    #[schema(required = true)]
+    pub started_at: Option<String>,
+    #[schema(required = true)]
+    pub ended_at: Option<String>,
+}
+
+/// Topics with the same outcome.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OutcomeGroup {
+    pub outcome: TopicOutcome,
+    pub message: String,
+    /// The names at the destination.
+    pub topics: Vec<String>,
+}
+
+/// A topic that a failback deletes at the former source, and the offsets that only that cluster holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicDeletion {
+    pub mirror_topic_name: String,
+    pub source_topic_name: String,
+    pub offsets: i64,
+    pub partitions: Vec<DivergentPartition>,
+}
