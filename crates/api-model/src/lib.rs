@@ -24,6 +24,7 @@ mod open_enum;
 mod protection;
 mod relays;
 mod secret_keys;
+mod selection;
 pub mod states;
 mod stop;
 pub mod text;
@@ -61,6 +62,7 @@ pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use protection::{Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use secret_keys::SecretKeyRow;
+pub use selection::Selection;
 pub use stop::StopResult;
 pub use topic_configs::LeftOutConfig;
 
@@ -174,6 +176,9 @@ pub struct CreateLink {
     pub source_cluster_id: Option<String>,
     #[serde(default)]
     pub configs: Vec<ConfigEntry>,
+    /// An older node refuses this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Selection>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -220,6 +225,9 @@ pub struct LinkRow {
     /// True if an operation on the whole link has ended auto-create, whatever the link's configs say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub auto_create_ended: bool,
+    /// In the response to a creation, the configs that the request's `selection` has set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selected_configs: Vec<ConfigEntry>,
     /// Warnings about the request, such as ignored configs or the effects of a forced deletion.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -318,6 +326,9 @@ impl ConfigChange {
 #[serde(deny_unknown_fields)]
 pub struct AlterConfigs {
     pub data: Vec<ConfigChange>,
+    /// An older node refuses this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<Selection>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

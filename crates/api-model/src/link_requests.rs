@@ -4,7 +4,7 @@
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::{ConfigChange, ConfigEntry};
+use super::{ConfigChange, ConfigEntry, Selection};
 
 #[derive(Clone, Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -21,6 +21,7 @@ pub struct CreateLinkRequest {
     pub cluster_link_id: Option<String>,
     #[serde(default)]
     pub configs: Vec<ConfigEntry>,
+    pub selection: Option<Selection>,
 }
 
 /// Config changes that are applied atomically.
@@ -28,8 +29,10 @@ pub struct CreateLinkRequest {
 #[serde(deny_unknown_fields)]
 #[schema(as = AlterConfigs)]
 pub struct AlterConfigsRequest {
-    #[schema(min_items = 1)]
+    /// The changes. Without `selection`, at least one is required.
+    #[serde(default)]
     pub data: Vec<ConfigChange>,
+    pub selection: Option<Selection>,
     /// Validates the request without changing anything, like the query parameter.
     pub validate_only: Option<bool>,
 }

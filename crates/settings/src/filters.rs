@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::name_regex::{NameRegex, fixed_start};
+use super::name_regex::{NameRegex, fixed_start, pattern_of_glob};
 
 /// The filter JSON that matches every group.
 pub const EVERY_GROUP: &str =
@@ -22,7 +22,7 @@ pub const REGEX_FILTERS_MAX: usize = 100;
 
 /// A list of filters. An empty list matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filters(Vec<Filter>);
+pub struct Filters(pub(crate) Vec<Filter>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -36,18 +36,18 @@ struct TopicFiltersJson {
     topic_filters: Vec<Filter>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Filter {
-    name: String,
+pub(crate) struct Filter {
+    pub name: String,
     pattern_type: PatternType,
-    filter_type: FilterType,
+    pub filter_type: FilterType,
     /// The compiled `name` of a REGEX filter.
     #[serde(skip)]
     regex: Option<NameRegex>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 enum PatternType {
     Literal,
@@ -55,9 +55,9 @@ enum PatternType {
     Regex,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-enum FilterType {
+pub(crate) enum FilterType {
     Include,
     Exclude,
 }
@@ -221,6 +221,20 @@ pub fn normalize(json: &str) -> (String, Vec<String>) {
 }
 
 impl Filter {
+    /// Returns the simplest filter that matches the same names as `glob`.
+    pub fn of_glob(glob: &str, filter_type: FilterType) -> Result<Self, String> {
+        let start = glob.trim_end_matches('*');
+        let (name, pattern_type) = match start {
+            _ if glob.is_empty() => return Err("a name is empty; use '*' to match every name".to_owned()),
+            "" => ("*".to_owned(), PatternType::Literal),
+            _ if start.contains(['*', '?']) => (pattern_of_glob(glob), PatternType::Regex),
+            _ if start == glob => (glob.to_owned(), PatternType::Literal),
+            _ => (start.to_owned(), PatternType::Prefixed),
+        };
+        let regex = (pattern_type == PatternType::Regex).then(|| NameRegex::new(&name)).transpose()?;
+        Ok(Self { name, pattern_type, filter_type, regex })
+    }
+
     fn is_regex(&self) -> bool {
         self.pattern_type == PatternType::Regex
     }

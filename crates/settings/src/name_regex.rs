@@ -44,6 +44,18 @@ impl NameRegex {
     }
 }
 
+/// Translates a glob, in which `*` matches any text and `?` one character.
+pub(crate) fn pattern_of_glob(glob: &str) -> String {
+    let translate = |c: char| match c {
+        '*' => ".*".to_owned(),
+        // Without the flag, a dot matches one byte.
+        '?' => "(?u:.)".to_owned(),
+        '-' => c.to_string(),
+        _ => regex::escape(&c.to_string()),
+    };
+    glob.chars().map(translate).collect()
+}
+
 /// Returns text with which every match of `pattern` begins. The text may be empty.
 pub fn fixed_start(pattern: &str) -> String {
     let mut start = String::new();

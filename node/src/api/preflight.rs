@@ -14,6 +14,7 @@ use actors::lifecycle::preflight::fail_back::{self, FailbackOptions, FailbackPla
 use actors::lifecycle::preflight::{self, MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::status::group_states::GroupStates;
 use actors::support::catalog_port::CatalogPort;
+use actors::sync::acls::prerequisites::{self, AclSyncObstacle};
 use actors::sync::acls::preview::preview;
 use actors::sync::group_offsets::report::{self, OffsetReport};
 use actors::sync::group_offsets::reset;
@@ -48,6 +49,8 @@ pub type PreflightFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Prefligh
 
 pub type PlansFuture<'a> =
     Pin<Box<dyn Future<Output = Vec<Result<FailbackPlan, PreflightError>>> + Send + 'a>>;
+
+pub type AclCheckFuture<'a> = Pin<Box<dyn Future<Output = Result<(), AclSyncObstacle>> + Send + 'a>>;
 
 pub type AclPreviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>>;
 
@@ -139,6 +142,9 @@ pub trait Preflight: Send + Sync {
         link: &'a Link,
         group: &'a str,
     ) -> PreflightFuture<'a, Vec<PositionUpdate>>;
+
+    /// Checks whether the ACL sync could run on a new link.
+    fn check_acl_sync<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> AclCheckFuture<'a>;
 
     /// Returns one line for each change that ACL sync would make with the link's configs, or a line that
     /// explains why the preview failed.
@@ -301,6 +307,16 @@ impl Preflight for LivePreflight {
     ) -> PreflightFuture<'a, Vec<PositionUpdate>> {
         let cluster = format!("cluster '{}'", link.destination);
         Box::pin(with_default_timeout(cluster, reset::reset(self.0.clone(), catalog, link, group)))
+    }
+
+    fn check_acl_sync<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> AclCheckFuture<'a> {
+        Box::pin(async move {
+            let result =
+                tokio::time::timeout(TIMEOUT, prerequisites::check(self.0.clone(), catalog, link)).await;
+            result.unwrap_or_else(|_| {
+                Err(AclSyncObstacle::Other(format!("no response within {} s", TIMEOUT.as_secs())))
+            })
+        })
     }
 
     fn preview_acl_sync<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> AclPreviewFuture<'a> {

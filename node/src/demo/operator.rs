@@ -62,7 +62,11 @@ impl Operator {
                 let body = CreateCluster { name: name.into(), configs, cluster_id: None };
                 client.create_cluster(&body, ChangeOptions::default())?;
             }
-            let link = CreateLink { source_cluster_id: None, configs: vec![entry("source.cluster", "east")] };
+            let link = CreateLink {
+                source_cluster_id: None,
+                selection: None,
+                configs: vec![entry("source.cluster", "east")],
+            };
             client.create_link(&link_name(), &link, false, ChangeOptions::default())?;
             let mirror = CreateMirror { source_topic_name: TOPIC.into(), ..CreateMirror::default() };
             client.create_mirror(&link_name(), &mirror)

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use api_model::error::InvalidRequest;
 use api_model::states::ConfigSource;
-use api_model::{ConfigChange, LinkConfigRow, Resource};
+use api_model::{ConfigChange, LinkConfigRow, Resource, Selection};
 use catalog::{Action, Link};
 use settings::link_keys;
 use settings::validate::{self, Dialect, spelling};
 
 use super::clusters::check_cluster_id;
-use super::{ChangeOptions, links};
+use super::{ChangeOptions, links, selection};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, alter, find_link, views};
 
@@ -20,15 +20,18 @@ pub const KIND: &str = "KafkaLinkConfigData";
 pub struct AlteredLink {
     /// The link with its new configs.
     pub link: Link,
+    /// The requested changes, and those of the selection.
+    pub changes: Vec<ConfigChange>,
     pub warnings: Vec<String>,
 }
 
-/// Validates and submits `changes`. They apply atomically.
+/// Validates and submits `changes` and the configs of `selection`. They apply atomically.
 pub async fn change(
     api: &Api,
     cluster: &str,
     link: &str,
-    changes: &[ConfigChange],
+    mut changes: Vec<ConfigChange>,
+    selection: Option<&Selection>,
     options: ChangeOptions,
     dialect: Dialect,
 ) -> ApiResult<AlteredLink> {
@@ -36,7 +39,9 @@ pub async fn change(
     api.caller.require_inline_values(changes.iter().map(ConfigChange::name_and_value))?;
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
-    let mut checked = alter::link(link, changes)?;
+    let warnings = selection::add_to_changes(link, selection, &mut changes)?;
+    let mut checked = alter::link(link, &changes)?;
+    checked.warnings.extend(warnings);
     crate::api::config_level::check_level(&checked.configs, applied.catalog.level())?;
     // The filters decide which groups receive commits at the source.
     if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
@@ -65,7 +70,7 @@ pub async fn change(
     if options.validate_only && changes.iter().any(|change| link_keys::ACL_SYNC_KEYS.contains(&change.name)) {
         checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
     }
-    Ok(AlteredLink { link: altered, warnings: checked.warnings })
+    Ok(AlteredLink { link: altered, changes, warnings: checked.warnings })
 }
 
 /// Works like [`change`] for one key, but refuses a key that has no effect.
@@ -79,7 +84,7 @@ pub async fn change_one(
     if validate::link_key(&change.name)?.is_none() {
         return Err(ApiError::invalid(&change.name, "has no effect in Lockstep"));
     }
-    self::change(api, cluster, link, &[change], options, Dialect::Lockstep).await
+    self::change(api, cluster, link, vec![change], None, options, Dialect::Lockstep).await
 }
 
 /// Returns one config of a link.

@@ -15,7 +15,7 @@ use settings::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE};
 use settings::validate::{self, Dialect, spelling};
 
 use super::clusters::check_cluster_id;
-use super::rebuilt_cluster;
+use super::{rebuilt_cluster, selection};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::paging::{self, PageQuery, SelectedPage};
 use crate::api::{Api, find_cluster, find_link, links_on, views};
@@ -38,7 +38,7 @@ pub async fn create(
     api: &Api,
     cluster: &str,
     name: Option<&str>,
-    body: CreateLinkRequest,
+    mut body: CreateLinkRequest,
     options: CreateOptions,
 ) -> ApiResult<Resource<LinkRow>> {
     let CreateOptions { validate_only, should_probe, half, dialect } = options;
@@ -50,6 +50,7 @@ pub async fn create(
     check_name("link_name", name)?;
     let applied = api.catalog();
     let destination = find_cluster(&applied.catalog, cluster)?;
+    let mut selected = selection::add_to_creation(&mut body)?;
     let is_half = half || dialect == Dialect::Confluent;
     let (mut checked, source) = if is_half {
         validate::check_half_link(&body.configs)?
@@ -103,7 +104,7 @@ pub async fn create(
         let sent = body.configs.iter().map(|entry| (entry.name.as_str(), Some(entry.value.as_str())));
         spelling::remember(&mut checked.configs, sent);
     }
-    let new = NewLink {
+    let mut new = NewLink {
         id: new_link_id(api),
         name: name.into(),
         destination: destination.name.clone(),
@@ -111,7 +112,7 @@ pub async fn create(
         source_cluster_id: source_cluster_id.into(),
         configs: checked.configs,
     };
-    let link = Link {
+    let mut link = Link {
         id: new.id.clone(),
         name: new.name.clone(),
         destination: new.destination.clone(),
@@ -123,8 +124,11 @@ pub async fn create(
         has_used_filler_records: false,
         risks: Default::default(),
     };
+    selection::check_acl_sync(api, &applied.catalog, &mut link, &mut selected, should_probe).await;
+    new.configs.clone_from(&link.configs);
     let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
-    row.body.warnings = checked.warnings;
+    row.body.warnings = [checked.warnings, selected.warnings].concat();
+    row.body.selected_configs = selected.configs;
     let action = match new.source.clone().filter(|_| creates_both_halves) {
         Some(source) => {
             row.body.warnings.push(format!(

@@ -28,6 +28,7 @@ pub mod relays;
 pub mod restore;
 mod reverse_syncs;
 pub mod secret_keys;
+mod selection;
 pub mod stop_forecast;
 pub mod topic_deletion;
 pub mod topic_results;

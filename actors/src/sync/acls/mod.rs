@@ -22,6 +22,7 @@
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
 //! - `record`: reads and updates the ACL record in the catalog.
 //! - `at_stop`, `stop_plan`: write the withheld ACLs when a mirror stops.
+//! - [`prerequisites`]: checks whether the sync could run on a new link.
 //! - [`preview`]: describes what the sync would do.
 
 pub(crate) mod at_stop;
@@ -34,6 +35,7 @@ pub(crate) mod fixture;
 pub(crate) mod mirrors;
 pub(crate) mod plan;
 mod prefix;
+pub mod prerequisites;
 pub mod preview;
 mod read;
 mod record;

@@ -69,6 +69,10 @@ pub struct Input {
 }
 
 impl Changes {
+    pub fn is_empty(&self) -> bool {
+        self.config.is_empty() && self.delete_config.is_empty()
+    }
+
     pub fn read(&self, owner: Owner) -> Result<Input, Failure> {
         Input::read(&self.config, Target::Existing(owner))
     }

@@ -59,14 +59,17 @@ pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> 
             client.update_cluster(name, &UpdateCluster { configs: changes(step) }, options)?.body.warnings
         }
         (Object::Link(link), Verb::Create) => {
-            let body = CreateLink { source_cluster_id: None, configs: entries(step) };
+            let body = CreateLink { configs: entries(step), ..CreateLink::default() };
             client.create_link(link, &body, step.is_half, options)?.body.warnings
         }
         (Object::Link(link), Verb::Delete) => {
             client.delete_link(link, LinkDeletion::RequireStopped, dry_run)?.body.warnings
         }
         (Object::Link(link), _) => {
-            client.alter_link_configs(link, &AlterConfigs { data: changes(step) }, options)?.body.warnings
+            client
+                .alter_link_configs(link, &AlterConfigs { data: changes(step), selection: None }, options)?
+                .body
+                .warnings
         }
         (Object::Mirror(link, topic), _) => return send_mirror(client, step, link, topic, dry_run),
     };

@@ -6,9 +6,11 @@ use kafka::config::secret::is_reference;
 use settings::cluster_keys::{
     BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_MECHANISM, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
 };
+use settings::link_keys::ACL_SYNC_ENABLE;
 use settings::validate::lookup::Owner;
 use settings::validate::{self, SOURCE_CLUSTER};
 
+use super::selection::SelectionFlags;
 use super::{deletes_acls_prompt, deletes_foreign_acls, source};
 use crate::Remote;
 use crate::client::{ChangeOptions, Client, LinkName};
@@ -47,6 +49,11 @@ pub struct Create {
     /// Registered cluster to mirror to, by name or Kafka cluster id
     #[arg(long, visible_alias = "cluster", env = "LOCKSTEP_CLUSTER", value_name = "CLUSTER")]
     destination: String,
+    /// Select all topics, consumer groups and ACLs, with settings for disaster recovery. --config overrides any of them
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    selection: SelectionFlags,
     /// Link configuration: key=value pairs, a properties file, a JSON file with filters, or - for stdin
     /// (repeatable)
     #[arg(long, visible_alias = "config-file", value_name = "K=V,…|FILE")]
@@ -71,7 +78,8 @@ impl Create {
         }
         let (input, body) = self.request()?;
         let configs = body.configs.iter().map(|entry| (entry.name.clone(), entry.value.clone()));
-        if !self.dry_run && deletes_foreign_acls(configs) {
+        let implied = self.all.then(|| (ACL_SYNC_ENABLE.name.to_owned(), "true".to_owned()));
+        if !self.dry_run && deletes_foreign_acls(implied.into_iter().chain(configs)) {
             output::confirm(&deletes_acls_prompt(&self.destination), self.yes)?;
         }
         let link = LinkName::new(&self.name, &self.destination);
@@ -82,7 +90,14 @@ impl Create {
         let action = if self.dry_run { "Would create" } else { "Created" };
         let (name, to) = (&row.link_name, &row.destination_cluster);
         print_message(&format!("{action} link '{name}' from {} to {to}.", source(&row)));
-        output::show(remote.output, &row.json, String::new)
+        output::show(remote.output, &row.json, || {
+            let rows = row.selected_configs.iter().map(|entry| vec![entry.name.clone(), entry.value.clone()]);
+            if row.selected_configs.is_empty() {
+                String::new()
+            } else {
+                output::table(&["CONFIG", "VALUE"], rows)
+            }
+        })
     }
 
     /// Combines the flags with `--config`. A flag overrides the same key in a file.
@@ -122,7 +137,8 @@ impl Create {
                  bootstrap.servers in --config";
             return Err(Failure::usage(message));
         }
-        Ok((input, CreateLink { source_cluster_id: expected_id.cloned(), configs }))
+        let selection = self.selection.to_request(self.all);
+        Ok((input, CreateLink { source_cluster_id: expected_id.cloned(), configs, selection }))
     }
 }
 
@@ -186,6 +202,19 @@ mod tests {
         ] {
             assert!(request(flags).is_err_and(|failure| failure.is_usage()), "{flags}");
         }
+    }
+
+    #[test]
+    fn only_the_given_flags_are_sent_as_a_selection() {
+        let sent = |flags: &str| {
+            let line =
+                Line::parse_from(format!("create l --cluster w --source e {flags}").split_whitespace());
+            let body = serde_json::to_value(line.create.request().expect("valid").1).expect("JSON");
+            body.get("selection").cloned()
+        };
+        assert_eq!(sent(""), None);
+        let expected = serde_json::json!({"all": true, "topics": ["a", "b*", "c"], "exclude_groups": []});
+        assert_eq!(sent("--all --topics a,b* --topics c --exclude-groups="), Some(expected));
     }
 
     #[test]

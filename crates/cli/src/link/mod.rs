@@ -3,6 +3,7 @@
 mod create;
 pub mod delete;
 mod pause;
+mod selection;
 mod sync_offsets;
 
 use std::collections::BTreeMap;
@@ -25,13 +26,17 @@ Example:
 const CREATE_EXAMPLE: &str = "\
 Examples:
   lockstep link create east-west --source east --destination west
+  lockstep link create east-west --source east --destination west --all --exclude-topics 'tmp-*'
   lockstep link create east-west --destination west --config link.config
   lockstep link create east-west --destination west --source-bootstrap-server east-1:9092 \\
     --source-api-key mirror --source-api-secret env:EAST_SECRET";
 
 const UPDATE_EXAMPLE: &str = "\
+Each of --topics, --groups and their --exclude- forms replaces its own list and keeps the others.
+
 Examples:
   lockstep link configuration list east-west
+  lockstep link update east-west --topics 'orders,pay-*' --groups '*'
   lockstep link update east-west --config replica.fetch.wait.max.ms=100
   lockstep link update east-west --delete-config replica.fetch.wait.max.ms";
 
@@ -142,6 +147,8 @@ struct Update {
     scope: Scope,
     #[command(flatten)]
     changes: Changes,
+    #[command(flatten)]
+    selection: selection::SelectionFlags,
     /// Do not connect to the source brokers to validate a changed client configuration
     #[arg(long)]
     no_validate: bool,
@@ -206,7 +213,10 @@ impl LinkCommand {
 impl Update {
     fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         let input = self.changes.read(Owner::Link)?;
-        let body = AlterConfigs { data: self.changes.to_request(&input)? };
+        let selection = self.selection.to_request(false);
+        let is_only_selection = selection.is_some() && self.changes.is_empty();
+        let data = if is_only_selection { Vec::new() } else { self.changes.to_request(&input)? };
+        let body = AlterConfigs { data, selection };
         let link = find(client, &self.name, &self.scope)?;
         let put = |dry_run: bool| {
             let options = ChangeOptions { dry_run, no_validate: self.no_validate };

@@ -29,7 +29,11 @@ impl Pause {
         let change = ConfigChange { name: catalog::Link::PAUSED_KEY.to_owned(), value, operation };
         let link = find(client, &self.name, &self.scope)?;
         let options = ChangeOptions { dry_run: self.dry_run, no_validate: false };
-        let altered = client.alter_link_configs(&link, &AlterConfigs { data: vec![change] }, options)?;
+        let altered = client.alter_link_configs(
+            &link,
+            &AlterConfigs { data: vec![change], selection: None },
+            options,
+        )?;
         let action = match (self.dry_run, paused) {
             (false, true) => "Paused",
             (false, false) => "Resumed",

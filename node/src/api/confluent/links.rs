@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api_model::{
     AlterConfigsRequest, ConfigChange, ConfigEntry, ConfigOperation, CreateLinkRequest, LinkConfigRow,
-    LinkRow, Page, Resource, SetConfig,
+    LinkRow, Page, Resource, Selection, SetConfig,
 };
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
@@ -170,7 +170,7 @@ pub async fn alter_configs(
     ApiQuery(query): ApiQuery<ChangeQuery>,
     ApiJson(body): ApiJson<AlterConfigsRequest>,
 ) -> Done {
-    change(&api, &cluster, &link, &query.with_body(&body), body.data).await
+    change(&api, &cluster, &link, &query.with_body(&body), body.data, body.selection.as_ref()).await
 }
 
 pub async fn set_config(
@@ -180,7 +180,7 @@ pub async fn set_config(
     ApiJson(body): ApiJson<SetConfig>,
 ) -> Done {
     let set = ConfigChange { name, value: Some(body.value), operation: ConfigOperation::Set };
-    change(&api, &cluster, &link, &query, vec![set]).await
+    change(&api, &cluster, &link, &query, vec![set], None).await
 }
 
 pub async fn delete_config(
@@ -189,7 +189,7 @@ pub async fn delete_config(
     ApiQuery(query): ApiQuery<ChangeQuery>,
 ) -> Done {
     let reset = ConfigChange { name, value: None, operation: ConfigOperation::Delete };
-    change(&api, &cluster, &link, &query, vec![reset]).await
+    change(&api, &cluster, &link, &query, vec![reset], None).await
 }
 
 /// Applies config changes. An INBOUND link ignores client keys, as it did at its creation.
@@ -199,6 +199,7 @@ async fn change(
     name: &str,
     query: &ChangeQuery,
     mut changes: Vec<ConfigChange>,
+    selection: Option<&Selection>,
 ) -> Done {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, name)?;
@@ -208,10 +209,11 @@ async fn change(
     {
         changes.retain(|change| keep_setting(&change.name, source, &mut warnings));
     }
-    let is_all_ignored = changes.is_empty() && !warnings.is_empty();
+    let is_all_ignored = changes.is_empty() && selection.is_none() && !warnings.is_empty();
     if !is_all_ignored {
         let altered =
-            link_configs::change(api, cluster, name, &changes, query.options(), Dialect::Confluent).await?;
+            link_configs::change(api, cluster, name, changes, selection, query.options(), Dialect::Confluent)
+                .await?;
         warnings.extend(altered.warnings);
     }
     Ok((StatusCode::NO_CONTENT, warning_headers(&warnings)))

@@ -97,9 +97,18 @@ pub async fn alter(
     ApiJson(body): ApiJson<AlterConfigsRequest>,
 ) -> ApiResult<Json<AlteredConfigs>> {
     let options = query.with_body(&body).options();
-    let altered = link_configs::change(&api, &cluster, &link, &body.data, options, Dialect::Lockstep).await?;
+    let altered = link_configs::change(
+        &api,
+        &cluster,
+        &link,
+        body.data,
+        body.selection.as_ref(),
+        options,
+        Dialect::Lockstep,
+    )
+    .await?;
     let named = |row: &Resource<LinkConfigRow>| {
-        body.data.iter().any(|change| validate::lookup::canonical_name(&change.name) == row.body.name)
+        altered.changes.iter().any(|change| validate::lookup::canonical_name(&change.name) == row.body.name)
     };
     Ok(Json(AlteredConfigs {
         kind: format!("{KIND}List"),

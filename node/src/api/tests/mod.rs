@@ -16,6 +16,7 @@ mod openapi;
 mod relays;
 mod resources;
 mod secrets;
+mod selection;
 mod tasks;
 mod views;
 
@@ -26,6 +27,7 @@ use actors::lifecycle::preflight::divergent::{ExportedRecord, ExportedRecordPage
 use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, FailbackRoute, Overlap};
 use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::lifecycle::start_offset::SourceLog;
+use actors::sync::acls::prerequisites::AclSyncObstacle;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -44,7 +46,7 @@ use tempfile::TempDir;
 use tower::ServiceExt;
 
 use super::auth::{AccessControl, Caller};
-use super::preflight::{AclPreviewFuture, PlansFuture, Preflight, PreflightFuture};
+use super::preflight::{AclCheckFuture, AclPreviewFuture, PlansFuture, Preflight, PreflightFuture};
 use super::{Api, router};
 use crate::status::StatusCollector;
 
@@ -235,6 +237,16 @@ impl Preflight for FakeClusters {
         let (group, cluster) = (group.to_owned(), "cluster 'west'".to_owned());
         Box::pin(async move {
             if group == "live" { Err(PreflightError::GroupInUse { group, cluster }) } else { Ok(Vec::new()) }
+        })
+    }
+
+    fn check_acl_sync<'a>(&'a self, _: &'a Catalog, link: &'a Link) -> AclCheckFuture<'a> {
+        Box::pin(async {
+            match &*link.name {
+                "no-authorizer" => Err(AclSyncObstacle::NoAuthorizer { side: "source" }),
+                "certificate" => Err(AclSyncObstacle::Other("name the principal".into())),
+                _ => Ok(()),
+            }
         })
     }
 

@@ -164,6 +164,7 @@ pub fn link(
     let row = LinkRow {
         operation: None,
         auto_create_ended: false,
+        selected_configs: Vec::new(),
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),
         source_cluster: link.source.as_ref().map(ToString::to_string),

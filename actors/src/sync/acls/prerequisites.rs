@@ -1,0 +1,43 @@
+//! Checks whether the ACL sync could run on a new link. The check writes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::{Catalog, Link};
+use kafka::client::Dial;
+use kafka::{Client, Error, ErrorCode};
+
+use super::read::{own_principals, read, request_error};
+use super::scope::Scope;
+use super::settings::AclSettings;
+use crate::config::client;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AclSyncObstacle {
+    /// The source or the destination has no ACLs at all.
+    NoAuthorizer { side: &'static str },
+    /// Both clusters may have ACLs. The text says what the operator must repair.
+    Other(String),
+}
+
+/// Reads ACLs from both clusters and determines Lockstep's principals, if the link syncs ACLs.
+///
+/// # Errors
+/// Returns the obstacle. A missing authorizer comes before any other.
+pub async fn check(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<(), AclSyncObstacle> {
+    let Some(settings) = AclSettings::of(&link.configs) else { return Ok(()) };
+    let (source, destination) =
+        client::client_configs(catalog, link).map_err(|error| AclSyncObstacle::Other(error.to_string()))?;
+    let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
+    let destination = Client::for_cluster(destination, dial, link.destination_cluster_id.clone());
+    let mut first_error = None;
+    for (side, client) in [("source", &source), ("destination", &destination)] {
+        let Err(error) = read(client, &Scope::DeniesAnd(BTreeSet::new()), 0).await else { continue };
+        if error.code() == Some(ErrorCode::SECURITY_DISABLED) || matches!(error, Error::Unsupported { .. }) {
+            return Err(AclSyncObstacle::NoAuthorizer { side });
+        }
+        first_error.get_or_insert(request_error(side, &error));
+    }
+    let error = first_error.or(own_principals(&source, &destination, &settings).await.err());
+    error.map_or(Ok(()), |error| Err(AclSyncObstacle::Other(error.message)))
+}

@@ -1,0 +1,64 @@
+//! Tests the `selection` in the creation and the change of a link.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::{LINKS, TestNode};
+
+async fn create_all(node: &TestNode, name_and_query: &str, configs: &[(&str, &str)]) -> Value {
+    let configs = configs.iter().chain(&[("source.cluster", "east")]);
+    let configs: Vec<Value> = configs.map(|(name, value)| json!({"name": name, "value": value})).collect();
+    let body = json!({"configs": configs, "selection": {"all": true}});
+    let reply = node.post(&format!("{LINKS}?link_name={name_and_query}"), body).await;
+    assert!(reply.status < 300, "{reply:?}");
+    reply.body
+}
+
+fn stored(node: &TestNode, link: &str) -> BTreeMap<String, String> {
+    node.catalog().link_on("west", link).expect("link").configs.clone()
+}
+
+fn selected(body: &Value) -> BTreeMap<String, String> {
+    let text = |value: &Value| value.as_str().expect("text").to_owned();
+    let entries = body["selected_configs"].as_array().expect("a list");
+    entries.iter().map(|entry| (text(&entry["name"]), text(&entry["value"]))).collect()
+}
+
+#[tokio::test]
+async fn all_stores_what_its_dry_run_reports_unless_a_config_overrides_it() {
+    let node = TestNode::with_mirror().await;
+    let mut planned = selected(&create_all(&node, "l&validate_only=true", &[]).await);
+    assert_eq!(planned.values().filter(|value| *value == "true").count(), 3);
+    assert_eq!(planned.remove("mirror.replication.factor").as_deref(), Some("source"));
+    let created = create_all(&node, "l", &[("mirror.replication.factor", "2")]).await;
+    assert_eq!((&selected(&created), &created["warnings"]), (&planned, &Value::Null));
+    planned.insert("mirror.replication.factor".into(), "2".into());
+    assert_eq!(stored(&node, "l"), planned);
+}
+
+#[tokio::test]
+async fn only_a_missing_authorizer_leaves_the_acl_sync_out() {
+    for (link, query, configs, acl_keys, warning) in [
+        ("no-authorizer", "", &[][..], 0, "no authorizer"),
+        ("no-authorizer", "", &[("acl.sync.enable", "true")], 2, "no authorizer"),
+        ("no-authorizer", "&validate_link=false", &[], 2, "not checked"),
+        ("certificate", "", &[], 2, "name the principal"),
+    ] {
+        let node = TestNode::with_mirror().await;
+        let created = create_all(&node, &format!("{link}{query}"), configs).await;
+        assert!(created["warnings"].to_string().contains(warning), "{created}");
+        let stored = stored(&node, link);
+        assert_eq!(stored.keys().filter(|key| key.starts_with("acl.")).count(), acl_keys, "{created}");
+        assert_eq!(selected(&created).len() + configs.len(), stored.len());
+    }
+}
+
+#[tokio::test]
+async fn an_alter_returns_the_configs_that_its_selection_has_set() {
+    let node = TestNode::with_mirror().await;
+    let body = json!({"selection": {"groups": ["app-*"]}});
+    let reply = node.put(&format!("{LINKS}/east-west/configs:alter"), body).await;
+    assert_eq!(reply.body["data"].as_array().map(Vec::len), Some(2), "{reply:?}");
+    assert_eq!(stored(&node, "east-west")["consumer.offset.sync.enable"], "true");
+}
