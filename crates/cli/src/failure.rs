@@ -15,6 +15,8 @@ pub struct Failure {
     pub is_transient: bool,
     /// True if the request reached none of the nodes.
     pub reached_no_node: bool,
+    /// The `error_code` of the node's response, if there was one.
+    pub error_code: Option<u32>,
     code: u8,
 }
 
@@ -25,6 +27,7 @@ impl Failure {
             hint: None,
             is_transient: false,
             reached_no_node: false,
+            error_code: None,
             code: FAILED,
         }
     }

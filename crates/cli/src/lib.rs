@@ -26,6 +26,7 @@ pub mod mirror;
 pub mod node;
 pub mod output;
 mod protection;
+mod record_export;
 pub mod relay;
 pub mod secret_key;
 pub mod status;

@@ -1,9 +1,10 @@
 //! The CLI's HTTP client. It sends each request to the first node that can serve it.
 //!
-//! `clusters`, `links`, `mirrors` and `fleet` have a typed method for each route. No command knows a path.
+//! `clusters`, `links`, `link_operations`, `mirrors` and `fleet` have a typed method for each route. No command knows a path.
 
 mod clusters;
 mod fleet;
+mod link_operations;
 mod links;
 mod mirrors;
 mod paths;
@@ -21,6 +22,7 @@ use ureq::http::{HeaderValue, StatusCode, header};
 use ureq::{Agent, RequestBuilder};
 
 pub use self::fleet::EventFilter;
+pub use self::link_operations::LinkOperation;
 pub use self::links::LinkDeletion;
 pub use self::mirrors::{MirrorAction, MirrorDeletion, MirrorResults};
 pub use self::paths::{ALL, LinkName};
@@ -65,6 +67,8 @@ pub struct ChangeOptions {
 enum Method {
     Get,
     Post(Value),
+    /// A POST that has the same effect if it arrives twice.
+    IdempotentPost(Option<Value>),
     Put(Value),
     Patch(Value),
     Delete,
@@ -236,7 +240,10 @@ impl Client {
             Method::Get => {
                 self.authorized(self.agent.get(&target)).config().timeout_global(Some(limit)).build().call()
             }
-            Method::Post(body) => self.authorized(self.agent.post(&target)).send_json(body),
+            Method::IdempotentPost(None) => self.authorized(self.agent.post(&target)).send_empty(),
+            Method::Post(body) | Method::IdempotentPost(Some(body)) => {
+                self.authorized(self.agent.post(&target)).send_json(body)
+            }
             Method::Put(body) => self.authorized(self.agent.put(&target)).send_json(body),
             Method::Patch(body) => self.authorized(self.agent.patch(&target)).send_json(body),
             Method::Delete => self.authorized(self.agent.delete(&target)).call(),
@@ -260,8 +267,8 @@ impl Client {
             ureq::Error::BadUri(_) => "the URL is not valid".to_owned(),
             other => other.to_string(),
         };
-        // Trying another node is safe, because the request was not sent or is read-only.
-        if is_unreachable(&error) || matches!(method, Method::Get) {
+        // Trying another node is safe, because the request was not sent or can be repeated.
+        if is_unreachable(&error) || matches!(method, Method::Get | Method::IdempotentPost(_)) {
             let is_slow = matches!(error, ureq::Error::Timeout(_)) && !is_unreachable(&error);
             return Ok(RequestOutcome::NoResponse { why, is_slow });
         }
@@ -332,7 +339,8 @@ fn parse_response(status: StatusCode, text: &str, has_key: bool) -> Result<Reque
         // A load balancer returns these statuses while the node behind it is down.
         return Err(if matches!(status.as_u16(), 502..=504) { failure.transient() } else { failure });
     };
-    let failure = Failure::new(error.message);
+    let mut failure = Failure::new(error.message);
+    failure.error_code = Some(error.error_code);
     let failure = match hint(error.error_code).or(access_hint(status, has_key)) {
         Some(hint) => failure.hint(hint),
         None => failure,

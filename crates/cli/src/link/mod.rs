@@ -2,6 +2,7 @@
 
 mod create;
 pub mod delete;
+mod operation;
 mod pause;
 mod selection;
 mod sync_offsets;
@@ -96,6 +97,19 @@ enum Verb {
     /// Resume a paused link from where it stopped
     #[command(after_help = "Example:\n  lockstep link resume east-west")]
     Resume(pause::Pause),
+    /// Stop every mirror of a link now, also without the source. Records that are not mirrored yet are left behind
+    #[command(after_help = "Examples:\n  lockstep link failover east-west --dry-run\n  \
+                            lockstep link failover east-west --wait")]
+    Failover(operation::OperationFlags),
+    /// Stop every mirror of a link once all have caught up
+    #[command(after_help = "Examples:\n  lockstep link promote east-west --block-writes --wait=10m\n  \
+                            lockstep link promote east-west-back --block-writes --reverse --wait=10m\n  \
+                            lockstep link promote east-west --cancel")]
+    Promote(operation::Promote),
+    /// After a failover or promotion, make the link's source follow its destination
+    #[command(after_help = "Examples:\n  lockstep link failback east-west --dry-run\n  \
+                            lockstep link failback east-west --export lost-records --wait")]
+    Failback(operation::Failback),
     /// Delete a link. Its mirror topics must be STOPPED, unless you use --failover-mirrors
     #[command(after_help = "Examples:\n  lockstep link delete east-west --yes\n  \
                             lockstep link delete east-west --failover-mirrors")]
@@ -205,6 +219,9 @@ impl LinkCommand {
             Verb::SyncOffsets(sync) => sync.run(&remote, &client),
             Verb::Pause(pause) => pause.run(&remote, &client, true),
             Verb::Resume(resume) => resume.run(&remote, &client, false),
+            Verb::Failover(flags) => flags.fail_over(&remote, &client),
+            Verb::Promote(promote) => promote.run(&remote, &client),
+            Verb::Failback(failback) => failback.run(&remote, &client),
             Verb::Delete(delete) => delete.run(&remote, &client),
         }
     }
@@ -330,6 +347,7 @@ fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Resu
             ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),
             ("Topic health", health_counts(&row)),
         ]);
+        fields.extend(operation::fields(row.operation.as_ref(), row.auto_create_ended));
         format!("{}\n\n{}", output::fields(&fields), config_table(&config_rows))
     })
 }

@@ -2,20 +2,17 @@
 //! would be lost, asks for confirmation and optionally exports them.
 
 use std::collections::BTreeSet;
-use std::fs::OpenOptions;
-use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use api_model::text::printable;
-use api_model::{AlterMirrorRow, DivergentPartition, RecordRow, RestoreMirrors};
+use api_model::{AlterMirrorRow, DivergentPartition, RestoreMirrors};
 use clap::Args;
-use serde::Serialize;
 
 use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
 use crate::client::{LinkName, Received};
+use crate::record_export::RecordExport;
 
 /// A message names at most this many groups.
 const GROUPS_NAMED_MAX: usize = 50;
@@ -42,14 +39,6 @@ pub struct Restore {
     /// Skip the confirmation prompt (required without a terminal)
     #[arg(long, visible_alias = "force")]
     yes: bool,
-}
-
-/// One line of the export file.
-#[derive(Serialize)]
-struct ExportLine<'a> {
-    topic: &'a str,
-    #[serde(flatten)]
-    record: &'a RecordRow,
 }
 
 impl Restore {
@@ -95,7 +84,7 @@ impl Restore {
                 print_message(&format!("Would export the records to {}.", file.display()));
             }
             Some(file) => {
-                let records = export_records(client, &link, back_link, &topics, &file)?;
+                let records = RecordExport { client, link: &link, back_link }.write_file(&topics, &file)?;
                 print_message(&format!("Exported {records} records to {}.", file.display()));
             }
             None => {}
@@ -161,48 +150,4 @@ fn print_restored_groups(rows: &[AlterMirrorRow]) {
 fn describe_loss(topic: &str, partitions: &[DivergentPartition]) -> String {
     let lost: i64 = partitions.iter().map(DivergentPartition::offsets).sum();
     format!("{topic} ({lost} offsets that only the source has)")
-}
-
-/// Exports the divergent records to a new file and returns their count. The file is synced to disk, because
-/// the records are deleted next.
-fn export_records(
-    client: &Client,
-    link: &LinkName,
-    back_link: Option<&str>,
-    topics: &[(String, Vec<DivergentPartition>)],
-    path: &Path,
-) -> Result<u64, Failure> {
-    let failed = |error: io::Error| Failure::new(format!("cannot write {}: {error}", path.display()));
-    // Records can be as sensitive as any secret.
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let mut file = BufWriter::new(file.map_err(failed)?);
-    let mut records = 0;
-    for (topic, partitions) in topics {
-        let ranges = partitions
-            .iter()
-            .flat_map(|divergent| divergent.ranges().map(|range| (divergent.partition, range)));
-        for (partition, range) in ranges {
-            let mut next = range.start;
-            while next < range.end {
-                let found = client.divergent_records(link, back_link, topic, partition, next)?;
-                if found.next_offset <= next {
-                    let message = format!(
-                        "cannot export {topic}[{partition}]: the partition now ends at offset {next}; run \
-                         the command again"
-                    );
-                    return Err(Failure::new(message));
-                }
-                for record in found.records.iter().filter(|record| record.offset < range.end) {
-                    serde_json::to_writer(&mut file, &ExportLine { topic, record })
-                        .map_err(|e| failed(e.into()))?;
-                    file.write_all(b"\n").map_err(failed)?;
-                    records += 1;
-                }
-                next = found.next_offset;
-            }
-        }
-    }
-    let file = file.into_inner().map_err(|error| failed(error.into_error()))?;
-    file.sync_all().map_err(failed)?;
-    Ok(records)
 }

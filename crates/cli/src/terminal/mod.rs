@@ -1,4 +1,4 @@
-//! Everything that the CLI does only on a terminal. Output to a pipe or a file never passes through here.
+//! The output that differs between a terminal and a pipe or file.
 //!
 //! `fit` lays tables out for a width, and `progress` draws the bar of a long wait.
 

@@ -10,6 +10,8 @@ use super::fit;
 
 /// The least time between two drawings. A wait that is shorter shows no bar.
 const REDRAW_AFTER: Duration = Duration::from_millis(400);
+/// The least time between two lines of progress in a pipe or file.
+const LOG_AFTER: Duration = Duration::from_secs(5);
 const CELLS: usize = 20;
 /// The length of the mark that moves while the share of the finished work is unknown.
 const MARK_CELLS: usize = 3;
@@ -47,12 +49,31 @@ impl Share {
 pub struct ProgressBar {
     started: Instant,
     drawn_at: Instant,
+    /// The last line that was printed in place of the bar.
+    logged: String,
 }
 
 impl ProgressBar {
     pub fn start() -> Self {
         let now = Instant::now();
-        Self { started: now, drawn_at: now }
+        Self { started: now, drawn_at: now, logged: String::new() }
+    }
+
+    /// Works like [`Self::show`]. Without a terminal, it prints the text every few seconds if it has changed.
+    pub fn show_or_log(&mut self, share: Option<Share>, text: &str) {
+        if super::size(io::stderr()).is_some() && super::can_redraw() {
+            self.show(share, text);
+        } else if self.should_log(text, Instant::now()) {
+            let _ = writeln!(io::stderr().lock(), "{}", printable(text));
+        }
+    }
+
+    fn should_log(&mut self, text: &str, now: Instant) -> bool {
+        let is_due = now >= self.drawn_at + LOG_AFTER && text != self.logged;
+        if is_due {
+            (self.drawn_at, self.logged) = (now, text.to_owned());
+        }
+        is_due
     }
 
     /// Shows what the command waits for. `share` is `None` if the amount of work is unknown.
@@ -96,6 +117,14 @@ fn line(share: Option<Share>, elapsed: Duration, text: &str, columns: usize) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pipe_gets_few_lines_and_no_repetition() {
+        let mut bar = ProgressBar::start();
+        let logged = [(1, "a"), (5, "b"), (6, "c"), (60, "b"), (61, "c")]
+            .map(|(second, text)| bar.should_log(text, bar.started + Duration::from_secs(second)));
+        assert_eq!(logged, [false, true, false, false, true]);
+    }
 
     #[test]
     fn only_finished_work_shows_a_full_bar() {

@@ -1,0 +1,64 @@
+//! The routes for the failover, promotion and failback of a whole link.
+
+use api_model::error::IN_DOUBT;
+use api_model::{FailBackLink, LinkOperationRow, PromoteLink};
+
+use super::paths::{LinkName, Query};
+use super::received::{Received, Response, parse};
+use super::{Client, Method, json};
+use crate::failure::Failure;
+
+/// The code for a route or an operation that a node does not have. A missing link has its own code.
+const NOT_FOUND: u32 = 404;
+
+#[derive(Clone, Debug)]
+pub enum LinkOperation {
+    Failover,
+    Promote(PromoteLink),
+    Failback(FailBackLink),
+}
+
+impl Client {
+    pub fn plan_operation(&self, link: &LinkName, operation: &LinkOperation) -> Response<LinkOperationRow> {
+        self.post_operation(link, operation, true).map_err(|failure| match failure.error_code {
+            Some(NOT_FOUND) => {
+                failure.hint("if the node runs an older version, use the 'lockstep mirror' commands")
+            }
+            _ => failure,
+        })
+    }
+
+    /// Starts an operation. The request is repeated once if the fleet has lost its leader meanwhile.
+    pub fn start_operation(&self, link: &LinkName, operation: &LinkOperation) -> Response<LinkOperationRow> {
+        let send = || self.post_operation(link, operation, false);
+        let is_in_doubt = |failure: &Failure| failure.error_code == Some(IN_DOUBT);
+        let response = send().or_else(|failure| if is_in_doubt(&failure) { send() } else { Err(failure) });
+        response.map_err(|failure| match failure.is_transient || is_in_doubt(&failure) {
+            true => failure.hint("the operation may have started. It is safe to run the command again"),
+            false => failure,
+        })
+    }
+
+    /// Returns the link's latest operation, or `None` if the node that responds knows of none.
+    pub fn operation(&self, link: &LinkName) -> Result<Option<Received<LinkOperationRow>>, Failure> {
+        match self.get(&format!("{}/operation", link.own_path())) {
+            Err(failure) if failure.error_code == Some(NOT_FOUND) => Ok(None),
+            response => parse(response?).map(Some),
+        }
+    }
+
+    fn post_operation(
+        &self,
+        link: &LinkName,
+        operation: &LinkOperation,
+        dry_run: bool,
+    ) -> Response<LinkOperationRow> {
+        let (verb, body) = match operation {
+            LinkOperation::Failover => ("failover", None),
+            LinkOperation::Promote(body) => ("promote", Some(json(body)?)),
+            LinkOperation::Failback(body) => ("failback", Some(json(body)?)),
+        };
+        let path = format!("{}/operation:{verb}{}", link.own_path(), Query::dry_run(dry_run));
+        parse(self.call(&Method::IdempotentPost(body), &path)?)
+    }
+}

@@ -1,0 +1,205 @@
+//! `lockstep link failover`, `promote` and `failback`. Each command shows the node's plan, asks for confirmation and
+//! starts the operation, which then runs in the fleet. `report` formats it, and `wait` follows it.
+
+mod report;
+#[cfg(test)]
+mod tests;
+mod wait;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api_model::text::printable;
+use api_model::{FailBackLink, LinkOperationRow, OperationState, PromoteLink};
+use clap::Args;
+
+use self::report::Report;
+pub use self::report::fields;
+use crate::client::{Client, LinkName, LinkOperation, Received};
+use crate::failure::Failure;
+use crate::output::{self, Format, counted, print_message};
+use crate::record_export::RecordExport;
+use crate::{Remote, Scope};
+
+const NEEDS_CONSENT: &str = "Pass --export DIR to save those records first, or --discard to lose them.";
+
+#[derive(Debug, Args)]
+pub struct OperationFlags {
+    /// Name of the link
+    name: String,
+    #[command(flatten)]
+    scope: Scope,
+    /// Show the plan without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Wait until the operation has ended (60s if no time is given). It continues after a timeout
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
+    /// Skip the confirmation prompt (required without a terminal)
+    #[arg(long, visible_alias = "force")]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Promote {
+    #[command(flatten)]
+    flags: OperationFlags,
+    /// First deny all writes to the source topics with an ACL. The ACL stays, unless you reverse, cancel or fail back
+    #[arg(long)]
+    block_writes: bool,
+    /// Afterwards, make the source follow the destination
+    #[arg(long)]
+    reverse: bool,
+    /// Link in the reverse direction, created if it is missing (default: the only existing one, or NAME-back)
+    #[arg(long, value_name = "LINK", requires = "reverse")]
+    back_link: Option<String>,
+    /// Cancel the promotion, and allow writes at the source again. Topics that have stopped stay stopped
+    #[arg(long, conflicts_with_all = ["block_writes", "reverse", "back_link"])]
+    cancel: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct Failback {
+    #[command(flatten)]
+    flags: OperationFlags,
+    /// Link in the reverse direction, created if it is missing (default: the only existing one, or NAME-back)
+    #[arg(long, value_name = "LINK")]
+    back_link: Option<String>,
+    /// Save the records that only the source holds to DIR/TOPIC.jsonl before they are deleted. If that file exists
+    /// with other content, the new one is TOPIC~2.jsonl. A dry run writes nothing
+    #[arg(long, value_name = "DIR")]
+    export: Option<PathBuf>,
+    /// Delete the records that only the source holds without saving them, also those written after the plan
+    #[arg(long, conflicts_with = "export")]
+    discard: bool,
+}
+
+impl OperationFlags {
+    pub fn fail_over(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        Invocation::new(self, remote, client)?.stop(&LinkOperation::Failover)
+    }
+}
+
+impl Promote {
+    pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        let Self { flags, block_writes, reverse, back_link, cancel } = self;
+        let operation = LinkOperation::Promote(PromoteLink { block_writes, reverse, back_link, cancel });
+        let mut invocation = Invocation::new(flags, remote, client)?;
+        if cancel {
+            invocation.goal = OperationState::Cancelled;
+        }
+        if cancel && !invocation.flags.dry_run {
+            invocation.start(&operation)
+        } else {
+            invocation.stop(&operation)
+        }
+    }
+}
+
+impl Failback {
+    pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        let Self { flags, back_link, export, discard } = self;
+        let mut invocation = Invocation::new(flags, remote, client)?;
+        let mut body = FailBackLink { back_link, discard, ..FailBackLink::default() };
+        let planned = LinkOperation::Failback(body.clone());
+        let mut plan = client.plan_operation(&invocation.link, &planned)?;
+        let export = export.filter(|_| !plan.deletions.is_empty());
+        let lacks_consent = !plan.deletions.is_empty() && export.is_none() && !discard;
+        if invocation.ends_with(&plan) {
+            let notes = &mut plan.body.next_steps;
+            notes.extend(
+                export.map(|directory| format!("Would export the records to {}.", directory.display())),
+            );
+            notes.extend(lacks_consent.then(|| NEEDS_CONSENT.to_owned()));
+            return invocation.finish(&plan);
+        }
+        if lacks_consent {
+            print(&invocation.report.plan(&plan));
+            output::show(remote.output, &plan.json, String::new)?;
+            return Err(Failure::usage(format!(
+                "nothing was changed, because the failback would delete records that only cluster '{}' holds. \
+                 {NEEDS_CONSENT}",
+                plan.source_cluster
+            )));
+        }
+        invocation.confirm(&planned, &plan)?;
+        if let Some(directory) = export {
+            let export =
+                RecordExport { client, link: &invocation.link, back_link: body.back_link.as_deref() };
+            let records = export.write_directory(&plan.deletions, &directory)?;
+            print_message(&format!("Exported {} to {}.", counted(records, "record"), directory.display()));
+            // The node refuses to delete a topic that has grown beyond its export.
+            for topic in plan.body.deletions {
+                let ends = topic.partitions.iter().map(|partition| partition.log_end_offset).collect();
+                body.source_log_ends.insert(topic.mirror_topic_name, ends);
+            }
+        }
+        invocation.start(&LinkOperation::Failback(body))
+    }
+}
+
+/// The steps that the three commands share.
+struct Invocation<'a> {
+    client: &'a Client,
+    link: LinkName,
+    flags: OperationFlags,
+    format: Format,
+    /// The final state that counts as success.
+    goal: OperationState,
+    report: Report,
+}
+
+impl<'a> Invocation<'a> {
+    fn new(flags: OperationFlags, remote: &Remote, client: &'a Client) -> Result<Self, Failure> {
+        let link = super::find(client, &flags.name, &flags.scope)?;
+        Ok(Self {
+            client,
+            link,
+            flags,
+            format: remote.output,
+            goal: OperationState::Done,
+            report: Report::default(),
+        })
+    }
+
+    /// Plans, confirms and starts a failover or promotion.
+    fn stop(mut self, operation: &LinkOperation) -> Result<(), Failure> {
+        let plan = self.client.plan_operation(&self.link, operation)?;
+        if self.ends_with(&plan) {
+            return self.finish(&plan);
+        }
+        self.confirm(operation, &plan)?;
+        self.start(operation)
+    }
+
+    fn ends_with(&self, plan: &LinkOperationRow) -> bool {
+        self.flags.dry_run || plan.operation.state == OperationState::Refused
+    }
+
+    fn confirm(&mut self, operation: &LinkOperation, plan: &LinkOperationRow) -> Result<(), Failure> {
+        // Without a prompt, the topics appear only in the result.
+        print(&if self.flags.yes { self.report.notices(plan) } else { self.report.plan(plan) });
+        output::confirm(&report::prompt(operation, &self.link.name, plan), self.flags.yes)
+    }
+
+    fn start(mut self, operation: &LinkOperation) -> Result<(), Failure> {
+        let mut row = self.client.start_operation(&self.link, operation)?;
+        if let Some(limit) = self.flags.wait {
+            print(&self.report.warnings(&row));
+            row = wait::follow(row, limit, || self.client.operation(&self.link))?;
+        }
+        self.finish(&row)
+    }
+
+    /// Prints the plan or the result. The total is the last line, also as an error.
+    fn finish(mut self, row: &Received<LinkOperationRow>) -> Result<(), Failure> {
+        print(&self.report.result(row));
+        output::show(self.format, &row.json, String::new)?;
+        let waited = self.flags.wait.filter(|_| !self.flags.dry_run);
+        report::total(row, &self.goal, waited).map(|total| print_message(&total))
+    }
+}
+
+fn print(lines: &[String]) {
+    lines.iter().for_each(|line| print_message(&printable(line)));
+}

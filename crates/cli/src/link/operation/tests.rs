@@ -1,0 +1,68 @@
+//! Tests of the text, the exit codes and the wait of an operation.
+
+use api_model::{OperationKind, OperationSummary, OutcomeGroup, TopicOutcome};
+
+use super::*;
+
+fn row(number: u64, state: &str) -> Received<LinkOperationRow> {
+    let operation =
+        OperationSummary { number, kind: OperationKind::Failover, state: state.into(), ..Default::default() };
+    let body = LinkOperationRow { operation, total: "The total.".into(), ..Default::default() };
+    Received { body, json: Default::default() }
+}
+
+#[test]
+fn only_a_plan_a_start_or_the_goal_succeeds_and_the_total_is_always_last() {
+    for (state, goal, has_waited, is_success) in [
+        ("PLANNED", "DONE", false, true),
+        ("REFUSED", "DONE", false, false),
+        ("RUNNING", "DONE", false, true),
+        ("RUNNING", "DONE", true, false),
+        ("DONE", "DONE", true, true),
+        ("FAILED", "DONE", false, false),
+        ("CANCELLED", "DONE", true, false),
+        ("CANCELLED", "CANCELLED", false, true),
+        ("DONE", "CANCELLED", false, false),
+        ("OF_A_LATER_VERSION", "DONE", true, false),
+    ] {
+        let total = report::total(&row(1, state), &goal.into(), has_waited.then_some(Duration::ZERO));
+        assert_eq!(total.is_ok(), is_success, "{state} for {goal}");
+        assert!(total.unwrap_or_else(|failure| failure.message).ends_with("The total."));
+    }
+}
+
+#[test]
+fn topics_share_a_line_and_a_warning_appears_once() {
+    let topics: Vec<String> = (1..=30).map(|number| format!("t{number}")).collect();
+    let group = |outcome| OutcomeGroup { outcome, message: "why".into(), topics: topics.clone() };
+    let outcomes = vec![group(TopicOutcome::Stopped), group(TopicOutcome::Lost)];
+    let row = LinkOperationRow { outcomes, warnings: vec!["w".into()], ..row(1, "DONE").body };
+    let mut report = Report::default();
+    assert_eq!(report.notices(&row), ["warning: w"]);
+    let expected = [
+        format!("STOPPED   30 topics ({} and 10 more): why", topics[..20].join(", ")),
+        format!("LOST      30 topics ({}): why", topics.join(", ")),
+    ];
+    assert_eq!(report.result(&row), expected);
+}
+
+#[test]
+fn a_wait_outlasts_a_lost_node_and_ignores_a_stale_one() {
+    let lost = Err(Failure::new("no node").transient());
+    let mut responses = [lost, Ok(None), Ok(Some(row(1, "DONE"))), Ok(Some(row(2, "FAILED")))].into_iter();
+    let last = wait::follow(row(2, "RUNNING"), Duration::MAX, || responses.next().expect("no further poll"));
+    assert_eq!(last.expect("a row").operation, row(2, "FAILED").operation);
+}
+
+#[test]
+fn the_success_of_a_later_operation_does_not_count() {
+    wait::follow(row(2, "RUNNING"), Duration::MAX, || Ok(Some(row(3, "DONE")))).expect_err("replaced");
+}
+
+#[test]
+fn describe_shows_the_operation_and_the_end_of_auto_create() {
+    assert!(fields(None, false).is_empty());
+    let operation = OperationSummary { started_at: Some("then".into()), ..row(1, "RUNNING").body.operation };
+    let shown = fields(Some(&operation), true);
+    assert_eq!((shown[0].1.as_str(), shown[1].0), ("FAILOVER RUNNING, started then", "Auto-create"));
+}

@@ -1,0 +1,48 @@
+//! The `--wait` of an operation on a whole link.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use api_model::{LinkOperationRow, OperationState};
+
+use crate::client::Received;
+use crate::failure::Failure;
+use crate::output::print_message;
+use crate::terminal::progress::{ProgressBar, Share};
+
+const POLL: Duration = Duration::from_millis(500);
+
+type Row = Received<LinkOperationRow>;
+
+/// Polls until the operation has ended or `limit` has passed, and returns its last known row.
+pub fn follow(
+    mut row: Row,
+    limit: Duration,
+    mut fetch: impl FnMut() -> Result<Option<Row>, Failure>,
+) -> Result<Row, Failure> {
+    let (started, number) = (Instant::now(), row.operation.number);
+    let (mut bar, mut is_in_outage) = (ProgressBar::start(), false);
+    while row.operation.state == OperationState::Running && started.elapsed() < limit {
+        let done = row.topics_total.saturating_sub(row.topics_pending);
+        let reason = row.waiting_for.as_ref().map(|what| format!("; waiting for {what}")).unwrap_or_default();
+        let share = Share { done: done as i64, total: row.topics_total as i64 };
+        bar.show_or_log(Some(share), &format!("{done} of {} topics finished{reason}", share.total));
+        thread::sleep(POLL);
+        match fetch() {
+            Ok(Some(latest)) if latest.operation.number == number => (row, is_in_outage) = (latest, false),
+            Ok(Some(latest)) if latest.operation.number > number => {
+                let message = format!("a later operation ({}) has replaced this one", latest.operation.kind);
+                return Err(Failure::new(message).hint("run 'lockstep link describe' to see its state"));
+            }
+            // A node that has just restarted may not have applied the operation yet.
+            Ok(_) => {}
+            Err(why) if !why.is_transient => return Err(why),
+            Err(_) if is_in_outage => {}
+            Err(why) => {
+                print_message(&format!("cannot check the progress, retrying: {}", why.message));
+                is_in_outage = true;
+            }
+        }
+    }
+    Ok(row)
+}

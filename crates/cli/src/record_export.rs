@@ -1,0 +1,175 @@
+//! Exports the records that a restore or a failback deletes next. Every file is on disk before a function returns, no
+//! file is overwritten, and only the user can read the files.
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{self, BufReader, BufWriter, ErrorKind, Read, Write};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+use api_model::{DivergentPartition, RecordRow, TopicDeletion};
+use serde::Serialize;
+use tempfile::NamedTempFile;
+
+use crate::client::{Client, LinkName};
+use crate::failure::Failure;
+use crate::terminal::progress::{ProgressBar, Share};
+
+/// The maximum number of different exports of one topic in a directory.
+const VERSIONS_MAX: u32 = 999;
+/// The part of a topic's name that fits into a file name together with a number.
+const NUMBERED_NAME_MAX: usize = 245;
+
+/// One line of the export file.
+#[derive(Serialize)]
+struct ExportLine<'a> {
+    topic: &'a str,
+    #[serde(flatten)]
+    record: &'a RecordRow,
+}
+
+pub struct RecordExport<'a> {
+    pub client: &'a Client,
+    pub link: &'a LinkName,
+    pub back_link: Option<&'a str>,
+}
+
+impl RecordExport<'_> {
+    /// Writes all topics to one new file, and returns the number of records.
+    pub fn write_file(
+        &self,
+        topics: &[(String, Vec<DivergentPartition>)],
+        path: &Path,
+    ) -> Result<u64, Failure> {
+        let failed = write_failure(path);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path).map_err(failed)?;
+        let mut records = 0;
+        for (topic, partitions) in topics {
+            records += self.write_topic(topic, partitions, &file, path)?;
+        }
+        file.sync_all().map_err(failed)?;
+        Ok(records)
+    }
+
+    /// Writes a file for each topic, and returns the number of records. A file gets its name once it is complete.
+    pub fn write_directory(&self, topics: &[TopicDeletion], directory: &Path) -> Result<u64, Failure> {
+        let failed = write_failure(directory);
+        let absolute = std::path::absolute(directory).map_err(failed)?;
+        let created = absolute.ancestors().take_while(|path| !path.exists()).count();
+        DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
+        let (mut records, mut bar) = (0, ProgressBar::start());
+        for (TopicDeletion { mirror_topic_name: topic, partitions, .. }, done) in topics.iter().zip(0..) {
+            let share = Share { done, total: topics.len() as i64 };
+            bar.show_or_log(Some(share), &format!("{done} of {} topics exported", share.total));
+            let file = NamedTempFile::with_suffix_in(".partial", directory).map_err(failed)?;
+            records += self.write_topic(topic, partitions, file.as_file(), directory)?;
+            publish(file, directory, topic).map_err(failed)?;
+        }
+        // A new name survives a crash only after its directory has been synced.
+        absolute.ancestors().take(created + 1).try_for_each(sync).map_err(failed)?;
+        Ok(records)
+    }
+
+    fn write_topic(
+        &self,
+        topic: &str,
+        partitions: &[DivergentPartition],
+        file: &File,
+        path: &Path,
+    ) -> Result<u64, Failure> {
+        let failed = write_failure(path);
+        let (mut file, mut records) = (BufWriter::new(file), 0);
+        let ranges = partitions
+            .iter()
+            .flat_map(|divergent| divergent.ranges().map(|range| (divergent.partition, range)));
+        for (partition, range) in ranges {
+            let mut next = range.start;
+            while next < range.end {
+                let found =
+                    self.client.divergent_records(self.link, self.back_link, topic, partition, next)?;
+                if found.next_offset <= next {
+                    return Err(Failure::new(format!(
+                        "cannot export {topic}[{partition}]: the partition now ends at offset {next}; run the \
+                         command again"
+                    )));
+                }
+                for record in found.records.iter().filter(|record| record.offset < range.end) {
+                    serde_json::to_writer(&mut file, &ExportLine { topic, record })
+                        .map_err(|e| failed(e.into()))?;
+                    file.write_all(b"\n").map_err(failed)?;
+                    records += 1;
+                }
+                next = found.next_offset;
+            }
+        }
+        file.flush().map_err(failed)?;
+        Ok(records)
+    }
+}
+
+fn write_failure(path: &Path) -> impl Fn(io::Error) -> Failure + Copy {
+    move |error| Failure::new(format!("cannot write {}: {error}", path.display()))
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+/// Names the file `TOPIC.jsonl`, or `TOPIC~2.jsonl` and so on if that file has other content.
+fn publish(mut file: NamedTempFile, directory: &Path, topic: &str) -> io::Result<PathBuf> {
+    if topic.contains('/') {
+        return Err(io::Error::other(format!("'{topic}' is not a topic name")));
+    }
+    file.as_file().sync_all()?;
+    for version in 1..=VERSIONS_MAX {
+        let path = directory.join(match version {
+            1 => format!("{topic}.jsonl"),
+            _ => format!("{topic:.NUMBERED_NAME_MAX$}~{version}.jsonl"),
+        });
+        file = match file.persist_noclobber(&path) {
+            Ok(_) => return Ok(path),
+            Err(refused) if refused.error.kind() == ErrorKind::AlreadyExists => refused.file,
+            Err(refused) => return Err(refused.error),
+        };
+        if has_same_content(file.path(), &path)? {
+            return sync(&path).map(|()| path);
+        }
+    }
+    Err(io::Error::other(format!("it has {VERSIONS_MAX} exports of '{topic}'; choose another directory")))
+}
+
+fn has_same_content(new: &Path, existing: &Path) -> io::Result<bool> {
+    let found = existing.symlink_metadata()?;
+    if !found.is_file() || found.len() != new.metadata()?.len() {
+        return Ok(false);
+    }
+    let bytes = |path| File::open(path).map(|file| BufReader::new(file).bytes());
+    for (one, other) in bytes(new)?.zip(bytes(existing)?) {
+        if one? != other? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_export_neither_overwrites_nor_doubles_a_file() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let export = |topic: &str, content: &str| {
+            let mut file = NamedTempFile::new_in(&directory)?;
+            file.write_all(content.as_bytes())?;
+            publish(file, directory.path(), topic)
+        };
+        for topic in ["t", &"t".repeat(249)] {
+            let contents = ["one", "two", "one", "one more"];
+            let paths = contents.map(|content| export(topic, content).expect("exported"));
+            assert_eq!(paths[0], directory.path().join(format!("{topic}.jsonl")));
+            assert_eq!(paths.map(|path| std::fs::read_to_string(path).expect("a file")), contents);
+        }
+        export("./t", "").expect_err("a path");
+        assert_eq!(directory.path().read_dir().expect("a directory").count(), 6);
+    }
+}
