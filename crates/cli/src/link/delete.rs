@@ -123,7 +123,7 @@ pub fn prompt(link: &str, cluster: &str, not_stopped: &[&MirrorRow]) -> String {
 
 fn planned_action(row: &MirrorRow) -> String {
     match is_set_up(row) {
-        true => format!("fail over {}", stop::FAIL_OVER.with_lag(row)),
+        true => format!("fail over {}", stop::FAIL_OVER.with_lag(row).annotated()),
         false => format!("remove {} (not set up yet)", row.mirror_topic_name),
     }
 }

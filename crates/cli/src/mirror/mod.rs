@@ -9,6 +9,7 @@ mod first_copy;
 mod layout;
 mod omissions;
 pub mod restore;
+mod shared_lines;
 pub mod stop;
 mod stop_wait;
 mod watch;

@@ -9,9 +9,10 @@ use api_model::text::printable;
 use api_model::{AlterMirrorRow, DivergentPartition, RestoreMirrors};
 use clap::Args;
 
-use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
+use super::shared_lines::{TopicLine, share};
+use super::stop::{abbreviated_list, annotated, finish, print_rejected, started_stops, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
-use crate::client::{LinkName, Received};
+use crate::client::Received;
 use crate::record_export::RecordExport;
 
 /// A message names at most this many groups.
@@ -64,8 +65,9 @@ impl Restore {
         let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
         let topics: Vec<(String, Vec<DivergentPartition>)> =
             accepted.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
-        let descriptions: Vec<String> =
+        let losses: Vec<TopicLine> =
             topics.iter().map(|(topic, partitions)| describe_loss(topic, partitions)).collect();
+        let descriptions = annotated(losses.iter());
         let link_row = client.link(&link)?.body;
         let source = match link_row.source_cluster {
             Some(name) => format!("cluster '{name}'"),
@@ -115,9 +117,12 @@ impl Restore {
             rejected += print_rejected(&rows);
             print_warnings(&rows, &shown);
             let started = started_stops(rows);
-            started
-                .keys()
-                .for_each(|topic| print_message(&format!("Restoring the source topic of '{topic}'.")));
+            for line in share(started.keys().map(|topic| TopicLine::new(topic, String::new()))) {
+                print_message(&match &line.topics[..] {
+                    [topic] => format!("Restoring the source topic of '{topic}'."),
+                    topics => format!("Restoring the source topics of {}.", abbreviated_list(topics)),
+                });
+            }
             output::show(remote.output, &json, String::new)?;
             if let Some(limit) = wait {
                 if started.values().any(Option::is_none) {
@@ -129,10 +134,7 @@ impl Restore {
                 wait_for(client, &link, &started, limit)?;
             }
         }
-        match rejected {
-            0 => Ok(()),
-            _ => Err(Failure::new(format!("{rejected} of {total} mirror topics failed"))),
-        }
+        finish(total, rejected, "restore", several.dry_run, wait.is_some())
     }
 }
 
@@ -147,7 +149,7 @@ fn print_restored_groups(rows: &[AlterMirrorRow]) {
     }
 }
 
-fn describe_loss(topic: &str, partitions: &[DivergentPartition]) -> String {
+fn describe_loss(topic: &str, partitions: &[DivergentPartition]) -> TopicLine {
     let lost: i64 = partitions.iter().map(DivergentPartition::offsets).sum();
-    format!("{topic} ({lost} offsets that only the source has)")
+    TopicLine::new(topic, format!("{lost} offsets that only the source has"))
 }

@@ -9,6 +9,7 @@ use api_model::{AlterMirrorRow, LinkRow, MirrorRow, Protection, ProtectionLevel}
 use clap::Args;
 
 use super::display::{last_known_lag, total_lag};
+use super::shared_lines::{TopicLine, share};
 pub use super::stop_wait::wait_for;
 use super::{Client, Failure, Remote, TopicSelection, output, print_message};
 use crate::client::{LinkName, MirrorAction, Received};
@@ -38,6 +39,7 @@ pub struct Stop {
 
 /// The user-facing texts of one kind of stop.
 pub struct StopTexts {
+    noun: &'static str,
     prompt_verb: &'static str,
     dry_run_verb: &'static str,
     progress_verb: &'static str,
@@ -50,6 +52,7 @@ pub struct StopTexts {
 }
 
 pub const PROMOTE: StopTexts = StopTexts {
+    noun: "promotion",
     prompt_verb: "Promote",
     dry_run_verb: "Would promote",
     progress_verb: "Promoting",
@@ -59,6 +62,7 @@ pub const PROMOTE: StopTexts = StopTexts {
 };
 
 pub const FAIL_OVER: StopTexts = StopTexts {
+    noun: "failover",
     prompt_verb: "Fail over",
     dry_run_verb: "Would fail over",
     progress_verb: "Failing over",
@@ -68,6 +72,7 @@ pub const FAIL_OVER: StopTexts = StopTexts {
 };
 
 pub const REVERSE: StopTexts = StopTexts {
+    noun: "reversal",
     prompt_verb: "Reverse",
     dry_run_verb: "Would reverse",
     progress_verb: "Reversing",
@@ -104,7 +109,9 @@ impl Stop {
             None => with_lags(client, &link, &topics, kind),
         };
         if several.dry_run {
-            descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
+            annotated(descriptions.values())
+                .iter()
+                .for_each(|topics| print_message(&format!("{} {topics}.", kind.dry_run_verb)));
             output::show(remote.output, &rows.json, String::new)?;
         } else if !topics.is_empty() {
             if !yes {
@@ -114,10 +121,10 @@ impl Stop {
             let Received { body: rows, json } = client.alter_named_mirrors(&link, action, &topics, false)?;
             rejected += print_rejected(&rows);
             let started = started_stops(rows);
-            let shown = |topic| descriptions.get(topic).unwrap_or(topic);
-            started
-                .keys()
-                .for_each(|topic| print_message(&format!("{} {}.", kind.progress_verb, shown(topic))));
+            let lines = started.keys().filter_map(|topic| descriptions.get(topic));
+            annotated(lines)
+                .iter()
+                .for_each(|topics| print_message(&format!("{} {topics}.", kind.progress_verb)));
             output::show(remote.output, &json, String::new)?;
             if let Some(limit) = wait {
                 wait_for(client, &link, &started, limit)?;
@@ -126,27 +133,51 @@ impl Stop {
                 print_message(MOVE_CLIENTS);
             }
         }
-        match rejected {
-            0 => Ok(()),
-            _ => Err(Failure::new(format!("{rejected} of {total} mirror topics failed"))),
-        }
+        finish(total, rejected, kind.noun, several.dry_run, wait.is_some())
     }
 }
 
+/// Prints the total, or returns it as the error.
+pub fn finish(
+    total: usize,
+    rejected: usize,
+    noun: &str,
+    dry_run: bool,
+    has_waited: bool,
+) -> Result<(), Failure> {
+    if rejected > 0 {
+        return Err(Failure::new(format!("{rejected} of {total} mirror topics failed")));
+    }
+    let state = match (dry_run, has_waited) {
+        (true, _) => "can start",
+        (false, false) => "has started",
+        (false, true) => "has finished",
+    };
+    print_message(&format!("The {noun} of {} {state}.", output::counted(total, "mirror topic")));
+    Ok(())
+}
+
 pub fn print_rejected(rows: &[AlterMirrorRow]) -> usize {
-    let rejected = rows.iter().filter_map(|row| Some((&row.mirror_topic_name, row.error_message.as_ref()?)));
-    rejected.map(|(topic, message)| print_message(&format!("error: '{topic}': {message}"))).count()
+    let line =
+        |row: &AlterMirrorRow| Some(TopicLine::new(&row.mirror_topic_name, row.error_message.clone()?));
+    let lines = share(rows.iter().filter_map(line));
+    lines.iter().for_each(|line| print_message(&line.error()));
+    lines.iter().map(|line| line.topics.len()).sum()
+}
+
+pub(super) fn annotated<'a>(lines: impl Iterator<Item = &'a TopicLine>) -> Vec<String> {
+    share(lines.cloned()).iter().map(TopicLine::annotated).collect()
 }
 
 impl StopTexts {
     /// Describes a topic by its row in the dry run.
-    fn describe(&self, row: &AlterMirrorRow) -> String {
+    fn describe(&self, row: &AlterMirrorRow) -> TopicLine {
         let topic = &row.mirror_topic_name;
-        let Some(assessed) = &row.protection else { return topic.clone() };
+        let Some(assessed) = &row.protection else { return TopicLine::new(topic, String::new()) };
         let has_stopped = assessed.level == ProtectionLevel::Unprotected;
         let effect = if has_stopped { "were left by the stop" } else { self.fillers };
         let fillers = super::fillers::clauses(&row.uncleaned_fillers, &row.follower_fillers, effect);
-        format!("{topic} ({}{fillers})", self.loss(assessed))
+        TopicLine::new(topic, self.loss(assessed) + &fillers).assessed(Some(assessed))
     }
 
     fn loss(&self, Protection { level, summary, loss, .. }: &Protection) -> String {
@@ -158,22 +189,23 @@ impl StopTexts {
         format!("{} {}{last_known}", loss.amount("offset"), self.lag)
     }
 
-    pub fn with_lag(&self, row: &MirrorRow) -> String {
+    pub fn with_lag(&self, row: &MirrorRow) -> TopicLine {
         let (topic, lags) = (&row.mirror_topic_name, &row.mirror_lags);
         let fillers = super::fillers::preview(row, self.fillers);
         if let Some(assessed) = &row.protection {
-            return format!("{topic} ({}{fillers})", self.loss(assessed));
+            return TopicLine::new(topic, self.loss(assessed) + &fillers).assessed(Some(assessed));
         }
         // A node of an older version reports only the lag.
-        match (total_lag(lags), last_known_lag(lags)) {
+        let text = match (total_lag(lags), last_known_lag(lags)) {
             (None, Some((lag, at))) => {
                 format!(
-                    "{topic} (an unknown number of offsets {}; the last known lag was {lag} at {at}{fillers})",
+                    "an unknown number of offsets {}; the last known lag was {lag} at {at}{fillers}",
                     self.lag
                 )
             }
-            (lag, _) => format!("{topic} ({} offsets {}{fillers})", or_unknown(lag), self.lag),
-        }
+            (lag, _) => format!("{} offsets {}{fillers}", or_unknown(lag), self.lag),
+        };
+        TopicLine::new(topic, text)
     }
 }
 
@@ -204,7 +236,7 @@ fn with_lags(
     link: &LinkName,
     topics: &[String],
     kind: &StopTexts,
-) -> BTreeMap<String, String> {
+) -> BTreeMap<String, TopicLine> {
     let one_by_one = || {
         let found = topics.iter().map(|topic| client.mirror(link, topic).map(|row| row.body));
         found
@@ -222,13 +254,13 @@ fn with_lags(
         rows.into_iter().map(|row: MirrorRow| (row.mirror_topic_name.clone(), row)).collect();
     let with_lag = |topic: &String| match rows.remove(topic) {
         Some(row) => kind.with_lag(&row),
-        None => format!("{topic} (lag currently unavailable)"),
+        None => TopicLine::new(topic, "lag currently unavailable".to_owned()),
     };
     topics.iter().cloned().zip(topics.iter().map(with_lag)).collect()
 }
 
-fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, String>) -> String {
-    let shown: Vec<String> = descriptions.values().cloned().collect();
+fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, TopicLine>) -> String {
+    let shown = annotated(descriptions.values());
     let (link, cluster) = (&link.link_name, &link.destination_cluster);
     format!(
         "{} {} of link '{link}' on cluster '{cluster}'? {}",

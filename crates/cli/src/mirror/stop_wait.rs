@@ -8,14 +8,18 @@ use api_model::MirrorRow;
 use api_model::states::MirrorStatus;
 use api_model::text::printable;
 
-use super::stop::{StartedStops, stop_summary, with_transition_errors};
+use super::shared_lines::{OWN_LINES_MAX, TopicLine, share};
+use super::stop::{StartedStops, abbreviated_list, stop_summary, with_transition_errors};
 use super::{Client, Failure, print_message};
 use crate::client::LinkName;
 use crate::terminal::progress::{ProgressBar, Share};
 
 const POLL: Duration = Duration::from_millis(500);
+/// The least time between two reports of what the topics wait for. A reason can change with every poll.
+const REPORT_AFTER: Duration = Duration::from_secs(10);
 
-/// Polls until every topic is STOPPED or reversed. Prints what a topic is waiting for whenever that changes.
+/// Polls until every topic is STOPPED or reversed. The results of many topics are printed at the end, so that they
+/// can share lines.
 pub fn wait_for(
     client: &Client,
     link: &LinkName,
@@ -23,83 +27,112 @@ pub fn wait_for(
     limit: Duration,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
-    let mut waiting: BTreeMap<String, String> =
-        started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect();
-    let mut last_outage = None;
-    let mut failures = Vec::new();
-    let mut bar = ProgressBar::start();
+    let waiting = started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect();
+    let mut stops = Stops { waiting, ..Stops::default() };
+    let (mut reported, mut next_report) = (stops.reasons(), Instant::now());
+    let (mut last_outage, mut bar) = (None, ProgressBar::start());
     loop {
-        let mut remaining = BTreeMap::new();
-        let mut outage = None;
-        // One failed topic does not end the wait for the others.
-        let mut fail = |message: String| {
-            let message = printable(&message);
-            print_message(&format!("error: {message}"));
-            failures.push(message);
-        };
-        for (topic, previous) in waiting {
-            if outage.is_some() {
-                remaining.insert(topic, previous);
-                continue;
-            }
-            let progress = client.mirror(link, &topic).map(|row| StopProgress::from_row(row.body));
-            let stopping = match &started[&topic] {
-                Some(reversed) => StopProgress::reversed(
-                    &topic,
-                    progress,
-                    client.reversed_mirror(reversed).map(|row| row.body),
-                ),
-                None => progress,
-            };
-            match stopping {
-                Ok(StopProgress::Done(summary)) => {
-                    print_message(&printable(&format!("'{topic}' {summary}.")))
-                }
-                Ok(StopProgress::Waiting(now)) => {
-                    let now = printable(&now);
-                    if now != previous {
-                        print_message(&format!("'{topic}' is waiting for {now}"));
-                    }
-                    remaining.insert(topic, now);
-                }
-                Ok(StopProgress::Failed(why)) => fail(why),
-                // Keep polling. A restarting node returns soon, and the stops continue without it.
-                Err(why) if why.is_transient => {
-                    outage = Some(why.message);
-                    remaining.insert(topic, previous);
-                }
-                Err(why) => fail(format!("'{topic}': {}", why.message)),
-            }
-        }
-        waiting = remaining;
+        let outage = stops.poll(client, link, started).err().map(|why| why.message);
         if let Some(why) = outage.filter(|why| last_outage.as_ref() != Some(why)) {
             print_message(&format!("cannot check the progress, retrying: {why}"));
             last_outage = Some(why);
         }
-        if waiting.is_empty() {
-            return match failures.is_empty() {
-                true => Ok(()),
-                false => Err(Failure::new(failures.join("; "))),
-            };
+        let has_ended = stops.waiting.is_empty() || Instant::now() >= deadline;
+        if has_ended || started.len() <= OWN_LINES_MAX {
+            stops.print_results();
         }
-        if Instant::now() >= deadline {
-            let goal = if started.values().any(Option::is_some) {
-                "mirrored in the reverse direction"
-            } else {
-                "STOPPED"
-            };
-            return Err(timeout_failure(goal, &waiting, limit));
+        if has_ended {
+            return stops.outcome(started, limit);
         }
-        let (done, total) = ((started.len() - waiting.len()) as i64, started.len() as i64);
-        bar.show((total > 1).then_some(Share { done, total }), &format!("{done} of {total} topics finished"));
+        if Instant::now() >= next_report && stops.reasons() != reported {
+            (reported, next_report) = (stops.reasons(), Instant::now() + REPORT_AFTER);
+            for line in reported.iter().take(OWN_LINES_MAX) {
+                print_message(&printable(&format!("{} is waiting for {}", line.subject(), line.text)));
+            }
+        }
+        let (done, total) = ((started.len() - stops.waiting.len()) as i64, started.len() as i64);
+        bar.show_or_log(
+            (total > 1).then_some(Share { done, total }),
+            &format!("{done} of {total} topics finished"),
+        );
         thread::sleep(POLL);
+    }
+}
+
+#[derive(Default)]
+struct Stops {
+    /// What each unfinished topic waits for.
+    waiting: BTreeMap<String, String>,
+    /// The results that have not been printed yet.
+    done: Vec<TopicLine>,
+    failed: Vec<TopicLine>,
+    /// The number of failures that have been printed.
+    failures: usize,
+}
+
+impl Stops {
+    /// Checks each waiting topic. Fails only during an outage, through which the stops continue.
+    fn poll(&mut self, client: &Client, link: &LinkName, started: &StartedStops) -> Result<(), Failure> {
+        for (topic, reversed) in started {
+            let Some(reason) = self.waiting.get_mut(topic) else { continue };
+            let mut progress = client.mirror(link, topic).map(|row| StopProgress::from_row(row.body));
+            if let Some(path) = reversed {
+                progress =
+                    StopProgress::reversed(topic, progress, client.reversed_mirror(path).map(|row| row.body));
+            }
+            match progress {
+                Ok(StopProgress::Waiting(now)) => {
+                    *reason = now;
+                    continue;
+                }
+                Ok(StopProgress::Done(line)) => self.done.push(line),
+                Err(why) if why.is_transient => return Err(why),
+                Ok(StopProgress::Failed(message)) | Err(Failure { message, .. }) => {
+                    self.failed.push(TopicLine::new(topic, message));
+                }
+            }
+            self.waiting.remove(topic);
+        }
+        Ok(())
+    }
+
+    fn reasons(&self) -> Vec<TopicLine> {
+        share(self.waiting.iter().map(|(topic, reason)| TopicLine::new(topic, reason.clone())))
+    }
+
+    fn print_results(&mut self) {
+        for line in share(self.done.drain(..)) {
+            print_message(&printable(&format!("{} {}.", line.subject(), line.text)));
+        }
+        self.failures += self.failed.len();
+        share(self.failed.drain(..)).iter().for_each(|line| print_message(&printable(&line.error())));
+    }
+
+    fn outcome(&self, started: &StartedStops, limit: Duration) -> Result<(), Failure> {
+        let total = started.len();
+        let message = match (self.waiting.len(), self.failures) {
+            (0, 0) => return Ok(()),
+            (0, failures) => format!("{failures} of {total} mirror topics failed"),
+            (waiting, _) => {
+                let is_reversal = started.values().any(Option::is_some);
+                let goal = if is_reversal { "mirrored in the reverse direction" } else { "STOPPED" };
+                let named: Vec<String> =
+                    self.reasons().iter().map(|line| format!("{} ({})", line.subject(), line.text)).collect();
+                format!(
+                    "not {goal} within {limit:?}: {}. The operation continues in the background for {waiting} of \
+                     {total} mirror topics",
+                    abbreviated_list(&named)
+                )
+            }
+        };
+        Err(Failure::new(printable(&message)))
     }
 }
 
 /// The progress of a mirror topic's stop.
 enum StopProgress {
     /// The stop has finished. The text describes what happened to the topic's last records.
-    Done(String),
+    Done(TopicLine),
     Waiting(String),
     /// The topic is in a state from which the stop cannot finish. The text gives the reason.
     Failed(String),
@@ -108,17 +141,17 @@ enum StopProgress {
 impl StopProgress {
     fn from_row(row: MirrorRow) -> Self {
         match row.mirror_status {
-            MirrorStatus::Stopped => Self::Done(format!("is STOPPED; {}", stop_summary(&row))),
+            MirrorStatus::Stopped => {
+                let text = format!("is STOPPED; {}", stop_summary(&row));
+                Self::Done(TopicLine::new(&row.mirror_topic_name, text).assessed(row.protection.as_ref()))
+            }
             MirrorStatus::PendingStopped => {
                 let unknown = || "its owner node, which has not reported a reason".to_owned();
                 Self::Waiting(row.waiting_for.unwrap_or_else(unknown))
             }
             other => {
                 let why = row.mirror_topic_error_message.map(|why| format!(": {why}")).unwrap_or_default();
-                Self::Failed(format!(
-                    "mirror topic '{}' is {other} and will not stop{why}",
-                    row.mirror_topic_name
-                ))
+                Self::Failed(format!("the mirror is {other} and will not stop{why}"))
             }
         }
     }
@@ -133,20 +166,23 @@ impl StopProgress {
         let new = match (new, own) {
             (Ok(new), _) => new,
             (Err(why), _) if why.is_transient => return Err(why),
-            (Err(_), Ok(Self::Done(summary))) => {
-                return Ok(Self::Failed(format!("'{topic}' was not reversed: it {summary}")));
+            (Err(_), Ok(Self::Done(line))) => {
+                return Ok(Self::Failed(format!("the topic was not reversed: it {}", line.text)));
             }
             (Err(_), own) => return own,
         };
         let name = format!("'{}' on {}", new.mirror_topic_name, new.destination_cluster);
         Ok(match new.mirror_status {
-            MirrorStatus::Active | MirrorStatus::Paused => Self::Done(with_transition_errors(
-                format!("is now the source, and its mirror {name} is {}", new.mirror_status),
-                &new,
+            MirrorStatus::Active | MirrorStatus::Paused => Self::Done(TopicLine::new(
+                topic,
+                with_transition_errors(
+                    format!("is now the source, and its mirror {name} is {}", new.mirror_status),
+                    &new,
+                ),
             )),
             MirrorStatus::Failed => {
                 let why = new.mirror_topic_error_message.unwrap_or_default();
-                Self::Failed(format!("'{topic}' is STOPPED, but its new mirror {name} is FAILED: {why}"))
+                Self::Failed(format!("the topic is STOPPED, but its new mirror {name} is FAILED: {why}"))
             }
             _ => Self::Waiting(format!(
                 "{name} to become its mirror: {}",
@@ -154,12 +190,4 @@ impl StopProgress {
             )),
         })
     }
-}
-
-fn timeout_failure(goal: &str, waiting: &BTreeMap<String, String>, limit: Duration) -> Failure {
-    let named: Vec<String> = waiting.iter().map(|(topic, what)| format!("'{topic}' ({what})")).collect();
-    Failure::new(format!(
-        "not {goal} within {limit:?}: {}. The operation continues in the background",
-        named.join(", ")
-    ))
 }
