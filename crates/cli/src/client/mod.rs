@@ -34,6 +34,9 @@ use super::output;
 /// The default address of a node's API.
 pub const URL_DEFAULT: &str = "http://127.0.0.1:7780";
 
+/// The number of requests that a command may have in flight. A node opens connections to brokers for each of them.
+pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 32;
+
 /// A node that does not accept the connection within this time counts as unreachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than a node waits for Kafka clusters or for a Raft leader, so that the CLI receives the node's own
@@ -102,6 +105,8 @@ impl Client {
         let mut config = Agent::config_builder()
             .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_global(Some(limit))
+            .max_idle_connections(CONCURRENT_REQUESTS_MAX)
+            .max_idle_connections_per_host(CONCURRENT_REQUESTS_MAX)
             .http_status_as_error(false)
             // Always connect to the node directly, and ignore proxy settings in the environment.
             .proxy(None)

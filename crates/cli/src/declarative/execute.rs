@@ -1,6 +1,4 @@
-//! Sends the steps of a plan to the API.
-
-use std::collections::BTreeSet;
+//! Sends one step of a plan to the API.
 
 use api_model::{
     AlterConfigs, ConfigChange, ConfigEntry, ConfigOperation, CreateCluster, CreateLink, CreateMirror,
@@ -12,40 +10,6 @@ use super::step::{Change, Object, Step, Verb};
 use crate::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction, MirrorDeletion};
 use crate::failure::Failure;
 use crate::{output, protection};
-
-#[derive(Debug, PartialEq, Eq)]
-pub enum Outcome {
-    Done,
-    /// The step depends on a step that was not applied.
-    Skipped,
-    Failed(String),
-}
-
-/// Applies the steps in order, or only validates them. A failure skips the steps that depend on the failed one, and
-/// every step that deletes something.
-pub fn run(steps: &[Step], dry_run: bool, send: impl Fn(&Step) -> Result<(), Failure>) -> Vec<Outcome> {
-    let (mut unapplied, mut has_failed, mut is_unreachable) = (BTreeSet::new(), false, false);
-    let mut outcomes = Vec::new();
-    for step in steps {
-        let is_held = has_failed && !dry_run && step.risk.is_some() && !step.verb.is_stop();
-        let outcome =
-            match is_unreachable || is_held || step.needs.iter().any(|need| unapplied.contains(need)) {
-                true => Outcome::Skipped,
-                false => send(step).map_or_else(
-                    |failure| {
-                        (has_failed, is_unreachable) = (true, failure.reached_no_node);
-                        Outcome::Failed(failure.message)
-                    },
-                    |()| Outcome::Done,
-                ),
-            };
-        if dry_run || !matches!(outcome, Outcome::Done) {
-            unapplied.insert(step.object.clone());
-        }
-        outcomes.push(outcome);
-    }
-    outcomes
-}
 
 pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
     let options = ChangeOptions { dry_run, no_validate: false };

@@ -23,7 +23,14 @@ pub fn read(client: &Client) -> Result<State, Failure> {
             .filter(|row| row.source != ConfigSource::DefaultConfig && row.name != SOURCE_CLUSTER);
         let configs = configs.map(|row| (row.name, row.value)).collect();
         let cluster_ids = Some((row.source_cluster_id, row.destination_cluster_id));
-        let mut link = Link { source: row.source_cluster, cluster_ids, configs, ..Link::default() };
+        let mut link = Link {
+            source: row.source_cluster,
+            cluster_ids,
+            configs,
+            auto_create_ended: row.auto_create_ended,
+            back_link: row.operation.and_then(|operation| operation.back_link),
+            ..Link::default()
+        };
         for row in client.mirrors(&name, None)?.body {
             link.mirrors.insert(row.mirror_topic_name.clone(), mirror(row));
         }

@@ -1,7 +1,7 @@
 //! `lockstep apply` and `lockstep export`: clusters, links and mirrors as a YAML file.
 //!
 //! `wanted` reads the files and `fleet` reads the API, both into the `model`. `plan` compares the two and returns
-//! `step`s, which `execute` sends.
+//! `step`s, which `schedule` hands to `execute`.
 
 mod execute;
 pub mod file;
@@ -10,6 +10,8 @@ mod model;
 mod plan;
 #[cfg(test)]
 mod recorded;
+mod reversal;
+mod schedule;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -20,10 +22,10 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::json;
 
-use self::execute::Outcome;
 use self::file::Document;
 use self::model::State;
 use self::plan::Plan;
+use self::schedule::Outcome;
 use self::step::Step;
 use super::Remote;
 use super::failure::Failure;
@@ -81,7 +83,7 @@ impl ApplyCommand {
             )?;
         }
         let (mut rows, mut errors, mut skipped) = (Vec::new(), Vec::new(), 0);
-        let outcomes = execute::run(&steps, self.dry_run, |step| execute::send(&client, step, self.dry_run));
+        let outcomes = schedule::run(&steps, self.dry_run, |step| execute::send(&client, step, self.dry_run));
         let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
         for (step, outcome) in steps.iter().zip(outcomes) {
             let (result, error) = match outcome {

@@ -27,6 +27,10 @@ pub struct Link {
     pub source: Option<String>,
     /// The Kafka cluster ids of the source and the destination. Only a link of the fleet has them.
     pub cluster_ids: Option<(String, String)>,
+    /// True if a failover or promotion of the whole link has ended the creation of mirrors.
+    pub auto_create_ended: bool,
+    /// The reverse link of the link's latest operation.
+    pub back_link: Option<String>,
     pub configs: Configs,
     /// The mirrors, by the name of the mirror topic.
     pub mirrors: BTreeMap<String, Mirror>,

@@ -1,6 +1,6 @@
 //! Decides which steps bring the fleet to the state of a file. The functions are pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use settings::link_keys::{self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, TOPIC_PREFIX};
 use settings::secrets::{HIDDEN, redact};
@@ -8,8 +8,10 @@ use settings::validate::{SOURCE_CLUSTER, is_bidirectional};
 
 use super::file::{MirrorState, written};
 use super::model::{Configs, Link, Mirror, State, UNSET};
+use super::reversal;
 use super::step::{Change, Object, Step, Verb};
 use crate::client::LinkName;
+use crate::mirror::stop::abbreviated_list;
 
 /// The names under which a mirror's step holds the fields that are no configs.
 pub const SOURCE_TOPIC: &str = "topic";
@@ -63,10 +65,7 @@ impl Plan {
             let current = fleet.links.get(name);
             let postponed =
                 plan.link((name, link), current, creates_both_halves((name, link), wanted, fleet));
-            for (topic, mirror) in &link.mirrors {
-                let current = current.and_then(|link| link.mirrors.get(topic));
-                plan.mirror((name, link), (topic, mirror), current, fleet);
-            }
+            plan.mirrors((name, link), fleet);
             if let Some(change) = postponed {
                 plan.push(Verb::Update, Object::Link(name.clone()), vec![change], link_needs(name, link));
             }
@@ -118,6 +117,15 @@ impl Plan {
         let mut changes = self.changes(&object, &link.configs, before);
         // A file that does not mention the pause must not end an operator's pause.
         changes.retain(|change| change.name != PAUSED.name || change.to.is_some());
+        if current.is_some_and(|link| link.auto_create_ended)
+            && AUTO_CREATE_ENABLE.is_enabled(&link.configs)
+            && !AUTO_CREATE_ENABLE.is_enabled(before)
+        {
+            changes.retain(|change| change.name != AUTO_CREATE_ENABLE.name);
+            self.notes.push(format!(
+                "{name}: {AUTO_CREATE_ENABLE} stays false; only 'lockstep link update' restarts it"
+            ));
+        }
         if let Some(current) = current {
             let mut fixed: Vec<&str> =
                 changes.iter().filter(|c| changes_fixed_key(c)).map(|c| &*c.name).collect();
@@ -146,12 +154,37 @@ impl Plan {
         postponed
     }
 
+    fn mirrors(&mut self, (name, link): (&LinkName, &Link), fleet: &State) {
+        let current = fleet.links.get(name);
+        let has_ended = current.is_some_and(|link| link.auto_create_ended);
+        let reversed = reversal::reversed_topics(fleet, (name, link));
+        let mut withheld = Vec::new();
+        for (topic, mirror) in &link.mirrors {
+            match current.and_then(|link| link.mirrors.get(topic)) {
+                None if has_ended => withheld.extend((!mirror.has_ended()).then(|| topic.clone())),
+                // The link's note stands for all of its stopped mirrors.
+                Some(found) if has_ended && found.has_ended() && !mirror.has_ended() => {}
+                found => self.mirror((name, link), (topic, mirror), found, reversed.contains(topic.as_str())),
+            }
+        }
+        if has_ended {
+            self.notes.push(format!(
+                "{name}: has been failed over or promoted, so apply creates and restarts none of its mirrors; see \
+                 'lockstep link describe'"
+            ));
+        }
+        if !withheld.is_empty() {
+            self.notes
+                .push(format!("{name}: these mirrors are not created: {}", abbreviated_list(&withheld)));
+        }
+    }
+
     fn mirror(
         &mut self,
         (name, link): (&LinkName, &Link),
         (topic, mirror): (&String, &Mirror),
         current: Option<&Mirror>,
-        fleet: &State,
+        is_reversed: bool,
     ) {
         use MirrorState::{Active, FailedOver, Paused, Promoted, Stopped};
         let object = Object::Mirror(name.clone(), topic.clone());
@@ -163,7 +196,7 @@ impl Plan {
                 current.state
             }
             None if mirror.state == Some(Stopped) => return,
-            None if is_reversed(fleet, (name, link), topic) => {
+            None if is_reversed => {
                 return self.notes.push(format!(
                     "{object}: is left alone, because the topic is mirrored in the opposite direction"
                 ));
@@ -258,13 +291,24 @@ impl Plan {
     fn unlisted(&mut self, wanted: &State, fleet: &State) {
         let opposites: BTreeSet<LinkName> =
             wanted.links.iter().filter_map(|(name, link)| link.opposite(name)).collect();
+        let forward_links: BTreeMap<&LinkName, (&LinkName, &Link)> = wanted
+            .links
+            .iter()
+            .filter_map(|listed| Some((reversal::back_link(fleet, listed)?, listed)))
+            .collect();
         let mut unlisted = Vec::new();
         for (name, link) in &fleet.links {
             let mut running = link.mirrors.iter().filter(|(_, mirror)| !mirror.has_ended());
             if let Some(listed) = wanted.links.get(name) {
                 let filters = listed.topic_filters();
+                let forward = forward_links.get(name).map(|(_, forward)| (forward, forward.topic_filters()));
                 let extra = running.filter(|(topic, mirror)| {
-                    !listed.mirrors.contains_key(*topic) && !filters.includes(&mirror.source_topic)
+                    let is_failed_back = forward.as_ref().is_some_and(|(forward, filters)| {
+                        forward.mirrors.contains_key(&mirror.source_topic) || filters.includes(topic)
+                    });
+                    !is_failed_back
+                        && !listed.mirrors.contains_key(*topic)
+                        && !filters.includes(&mirror.source_topic)
                 });
                 let risk = "mirroring ends, and the topic is kept";
                 for (topic, mirror) in extra {
@@ -274,6 +318,8 @@ impl Plan {
                         None => unlisted.push((object, Vec::new(), risk)),
                     }
                 }
+            } else if let Some((forward, _)) = forward_links.get(name) {
+                self.notes.push(format!("{name}: is kept, because it is the reverse link of {forward}"));
             } else if !opposites.contains(name) {
                 if let Some((topic, _)) = running.next().filter(|_| self.options.prune) {
                     self.problems.push(format!("{name}: cannot be pruned while '{topic}' is mirrored; stop or delete its mirrors first"));
@@ -289,7 +335,8 @@ impl Plan {
             let uses = |(name, link): &(&LinkName, &Link)| {
                 name.destination == *cluster || link.source.as_ref() == Some(cluster)
             };
-            if !wanted.links.iter().any(|entry| uses(&entry)) {
+            let back_links = fleet.links.iter().filter(|(name, _)| forward_links.contains_key(name));
+            if !wanted.links.iter().chain(back_links).any(|entry| uses(&entry)) {
                 let users = fleet.links.iter().filter(uses).map(|(name, _)| Object::Link(name.clone()));
                 unlisted.push((
                     Object::Cluster(cluster.clone()),
@@ -335,21 +382,5 @@ fn changes_fixed_key(change: &Change) -> bool {
         let [from, to] =
             [&change.from, &change.to].map(|value| value.clone().or(key.default_text()).unwrap_or_default());
         key.name == TOPIC_PREFIX.name || !from.eq_ignore_ascii_case(&to)
-    })
-}
-
-/// Returns true if a link in the opposite direction has `topic` as a source topic, as it does after a failback.
-fn is_reversed(fleet: &State, (name, link): (&LinkName, &Link), topic: &str) -> bool {
-    let ids = fleet.links.get(name).and_then(|link| link.cluster_ids.clone());
-    let opposite_ids = ids.map(|(source, destination)| (destination, source));
-    fleet.links.iter().any(|(other_name, other)| {
-        let is_opposite = match opposite_ids {
-            Some(_) => other.cluster_ids == opposite_ids,
-            None => {
-                link.source.as_ref() == Some(&other_name.destination)
-                    && other.source.as_ref() == Some(&name.destination)
-            }
-        };
-        is_opposite && other.mirrors.values().any(|mirror| mirror.source_topic == topic)
     })
 }

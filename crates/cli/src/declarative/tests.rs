@@ -1,14 +1,17 @@
 //! Tests of the planner, from the text of a file to the diff.
 
+use std::sync::{Barrier, Mutex};
+
 use settings::secrets::HIDDEN;
 
-use super::execute::{self, Outcome};
 use super::file::{Document, parse_yaml};
 use super::fleet::export;
 use super::model::State;
 use super::plan::{Options, Plan};
+use super::schedule::{self, Outcome};
 use super::step::Step;
 use super::wanted::Reader;
+use crate::client::{CONCURRENT_REQUESTS_MAX, LinkName};
 use crate::failure::Failure;
 
 const FILE: &str = "
@@ -189,7 +192,10 @@ fn a_failure_holds_back_deletions_but_not_other_failovers() {
         _ => Ok(()),
     };
     let failed = || Outcome::Failed("no".into());
-    assert_eq!(execute::run(&plan.steps, false, send), [failed(), failed(), Outcome::Done, Outcome::Skipped]);
+    assert_eq!(
+        schedule::run(&plan.steps, false, send),
+        [failed(), failed(), Outcome::Done, Outcome::Skipped]
+    );
 }
 
 #[test]
@@ -224,4 +230,46 @@ fn a_mirror_with_an_unknown_status_is_neither_paused_nor_pruned() {
         assert!(plan.steps.iter().all(|step| !step.to_string().contains("'orders'")), "{entry}");
         assert!(plan.notes.iter().any(|note| note.contains("does not know its status ARCHIVED")), "{entry}");
     }
+}
+
+#[test]
+fn mirrors_are_created_concurrently_between_the_steps_of_their_link() {
+    let more: String =
+        (0..CONCURRENT_REQUESTS_MAX).map(|n| format!("  - {{topic: t{n}, state: paused}}\n")).collect();
+    let plan = Plan::new(&state(&(FILE.to_owned() + &more)), &State::default(), PRUNE);
+    let (all_in_flight, sent) = (Barrier::new(CONCURRENT_REQUESTS_MAX), Mutex::new(Vec::new()));
+    let outcomes = schedule::run(&plan.steps, false, |step| {
+        let name = step.to_string();
+        if name.starts_with("create mirror 't") {
+            all_in_flight.wait();
+        }
+        sent.lock().expect("no panic").push(name.clone());
+        if name.contains("'t1'") { Err(Failure::new("no")) } else { Ok(()) }
+    });
+    let undone = plan.steps.iter().zip(outcomes).filter(|(_, outcome)| *outcome != Outcome::Done);
+    let undone: Vec<_> = undone.map(|(step, outcome)| (step.to_string().contains("'t1'"), outcome)).collect();
+    assert_eq!(undone, [(true, Outcome::Failed("no".into())), (true, Outcome::Skipped)]);
+    let sent = sent.into_inner().expect("no panic");
+    assert!(sent[3].contains("'orders'") && sent[sent.len() - 1].starts_with("update link"), "{sent:?}");
+}
+
+#[test]
+fn a_link_that_has_failed_over_gets_no_mirror_and_no_auto_create() {
+    let mut fleet = fleet("");
+    let link = fleet.links.get_mut(&LinkName::new("l", "west")).expect("link");
+    link.auto_create_ended = true;
+    link.configs.remove("auto.create.mirror.topics.enable");
+    assert_eq!(steps(FILE, &fleet, PRUNE), Ok(vec![]));
+    let notes = Plan::new(&state(FILE), &fleet, PRUNE).notes;
+    assert!(notes.iter().any(|note| note.ends_with("are not created: orders")), "{notes:?}");
+}
+
+#[test]
+fn prune_keeps_the_reverse_link_and_the_mirrors_of_a_failback() {
+    let back = |mirrors| format!("- {{name: back, source: west, destination: east, mirrors: [{mirrors}]}}\n");
+    let mut fleet = state(&(FILE.replace("- orders", "") + &back("orders, a.new, other")));
+    fleet.links.get_mut(&LinkName::new("l", "west")).expect("link").back_link = Some("back".into());
+    assert_eq!(steps(FILE, &fleet, PRUNE), Ok(vec![]));
+    let listed = steps(&(FILE.to_owned() + &back("")), &fleet, PRUNE).expect("a plan");
+    assert_eq!(listed, ["delete mirror 'other' of link 'back' on 'east'"]);
 }
