@@ -26,6 +26,7 @@ pub struct Load {
     running: AtomicUsize,
     /// The log end offset of each partition after its last acknowledged batch.
     ends: Vec<AtomicI64>,
+    acknowledged: AtomicI64,
     last_error: Mutex<Option<String>>,
 }
 
@@ -35,6 +36,7 @@ impl Load {
             stopping: AtomicBool::new(false),
             running: AtomicUsize::new(0),
             ends: (0..partitions).map(|_| AtomicI64::new(0)).collect(),
+            acknowledged: AtomicI64::new(0),
             last_error: Mutex::default(),
         }
     }
@@ -45,6 +47,11 @@ impl Load {
 
     pub fn ends(&self) -> Vec<i64> {
         self.ends.iter().map(|end| end.load(Ordering::Relaxed)).collect()
+    }
+
+    /// Returns the number of acknowledged records.
+    pub fn records(&self) -> i64 {
+        self.acknowledged.load(Ordering::Relaxed)
     }
 
     /// Fails if a partition received no records, because comparing an empty partition verifies nothing.
@@ -97,6 +104,7 @@ impl Load {
             }
             records_due -= f64::from(count);
             let base = partition.produce(orders(count, &mut random)?).await?;
+            self.acknowledged.fetch_add(count.into(), Ordering::Relaxed);
             self.ends[index as usize].store(base + i64::from(count), Ordering::Relaxed);
         }
         Ok(())

@@ -2,7 +2,7 @@
 //!
 //! The demo starts two in-memory Kafka clusters and three nodes as child processes. It mirrors a topic under
 //! load, and kills and restarts one node. A client that shares no code with the product reads both clusters
-//! and compares them record by record. Finally, the demo promotes the mirror.
+//! and compares them record by record. Finally, the demo promotes the mirror, or fails it over and back.
 //!
 //! None of this code runs in a node.
 
@@ -12,6 +12,7 @@ mod kafka_client;
 mod load;
 mod nodes;
 mod operator;
+mod round_trip;
 mod scenario;
 mod screen;
 mod verifier;
@@ -73,6 +74,9 @@ pub struct DemoCommand {
     #[arg(long, default_value_t = 2_000, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=RECORDS_PER_SECOND_MAX))]
     records_per_second: u32,
+    /// End with a disaster instead of a promotion: lose east, fail over, fail back and return to east
+    #[arg(long)]
+    failover: bool,
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -91,6 +95,9 @@ impl DemoCommand {
     /// # Errors
     /// Fails if the demo cannot start or the verification fails.
     pub fn run(self) -> Result<ExitCode, Failure> {
+        if self.failover {
+            round_trip::check_size(self.lasts, self.records_per_second)?;
+        }
         let runtime = tokio::runtime::Runtime::new()
             .map_err(|error| Failure::new(format!("cannot start the async runtime: {error}")))?;
         let done = runtime.block_on(self.run_until_interrupted());
@@ -113,7 +120,7 @@ impl DemoCommand {
             _ = interrupts.recv() => None,
             _ = terminations.recv() => None,
             _ = hangups.recv() => None,
-            done = demo.run(self.lasts, self.records_per_second) => Some(done),
+            done = demo.run(&self) => Some(done),
         };
         demo.nodes.stop().await;
         match done {
@@ -140,33 +147,47 @@ impl Demo {
         Self { clusters, nodes, operator, screen: Screen::new() }
     }
 
-    async fn run(&mut self, lasts: Duration, records_per_second: u32) -> Result<ExitCode, Failure> {
+    async fn run(&mut self, command: &DemoCommand) -> Result<ExitCode, Failure> {
+        let DemoCommand { lasts, records_per_second, failover, .. } = *command;
         self.screen.print_message(&self.introduction());
         self.nodes.start_all().await?;
         let formed = self.operator.wait_for_voters().await;
         formed.map_err(|failure| failure.hint(self.nodes.keep_logs()))?;
-        self.operator.link(&self.clusters).await?;
-        let load = Arc::new(Load::new(PARTITIONS));
-        let verifier = Arc::new(Verifier::new(PARTITIONS));
+        self.operator.link(&self.clusters, failover).await?;
         let mut tasks = JoinSet::new();
-        for partition in 0..PARTITIONS {
-            let rate = f64::from(records_per_second) / f64::from(PARTITIONS);
-            tasks.spawn(load.clone().run(self.clusters.east.bootstrap.clone(), partition, rate));
-            let (east, west) = (self.clusters.east.bootstrap.clone(), self.clusters.west.bootstrap.clone());
-            tasks.spawn(verifier.clone().run(east, west, partition));
-        }
+        let load = Self::start_load(&mut tasks, &self.clusters.east.bootstrap, records_per_second);
+        let verifier = self.start_verifier(&mut tasks, Verifier::new(PARTITIONS));
         self.watch(lasts, &load, &verifier).await?;
         load.stop();
         let equal = self.catch_up(&load, &verifier).await;
         tasks.abort_all();
         self.screen.finish();
         let verified = match equal {
-            Ok(()) => self.promote(&load.ends()).await,
+            Ok(()) if failover => self.round_trip(verifier.records(), records_per_second).await,
+            Ok(()) => self.promote(&load.ends()).await.map(|()| verifier.summary(&load.ends())),
             Err(why) => Err(Failure::new(why)),
         };
-        verified.map_err(|failure| failure.hint(self.nodes.keep_logs()))?;
-        self.screen.show(&verifier.summary(&load.ends()))?;
+        let summary = verified.map_err(|failure| failure.hint(self.nodes.keep_logs()))?;
+        self.screen.show(&summary)?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Starts a producer for each partition.
+    fn start_load(tasks: &mut JoinSet<()>, bootstrap: &str, records_per_second: u32) -> Arc<Load> {
+        let load = Arc::new(Load::new(PARTITIONS));
+        let rate = f64::from(records_per_second) / f64::from(PARTITIONS);
+        for partition in 0..PARTITIONS {
+            tasks.spawn(load.clone().run(bootstrap.to_owned(), partition, rate));
+        }
+        load
+    }
+
+    fn start_verifier(&self, tasks: &mut JoinSet<()>, verifier: Verifier) -> Arc<Verifier> {
+        let (verifier, Clusters { east, west }) = (Arc::new(verifier), &self.clusters);
+        for partition in 0..PARTITIONS {
+            tasks.spawn(verifier.clone().run(east.bootstrap.clone(), west.bootstrap.clone(), partition));
+        }
+        verifier
     }
 
     /// Promotes the mirror, and checks that its end offsets equal those of the produced records.

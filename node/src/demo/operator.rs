@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use api_model::states::{MirrorStatus, RaftRole};
-use api_model::{AlterMirrorRow, ConfigEntry, CreateCluster, CreateLink, CreateMirror, MirrorRow, NodeRow};
+use api_model::{
+    AlterMirrorRow, ConfigEntry, CreateCluster, CreateLink, CreateMirror, LinkOperationRow, MirrorRow,
+    NodeRow, OperationState, Selection,
+};
 use cli::Failure;
-use cli::client::{ChangeOptions, Client, LinkName, MirrorAction};
+use cli::client::{ChangeOptions, Client, LinkName, LinkOperation, MirrorAction};
 use tokio::time::Instant;
 
 use super::clusters::Clusters;
@@ -19,6 +22,8 @@ const FLEET_MAX: Duration = Duration::from_secs(60);
 
 /// The time limit of the promotion. It includes the ten seconds for which the source must be idle.
 const PROMOTE_MAX: Duration = Duration::from_secs(60);
+/// The time limit of an operation on the whole link, which may include a promotion and a reversal.
+const OPERATION_MAX: Duration = Duration::from_secs(120);
 
 /// The mirror topic as the API reports it, or `None` if no node responds.
 pub type Mirror = Option<MirrorRow>;
@@ -52,8 +57,8 @@ impl Operator {
         }
     }
 
-    /// Registers both clusters, and creates the link and the mirror topic.
-    pub async fn link(&self, clusters: &Clusters) -> Result<(), Failure> {
+    /// Registers both clusters, and creates the link and the mirror topic. With `all`, auto-create does the last.
+    pub async fn link(&self, clusters: &Clusters, all: bool) -> Result<(), Failure> {
         let (east, west) = (clusters.east.bootstrap.clone(), clusters.west.bootstrap.clone());
         let client = Client::new(&self.urls);
         call(move || {
@@ -64,15 +69,43 @@ impl Operator {
             }
             let link = CreateLink {
                 source_cluster_id: None,
-                selection: None,
+                selection: all.then(|| Selection { all, ..Selection::default() }),
                 configs: vec![entry("source.cluster", "east")],
             };
             client.create_link(&link_name(), &link, false, ChangeOptions::default())?;
             let mirror = CreateMirror { source_topic_name: TOPIC.into(), ..CreateMirror::default() };
-            client.create_mirror(&link_name(), &mirror)
+            if all { Ok(()) } else { client.create_mirror(&link_name(), &mirror).map(drop) }
         })
         .await
-        .map(drop)
+    }
+
+    /// Runs an operation on a whole link to its end. A refused request is repeated, because the nodes need a moment to
+    /// notice a cluster that has returned.
+    pub async fn operate(
+        &self,
+        link: LinkName,
+        operation: LinkOperation,
+    ) -> Result<LinkOperationRow, Failure> {
+        let deadline = Instant::now() + OPERATION_MAX;
+        let (mut has_started, mut why) = (false, String::new());
+        while Instant::now() < deadline {
+            let (client, link, operation) = (Client::new(&self.urls), link.clone(), operation.clone());
+            let request = move || match has_started {
+                true => client.operation(&link),
+                false => client.start_operation(&link, &operation).map(Some),
+            };
+            match call(request).await.map(|row| row.map(|row| row.body)) {
+                Ok(Some(row)) => match row.operation.state {
+                    OperationState::Done => return Ok(row),
+                    OperationState::Running => (has_started, why) = (true, row.total),
+                    _ => return Err(Failure::new(row.total)),
+                },
+                Ok(None) => {}
+                Err(failure) => why = failure.message,
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Err(Failure::new(format!("the operation on {link} did not finish within {OPERATION_MAX:?}: {why}")))
     }
 
     /// Promotes the mirror and waits until it is STOPPED.
@@ -134,7 +167,7 @@ impl Operator {
     }
 }
 
-fn link_name() -> LinkName {
+pub fn link_name() -> LinkName {
     LinkName::new("east-west", "west")
 }
 

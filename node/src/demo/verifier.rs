@@ -19,6 +19,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// The shared progress of the verification tasks.
 pub struct Verifier {
     partitions: Vec<PartitionProgress>,
+    records: AtomicI64,
+    accepts_markers: bool,
     difference: Mutex<Option<String>>,
     last_error: Mutex<Option<String>>,
 }
@@ -35,12 +37,24 @@ impl Verifier {
     pub fn new(partitions: i32) -> Self {
         Self {
             partitions: (0..partitions).map(|_| PartitionProgress::default()).collect(),
+            records: AtomicI64::new(0),
+            accepts_markers: false,
             difference: Mutex::default(),
             last_error: Mutex::default(),
         }
     }
 
-    /// Returns the number of verified records in each partition.
+    /// Accepts an offset that has no record in either cluster, because a failover may write a fence marker. The caller
+    /// must then check the number of [`records`](Self::records).
+    pub fn accepting_markers(self) -> Self {
+        Self { accepts_markers: true, ..self }
+    }
+
+    pub fn records(&self) -> i64 {
+        self.records.load(Ordering::Relaxed)
+    }
+
+    /// Returns the offset after the last verified record of each partition.
     pub fn ends(&self) -> Vec<i64> {
         self.partitions.iter().map(|partition| partition.end.load(Ordering::Relaxed)).collect()
     }
@@ -89,7 +103,8 @@ impl Verifier {
                 return Ok(());
             }
             for (original, copy) in originals.iter().zip(&copies) {
-                let expected = compared.end.load(Ordering::Relaxed);
+                let expected =
+                    if self.accepts_markers { original.offset } else { compared.end.load(Ordering::Relaxed) };
                 if let Some(difference) = difference(original, copy, expected) {
                     let text = format!("{TOPIC}-{partition}: {difference}");
                     *self.difference.lock() = Some(text);
@@ -97,6 +112,7 @@ impl Verifier {
                 }
                 let mut checksums = compared.checksums.lock();
                 *checksums = (appended(checksums.0, original), appended(checksums.1, copy));
+                self.records.fetch_add(1, Ordering::Relaxed);
                 compared.end.store(expected + 1, Ordering::Relaxed);
             }
             *self.last_error.lock() = None;
@@ -105,7 +121,7 @@ impl Verifier {
 
     /// Formats the final verification summary.
     pub fn summary(&self, ends: &[i64]) -> String {
-        let records: i64 = ends.iter().sum();
+        let records = self.records();
         let rows = (0..).zip(&self.partitions).zip(ends).map(|((index, partition), end): ((i32, _), _)| {
             let (east, west) = *partition.checksums.lock();
             vec![

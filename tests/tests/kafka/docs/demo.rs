@@ -133,6 +133,22 @@ fn demo_survives_a_node_loss_and_verifies_every_record() {
     });
 }
 
+#[test]
+fn demo_fails_over_returns_and_verifies_every_record() {
+    Scenario::run("demo-failover", |scenario| {
+        let mut demo =
+            Demo::start(scenario, "demo", &["--failover", "--for", "9s", "--records-per-second", "600"])?;
+        let status = demo.process.wait(2 * ENDS_WITHIN)?;
+        let text = demo.text();
+        ensure!(status.success(), "{status}: {text}");
+        let steps = ["STOPPED: orders", "RESTORED: orders", "REVERSED: orders", "records verified:"];
+        let positions = steps.map(|step| text.find(step));
+        ensure!(positions[0].is_some() && positions.is_sorted(), "{text}");
+        check_rows(&text)?;
+        demo.check_nothing_left()
+    });
+}
+
 /// Checks that exactly the killed node's partitions move, that all recover in time, and that the restarted node gets
 /// some back.
 fn check_loss(text: &str) -> Result<()> {
@@ -240,6 +256,7 @@ fn wrong_flags_and_busy_ports_are_named() {
             (["--for", "1s"], "between 5s and 24h"),
             (["--for", "soon"], "such as 30s"),
             (["--records-per-second", "0"], "--records-per-second"),
+            (["--failover", "--for=1h"], "shorten --for"),
             (["--port", "65525"], "--port"),
         ];
         for (arguments, words) in wrong {
