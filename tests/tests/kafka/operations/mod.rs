@@ -3,3 +3,4 @@
 pub(crate) mod embedded;
 mod monitoring;
 mod terminal;
+mod whole_link;
