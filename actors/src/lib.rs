@@ -12,7 +12,7 @@
 //!    ├─ node tasks                   catalog watch, partition release, lag recorder
 //!    ├─ governors                    one for each destination cluster
 //!    └─ LinkSupervisor               one for each link; owns LinkClusters, Pipeline and SyncLocks
-//!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create
+//!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create, link operations
 //!       ├─ topic jobs                set-up, adding partitions, catch-up, fence
 //!       └─ PartitionMirror           one for each partition that this node owns
 //! ```

@@ -4,6 +4,7 @@
 pub(crate) mod add_partitions;
 pub mod auto_create;
 pub(crate) mod create;
+pub mod link_operation;
 pub mod preflight;
 pub mod start_offset;
 pub(crate) mod stop;

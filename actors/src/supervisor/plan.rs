@@ -209,6 +209,7 @@ mod tests {
             configs: Default::default(),
             mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
             has_used_filler_records: false,
+            operations: Default::default(),
             risks: Default::default(),
         }
     }

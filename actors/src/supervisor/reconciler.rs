@@ -20,6 +20,7 @@ use crate::supervisor::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeCo
 use crate::supervisor::plan::{self, LeavingPartitions, RunningEpochs};
 use crate::support::supervision::{Backoff, TaskLabel, TaskSpec, Tasks, describe_failure, named};
 use crate::sync;
+use crate::sync::acls::write_block;
 
 pub enum ReconcilerMessage {
     /// The applied catalog has changed.
@@ -328,6 +329,8 @@ impl ReconcilerState {
 fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
     let owners = || link.mirrors.values().flat_map(|m| &m.partitions).filter_map(|p| p.assignment.as_ref());
     catalog.nodes.get(&node).is_some_and(|node| node.state == NodeState::Active)
+// The Raft leader runs these, also while it is drained.
+|| link.running_operation().is_some() || write_block::has_unsettled(catalog, link)
         || owners().any(|a| a.node == node)
         || sync::link_task_owner(catalog, link) == Some(node)
         || plan::receives(catalog, link, node)

@@ -51,6 +51,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         configs: BTreeMap::new(),
         mirrors: topics.iter().map(|topic| (topic.0.into(), Arc::new(mirror(topic)))).collect(),
         has_used_filler_records: false,
+        operations: Default::default(),
         risks: Default::default(),
     }
 }

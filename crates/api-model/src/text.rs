@@ -31,11 +31,16 @@ pub fn quote(text: &str) -> String {
 }
 
 /// Returns text such as `groups 'a', 'b' and 7 more`, with at most `named_max` names.
-pub fn groups(mut groups: impl Iterator<Item = impl Display>, named_max: usize) -> String {
-    let named: Vec<String> = groups.by_ref().take(named_max).map(|group| format!("'{group}'")).collect();
-    let noun = if named.len() == 1 { "group" } else { "groups" };
-    match groups.count() {
-        0 => format!("{noun} {}", named.join(", ")),
-        more => format!("{noun} {} and {more} more", named.join(", ")),
+pub fn groups(groups: impl Iterator<Item = impl Display>, named_max: usize) -> String {
+    named("group", groups, named_max)
+}
+
+/// Works like [`groups`] for any noun.
+pub fn named(noun: &str, mut names: impl Iterator<Item = impl Display>, named_max: usize) -> String {
+    let named: Vec<String> = names.by_ref().take(named_max).map(|name| format!("'{name}'")).collect();
+    let plural = if named.len() == 1 { "" } else { "s" };
+    match names.count() {
+        0 => format!("{noun}{plural} {}", named.join(", ")),
+        more => format!("{noun}{plural} {} and {more} more", named.join(", ")),
     }
 }

@@ -97,6 +97,11 @@ pub enum Change {
         link: LinkName,
         topic: Arc<str>,
     },
+    /// An operator has started or cancelled an operation on a whole link.
+    OperationRequested {
+        link: LinkName,
+        description: Arc<str>,
+    },
 }
 
 impl Change {

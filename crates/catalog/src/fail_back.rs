@@ -61,7 +61,7 @@ impl Stop {
 
     /// Describes how the source's log end offsets differ from those at which mirroring ended. Returns `None`
     /// if they match.
-    pub(crate) fn difference(&self, source_ends: &[i64]) -> Option<String> {
+    pub fn difference(&self, source_ends: &[i64]) -> Option<String> {
         if source_ends.len() != self.ends.len() {
             let (current, mirrored_count) = (source_ends.len(), self.ends.len());
             return Some(format!("it has {current} partitions, and {mirrored_count} were mirrored"));

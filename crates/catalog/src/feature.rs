@@ -59,6 +59,8 @@ pub enum Feature {
     AclExactName,
     /// A link still knows the ACLs that it wrote for a stopped and deleted mirror.
     AclOwnershipKept,
+    /// A whole link can be failed over, promoted and failed back.
+    LinkOperations,
     /// Every node can sync offsets back, and knows the policy that keeps the destination's offsets.
     OffsetSyncOptions,
     /// Stored plain text is replaced. The change restarts links, so it waits for the end of an upgrade.
@@ -100,6 +102,7 @@ impl Feature {
             | Self::Writers => 18,
             Self::AclExactName
             | Self::AclOwnershipKept
+            | Self::LinkOperations
             | Self::OffsetSyncOptions
             | Self::PlainSecretsReplaced
             | Self::PrefixFillKey

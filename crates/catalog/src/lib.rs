@@ -17,6 +17,7 @@
 //! - [`risks`]: what tasks have observed that weakens a link's protection.
 //! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
+//! - [`link_operation`] and [`write_blocks`]: operations on a whole link, and the ACLs of a cut-over.
 //! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
@@ -43,6 +44,7 @@ pub mod fill;
 pub mod fillers;
 pub mod fleet;
 mod invariants;
+pub mod link_operation;
 pub mod model;
 pub mod placement;
 pub mod positions;
@@ -54,6 +56,7 @@ pub mod secret_keys;
 pub mod stop;
 pub mod topic_checks;
 pub mod voters;
+pub mod write_blocks;
 pub mod writers;
 
 pub use capabilities::{Capabilities, Capability};

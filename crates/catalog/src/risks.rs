@@ -80,6 +80,8 @@ pub enum RiskKind {
     RefusedConfig,
     /// A stop has reported a problem. It is recorded only if more may be missing than the log ends show.
     StopProblem,
+    /// Producers or groups still use the source topics of stopped mirrors.
+    ActiveAtSource,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

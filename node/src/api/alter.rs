@@ -127,6 +127,7 @@ mod tests {
             configs: bootstrap.into_iter().chain([wait]).collect(),
             mirrors: BTreeMap::new(),
             has_used_filler_records: false,
+            operations: Default::default(),
             risks: Default::default(),
         }
     }

@@ -43,7 +43,7 @@ pub async fn reverse(
     api.caller.require_source(catalog, link)?;
     let topics = select_topics(link, selection, false)?;
     let mut rows = TopicResults::new(api, catalog, link, validate_only, topics.len());
-    let options = FailbackOptions { mode: FailbackMode::Reverse, compare_logs: false };
+    let options = FailbackOptions { mode: FailbackMode::Reverse, compare_logs: false, allows_writers: false };
     let mut warnings = PlanWarnings::default();
     for (topic, plan) in plan_fail_back(api, catalog, link, topics, back_link, options).await {
         let new_mirror = plan

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_model::{LinkRow, Resource};
+use catalog::write_blocks::BlockState;
 use catalog::{Action, Catalog, Command, CommandError, Link, LinkId, MirrorStatus, MirrorTopic};
 use consensus::SubmitError;
 use tokio::time::{Instant, timeout_at};
@@ -47,7 +48,7 @@ pub async fn delete(
     if unstopped_mirrors(link).next().is_some() {
         check_destination(api, &applied.catalog, link, options.abandon).await?;
     }
-    match options {
+    let mut row = match options {
         DeleteOptions { abandon: true, force: true, .. } => {
             Err(ApiError::invalid("abandon", "excludes force; set one of them"))
         }
@@ -77,7 +78,14 @@ pub async fn delete(
         DeleteOptions { force: true, validate_only: false, .. } => {
             force_delete(api, link, STOP_TIMEOUT).await
         }
+    }?;
+    if let blocked @ 1.. =
+        applied.catalog.count_blocks(link, &[BlockState::Intended, BlockState::Placed, BlockState::Lifting])
+    {
+        row.body.warnings.push(format!("the write block stays on {blocked} source topics; to open them again, remove their DENY WRITE for User:* with \
+             kafka-acls"));
     }
+    Ok(row)
 }
 
 /// Checks that the request fits the destination. A stop needs the destination, so it would never end after a rebuild.

@@ -122,6 +122,7 @@ pub async fn create(
         configs: new.configs.clone(),
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
+        operations: Default::default(),
         risks: Default::default(),
     };
     selection::check_acl_sync(api, &applied.catalog, &mut link, &mut selected, should_probe).await;
@@ -274,7 +275,7 @@ async fn inline_source(
 }
 
 /// Returns a new link id: 16 random bytes in URL-safe base64, which is Kafka's format for ids.
-fn new_link_id(api: &Api) -> LinkId {
+pub(super) fn new_link_id(api: &Api) -> LinkId {
     LinkId(URL_SAFE_NO_PAD.encode(api.entropy.bytes::<16>()).into())
 }
 

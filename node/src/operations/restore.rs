@@ -4,17 +4,18 @@
 //! These divergent records can be exported first.
 
 use actors::lifecycle::preflight::divergent::ExportedRecord;
-use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Overlap};
+use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, FailbackRoute};
 use api_model::{
     AlterMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors,
     TruncatedPartition,
 };
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use catalog::Action;
 use catalog::fail_back::FailbackMode;
+use catalog::{Action, Link};
 
 use super::fail_back::{PlanWarnings, find_sides, plan_fail_back};
+use super::reverse_link;
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::views::mirror_path_by_key;
@@ -47,10 +48,14 @@ pub async fn truncate_and_restore(
     api.caller.require_source(catalog, link)?;
     let topics = select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
     let mut rows = TopicResults::new(api, catalog, link, validate_only, topics.len());
-    let options = FailbackOptions { mode: FailbackMode::Restore, compare_logs: !skip_comparison };
+    let options = FailbackOptions {
+        mode: FailbackMode::Restore,
+        compare_logs: !skip_comparison,
+        allows_writers: false,
+    };
     let mut warnings = PlanWarnings::default();
     for (topic, plan) in plan_fail_back(api, catalog, link, topics, back_link, options).await {
-        let source_partitions = plan.as_ref().ok().map(partitions);
+        let source_partitions = plan.as_ref().ok().map(FailbackPlan::partitions);
         let new_mirror = plan
             .as_ref()
             .ok()
@@ -84,17 +89,6 @@ pub async fn truncate_and_restore(
     Ok(rows.finish())
 }
 
-fn partitions(FailbackPlan { command: requested, overlaps, .. }: &FailbackPlan) -> Vec<DivergentPartition> {
-    let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
-        partition,
-        log_start_offset: overlap.log_start,
-        mirrored_start_offset: overlap.mirrored.start,
-        mirrored_end_offset: overlap.mirrored.end,
-        log_end_offset: *end,
-    };
-    (0..).zip(overlaps.iter().zip(&requested.ends)).map(partition).collect()
-}
-
 /// Reads records from the source topic of a stopped mirror, starting at `offset`.
 pub async fn divergent_records(
     api: &Api,
@@ -108,7 +102,20 @@ pub async fn divergent_records(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     api.caller.require_source(&applied.catalog, link)?;
-    let route = find_sides(&applied.catalog, link, topic, back_link, FailbackMode::Restore)?;
+    let stopped = link.mirrors.get(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
+    let source = reverse_link::writable_source(&applied.catalog, link)?;
+    stopped.stopped()?;
+    // The read needs only the registered source, so an export can precede the creation of the reverse link.
+    let back = &Link {
+        source: Some(link.destination.clone()),
+        destination: source.name.clone(),
+        destination_cluster_id: source.cluster_id.clone(),
+        ..Link::default()
+    };
+    let route = match back_link.filter(|name| applied.catalog.link_on(&source.name, name).is_some()) {
+        Some(_) => find_sides(&applied.catalog, link, topic, back_link, FailbackMode::Restore)?,
+        None => FailbackRoute { link, stopped, back },
+    };
     let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
     let records = found.records.into_iter().map(|record| row(partition, record)).collect();
     Ok(DivergentRecords { records, next_offset: found.next_offset })

@@ -1,5 +1,7 @@
 //! Compares the syncs of a link with those of its reverse link. A failback brings only what the reverse link syncs.
 
+use std::collections::BTreeMap;
+
 use catalog::Link;
 use serde_json::Value;
 use settings::filters::EVERY_GROUP;
@@ -43,9 +45,12 @@ static SYNCS: [LinkSync; 3] = [
 ];
 
 impl LinkSync {
+    fn keys(&self) -> impl Iterator<Item = &'static Key> {
+        [self.enable].into_iter().chain(self.filters).chain(self.settings.iter().copied())
+    }
+
     fn flags(&self, link: &Link) -> String {
-        let keys = [self.enable].into_iter().chain(self.filters).chain(self.settings.iter().copied());
-        keys.filter_map(|key| config_flag(key, link)).collect()
+        self.keys().filter_map(|key| config_flag(key, link)).collect()
     }
 
     /// Returns the entries of the link's filters.
@@ -73,10 +78,32 @@ fn covers(back: &[Value], forward: &[Value]) -> bool {
 }
 
 fn config_flag(key: &Key, link: &Link) -> Option<String> {
+    Some(flag("config", &format!("{}={}", key.name, reverse_value(key, link)?)))
+}
+
+/// Returns the configs of a new reverse link for the whole of `link`.
+pub fn configs(link: &Link) -> BTreeMap<String, String> {
+    let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).flat_map(LinkSync::keys);
+    // The filters of a link with a prefix do not match the names at its destination.
+    let topics = [&AUTO_CREATE_ENABLE, &AUTO_CREATE_FILTERS].into_iter().filter(|_| link.prefix().is_empty());
+    // A number of replicas was chosen for the other cluster.
+    let follows_replicas = REPLICATION_FACTOR
+        .configured(&link.configs)
+        .is_some_and(|value| value.trim().parse::<i16>().is_err());
+    let others = [&TOPIC_CONFIG_SYNC_INCLUDE, &TOPIC_CONFIG_SYNC_MS, &METADATA_MAX_AGE_MS];
+    let keys = syncs.chain(topics).chain(others).chain(follows_replicas.then_some(&REPLICATION_FACTOR));
+    let values = keys.filter_map(|key| Some((key.name, reverse_value(key, link)?)));
+    values
+        .chain([(SOURCE_CLUSTER.name, &*link.destination)])
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .collect()
+}
+
+fn reverse_value<'a>(key: &Key, link: &'a Link) -> Option<&'a str> {
     let value = key.configured(&link.configs)?;
     // On the way back, this mode would delete the former source's own ACLs.
     let deletes_acls = key.name == ACL_SYNC_MODE.name && ACL_SYNC_MODE.keyword(&link.configs) == "mirror";
-    (!deletes_acls).then(|| flag("config", &format!("{}={value}", key.name)))
+    (!deletes_acls).then_some(value)
 }
 
 /// Returns the flags that give a new reverse link the syncs of `link`.
@@ -104,6 +131,13 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
                 "{reverse} may sync fewer {subject} than {forward}, in which case {consequence}; compare their {key}"
             ));
         }
+    }
+    if link.prefix().is_empty()
+        && AUTO_CREATE_ENABLE.is_enabled(&link.configs)
+        && !AUTO_CREATE_ENABLE.is_enabled(&back.configs)
+        && link.operations.has_ended_auto_create
+    {
+        warnings.push(format!("{forward} mirrors new topics and {reverse} does not; select them with 'lockstep link update --topics'"));
     }
     let prefixes = [back, link].map(|link| Link::group_prefix(&link.configs)).concat();
     if !prefixes.is_empty() && OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {

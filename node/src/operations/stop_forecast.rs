@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use actors::clusters::high_watermarks;
 use actors::config::client::client_configs;
 use actors::lifecycle::auto_create::forecast::unseen_topics;
-use actors::supervisor::link::paused_lag;
 use actors::sync::acls::denied_writes;
 use actors::sync::{group_offsets, topic_configs};
 use api_model::states::PartitionState;
@@ -107,7 +107,7 @@ pub async fn observe(
             ));
         }
     }
-    match timeout_at(deadline, paused_lag::high_watermarks(&source, &metadata, idle.iter())).await {
+    match timeout_at(deadline, high_watermarks::of_partitions(&source, &metadata, idle.iter())).await {
         Ok(ends) => observed.source_ends = ends,
         Err(_) => return unanswered(),
     }

@@ -32,9 +32,8 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
         MirrorNotReady | StopProblem => (Warning, Effect::HidesLoss),
         NotChecked | MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
         | GroupOffsetObsolete => (Warning, Effect::Incomplete),
-        Stopped | Paused | Behind | GroupNotSyncedBack | StatefulApplication | FillersReadable => {
-            (Warning, Effect::None)
-        }
+        Stopped | ActiveAtSource | Paused | Behind | GroupNotSyncedBack | StatefulApplication
+        | FillersReadable => (Warning, Effect::None),
         LateStart => (Notice, Effect::LeavesOut),
         SyncOff | RepartitionPurged => (Notice, Effect::None),
     }
@@ -45,8 +44,8 @@ pub fn fix(kind: RiskKind) -> &'static str {
     use RiskKind::*;
     match kind {
         Stopped => {
-            "To protect these topics again, create a link in the opposite direction and run 'lockstep mirror \
-             reverse-and-start TOPIC --link LINK'. If the former source has other records, use truncate-and-restore."
+            "To protect these topics again, run 'lockstep link failback LINK'. For single topics, run 'lockstep mirror \
+             reverse-and-start TOPIC --link LINK', or truncate-and-restore if the former source has other records."
         }
         TopicNotMirrored => {
             "Run 'lockstep doctor TOPIC --link LINK' for the cause. Mirror the topic, or exclude it in \
@@ -130,6 +129,9 @@ pub fn fix(kind: RiskKind) -> &'static str {
         LateStart => "To keep all records, create the mirror without this setting.",
         RepartitionPurged => "Nothing is lost once the application's other topics have caught up.",
         NotChecked => "Run 'lockstep doctor --link LINK' if this lasts.",
+        ActiveAtSource => {
+            "Stop these clients, and start them at the destination. A failback can export their records."
+        }
         StopProblem => "Resolve this before clients move. 'lockstep verify' compares the records.",
     }
 }

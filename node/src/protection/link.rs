@@ -14,7 +14,7 @@ use catalog::stop::StopKind;
 use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
 use settings::filters::Filters;
 use settings::idle_syncs::IdleSyncs;
-use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
+use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
 
 use super::Facts;
 use super::finding::Finding;
@@ -124,7 +124,13 @@ fn syncs_without_filters(configs: &Configs) -> BTreeMap<&'static str, String> {
 /// Returns the topics that the link's filters select and that have no mirror.
 fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
     if !link.auto_creates_mirrors() {
-        return Vec::new();
+        let is_in_use = link.mirrors.values().any(|mirror| mirror.stop.is_none());
+        let detail = format!(
+            "an operation on the whole link has ended auto-create; unless a failback is running, turn {AUTO_CREATE_ENABLE} \
+             off and on again"
+        );
+        let ended = Finding::new(NotChecked, detail).with_effect(Effect::HidesLoss);
+        return Vec::from_iter((is_in_use && AUTO_CREATE_ENABLE.is_enabled(&link.configs)).then_some(ended));
     }
     let filters = topic_filters(&link.configs);
     let mirrored: BTreeSet<&str> = link.mirrors.values().map(|mirror| &*mirror.source_topic).collect();

@@ -50,6 +50,8 @@ enum Subject {
     /// Running mirrors, if they stopped in this way now.
     Forecast(StopKind),
     StoppedMirror,
+    /// The mirrors that an operation on the whole link has stopped.
+    StoppedLink,
     /// Mirrors that have all stopped. The kind is a failover if any of them was.
     AllStopped(StopKind),
     NoMirrors,
@@ -63,6 +65,24 @@ fn completed_stop(mirror: &MirrorTopic) -> Option<&Stop> {
 pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
     let findings = mirror::of_stopped(mirror, completed_stop(mirror)?);
     Some(Assessment::of_topic(loss::of_stopped(mirror), findings, Subject::StoppedMirror))
+}
+
+/// Assesses what the stop of a whole link has left. `is_partial` is true if more than these mirrors may be affected.
+pub fn of_link_stop(link: &Link, stopped: &[&MirrorTopic], is_partial: bool) -> Assessment {
+    let mut loss = if is_partial { Loss::NONE.at_least() } else { Loss::NONE };
+    let active = link.risks.get_key_value(&RiskKind::ActiveAtSource);
+    let mut findings = Vec::from_iter(active.map(|(kind, risk)| Finding::recorded(*kind, risk)));
+    for mirror in stopped {
+        let Some(assessed) = of_stopped(mirror) else { continue };
+        loss = loss.plus(assessed.loss);
+        findings.extend(
+            assessed
+                .findings
+                .into_iter()
+                .map(|finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding }),
+        );
+    }
+    Assessment { loss, findings, subject: Subject::StoppedLink }
 }
 
 impl Facts<'_> {
@@ -200,6 +220,7 @@ impl Assessment {
         let start = match self.subject {
             Subject::Forecast(StopKind::FailOver) => "a failover now loses",
             Subject::Forecast(StopKind::Promote) => "the destination now lacks",
+            Subject::StoppedLink => "the link has stopped, and lost",
             Subject::StoppedMirror => "the mirror has stopped, and lost",
             Subject::AllStopped(StopKind::FailOver) => return stopped("failover"),
             Subject::AllStopped(StopKind::Promote) => return stopped("promotion"),

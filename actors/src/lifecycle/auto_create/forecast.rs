@@ -1,4 +1,6 @@
-//! Finds the selected topics that auto-create has not seen yet, for `doctor` and the dry run of a stop.
+//! Finds the selected topics that auto-create has not seen yet, for `doctor` and for stops and failbacks.
+
+use std::collections::BTreeMap;
 
 use catalog::risks::{Names, ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
@@ -71,4 +73,60 @@ pub async fn unseen_topics(
         RiskKind::TopicNotMirrored,
         Some(ObservedRisk { topics, ..ObservedRisk::new(detail) }),
     ))
+}
+
+/// What a failback does with a destination topic that was never a mirror of the link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NewTopic {
+    Mirror,
+    /// The source has an unrelated topic of the same name.
+    Conflict,
+    /// The text says why the topic is not mirrored back.
+    LeftOut(String),
+    /// The text says why the topic could not be checked.
+    Unclear(String),
+}
+
+/// Returns the topics that the filters of `link` select at its destination, and that neither link mirrors. The clients
+/// are those of the reverse link `back`.
+pub(crate) async fn new_topics(
+    (source, destination): (&Client, &Client),
+    catalog: &Catalog,
+    link: &Link,
+    back: &Link,
+) -> Result<BTreeMap<String, NewTopic>, kafka::Error> {
+    let selecting = Link { configs: link.configs.clone(), ..Link::default() };
+    let Some(filters) = super::filters_of(&selecting).filter(|filters| !filters.is_empty()) else {
+        return Ok(BTreeMap::new());
+    };
+    let listed = TopicList::read_once(source, &filters).await?;
+    let mut plan = select_topics(catalog, back, &filters, &listed);
+    plan.topics.retain(|topic| !link.mirrors.contains_key(&**topic));
+    plan.remarks.retain(|topic, _| !link.mirrors.contains_key(topic));
+    let candidates = &CandidateList::default().read(destination, &plan.topics).await?;
+    let check = &LoopCheck {
+        catalog,
+        link: back,
+        filters: &filters,
+        source: (source, &listed),
+        destination: (destination, candidates),
+        comparisons: Semaphore::new(COMPARED_AT_ONCE),
+    };
+    let classify = |topic: String| async move {
+        let found = match check.check(&topic, false).await {
+            Err(Obstacle::Loop(remark)) => NewTopic::LeftOut(remark),
+            _ if matches!(candidates.topics.get(&topic), Some(Ok(_))) => NewTopic::Conflict,
+            Err(Obstacle::AwaitsRecords(remark)) => NewTopic::LeftOut(remark),
+            Err(Obstacle::Error(error)) => NewTopic::Unclear(error.message),
+            Ok(()) => NewTopic::Mirror,
+        };
+        (topic, found)
+    };
+    let found = join_unordered(TOPICS_PER_ROUND, plan.topics.into_iter().map(classify).collect()).await;
+    Ok(plan
+        .remarks
+        .into_iter()
+        .map(|(topic, remark)| (topic.to_string(), NewTopic::LeftOut(remark)))
+        .chain(found)
+        .collect())
 }

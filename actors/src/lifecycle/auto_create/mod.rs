@@ -279,7 +279,7 @@ fn no_response() -> TaskError {
 ///
 /// The link task owner is only the fallback, because nothing replaces a lost node that owns no partition of
 /// the link. A Raft leader exists whenever a mirror can be created at all.
-fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<NodeId>) -> Option<NodeId> {
+pub(super) fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<NodeId>) -> Option<NodeId> {
     let can_create = |node: &NodeId| {
         catalog.nodes.get(node).is_some_and(|node| {
             node.state == NodeState::Active && node.level >= Feature::LeaderAutoCreates.level()

@@ -217,6 +217,9 @@ async fn prepare(
     policy_mode: start_offset::CleanupPolicyMode,
 ) -> Result<(TopicId, ProducerIdentity), SetupError> {
     let destination = clusters.destination();
+    if catalog.applied().catalog.is_write_blocked(key) {
+        return Err(SetupError::Retriable("the topic's write block to be removed".into()));
+    }
     if let Some(adopted) = &mirror.adopted {
         adoption_check.run(catalog, adopted).await?;
         tracing::trace!(mark = "topic-adopted");

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::DivergentPartition;
 use catalog::command::NewMirror;
 use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic, TopicId};
@@ -54,11 +55,8 @@ pub struct FailbackRoute<'a> {
 /// Returns the links on which the mirror's source can become a mirror. They lead from the mirror's
 /// destination to its source, and their prefix allows the topic name.
 pub fn reverse_links<'a>(catalog: &'a Catalog, link: &Link, stopped: &MirrorTopic) -> Vec<&'a Arc<Link>> {
-    let leads_back = |back: &&Arc<Link>| {
-        back.source_cluster_id == link.destination_cluster_id
-            && back.destination_cluster_id == link.source_cluster_id
-            && stopped.source_topic.starts_with(back.prefix())
-    };
+    let leads_back =
+        |back: &&Arc<Link>| back.is_reverse_of(link) && stopped.source_topic.starts_with(back.prefix());
     catalog.links.values().filter(leads_back).collect()
 }
 
@@ -86,8 +84,8 @@ pub fn failback_hint(catalog: &Catalog, link: &Link, plan: &MirrorPlan) -> Optio
 
 /// Clients for the source and the destination of the reverse link.
 pub struct FailbackClients {
-    source: Client,
-    destination: Client,
+    pub(crate) source: Client,
+    pub(crate) destination: Client,
     destination_capabilities: Capabilities,
     can_save_offsets: bool,
     /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
@@ -126,6 +124,8 @@ pub struct FailbackOptions {
     /// For a restore: true if both logs are read to find where they diverge. Otherwise they are assumed to
     /// diverge where mirroring ended, and committed offsets that cannot be read are given up.
     pub compare_logs: bool,
+    /// True if producers may still write to the source of a running mirror. Such a plan is only a check.
+    pub allows_writers: bool,
 }
 
 /// The catalog command for a failback, and the offsets that show which records it would delete.
@@ -135,6 +135,20 @@ pub struct FailbackPlan {
     /// The overlap of each partition, indexed by partition. It is empty unless the failback is a restore.
     pub overlaps: Vec<Overlap>,
     pub offsets: OffsetsPlan,
+}
+
+impl FailbackPlan {
+    /// Returns the offsets of each partition that a restore deletes. It is empty for a reversal.
+    pub fn partitions(&self) -> Vec<DivergentPartition> {
+        let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
+            partition,
+            log_start_offset: overlap.log_start,
+            mirrored_start_offset: overlap.mirrored.start,
+            mirrored_end_offset: overlap.mirrored.end,
+            log_end_offset: *end,
+        };
+        (0..).zip(self.overlaps.iter().zip(&self.command.ends)).map(partition).collect()
+    }
 }
 
 /// The part of a former source partition that the new source also has.
@@ -153,7 +167,7 @@ pub struct Overlap {
 pub async fn plan(
     clusters: &FailbackClients,
     route: FailbackRoute<'_>,
-    FailbackOptions { mode, compare_logs }: FailbackOptions,
+    FailbackOptions { mode, compare_logs, allows_writers }: FailbackOptions,
 ) -> Result<FailbackPlan, PreflightError> {
     let FailbackClients { source, destination, .. } = clusters;
     let FailbackRoute { link, stopped, back } = route;
@@ -163,10 +177,10 @@ pub async fn plan(
     let at_destination = Destination::read(destination, &clusters.destination_capabilities, back).await?;
     let new = source_topic(source, &source_name, &stopped.name).await?;
     check_id(&new, stopped.destination_topic_id, &stopped.name, &source_name)?;
-    let old = source_topic(destination, &destination_name, &stopped.source_topic).await?;
-    check_id(&old, stopped.source_topic_id, &stopped.source_topic, &destination_name)?;
-    let logs = logs(destination, &destination_name, &stopped.source_topic, &old).await?;
-    if stopped.status != MirrorStatus::Stopped {
+    let (old, logs) =
+        read_topic(destination, &back.destination, &stopped.source_topic, stopped.source_topic_id).await?;
+    let is_running = stopped.status != MirrorStatus::Stopped;
+    if is_running && !allows_writers {
         tokio::time::sleep(QUIET_CHECK_INTERVAL).await;
         let later = self::logs(destination, &destination_name, &stopped.source_topic, &old).await?;
         if let Some(message) = describe_growth(&logs, &later) {
@@ -174,7 +188,10 @@ pub async fn plan(
             return Err(PreflightError::NotQuiet { topic, cluster: destination_name, message });
         }
     }
-    let ends = known_ends(&logs, &destination_name, &stopped.source_topic)?;
+    let ends = match is_running && allows_writers {
+        true => logs.iter().map(|log| log.end_offset).collect(),
+        false => known_ends(&logs, &destination_name, &stopped.source_topic)?,
+    };
     let configs = match mode {
         FailbackMode::Reverse => BTreeMap::new(),
         FailbackMode::Restore => {
@@ -255,6 +272,41 @@ pub async fn plan(
         is_paused: false,
     };
     Ok(FailbackPlan { command, overlaps, offsets })
+}
+
+/// Returns true if the former source ends where mirroring ended, with the same records, and the new source still has
+/// every later offset.
+pub(crate) async fn can_reverse(
+    clusters: &FailbackClients,
+    route: FailbackRoute<'_>,
+) -> Result<bool, PreflightError> {
+    let FailbackRoute { link, stopped, back } = route;
+    let (old, old_logs) =
+        read_topic(&clusters.destination, &back.destination, &stopped.source_topic, stopped.source_topic_id)
+            .await?;
+    let (new, new_logs) =
+        read_topic(&clusters.source, &link.destination, &stopped.name, stopped.destination_topic_id).await?;
+    let ends: Vec<i64> = old_logs.iter().map(|log| log.end_offset).collect();
+    let continues = ends.iter().zip(&new_logs).all(|(end, new)| new.start_offset <= *end);
+    if !continues || stopped.stop.as_ref().is_none_or(|stop| stop.difference(&ends).is_some()) {
+        return Ok(false);
+    }
+    let found = [(&old, &old_logs[..]), (&new, &new_logs[..])];
+    let overlaps = overlaps(clusters, route, found, topic::is_compacted(&stopped.configs), true).await?;
+    Ok(overlaps.iter().zip(&ends).all(|(overlap, end)| overlap.mirrored.end >= *end))
+}
+
+async fn read_topic(
+    client: &Client,
+    cluster: &str,
+    topic: &str,
+    id: TopicId,
+) -> Result<(TopicMetadata, Vec<LogEnds>), PreflightError> {
+    let cluster = format!("cluster '{cluster}'");
+    let found = source_topic(client, &cluster, topic).await?;
+    check_id(&found, id, topic, &cluster)?;
+    let logs = logs(client, &cluster, topic, &found).await?;
+    Ok((found, logs))
 }
 
 /// Returns the overlap of each partition of the former source with the new source.

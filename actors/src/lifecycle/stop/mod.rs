@@ -135,6 +135,15 @@ impl StopJob {
             };
             // This copy of the catalog may be stale, so the catalog also rejects the fence while fillers remain.
             let progress = progress.and_wait_for(fillers::wait_reason(&mirror, self.clusters.now_ms()));
+            let is_held = self
+                .catalog
+                .applied()
+                .catalog
+                .links
+                .get(&self.key.link)
+                .is_some_and(|link| link.holds_promotion(&self.key.topic));
+            let progress =
+                progress.and_wait_for(is_held.then(|| "the other topics and the groups of the link".into()));
             match (progress, mirror.producer, &mirror.stop) {
                 (CatchUpProgress::Done, Some(producer), Some(stop)) => {
                     let reverses = stop.reversal.is_some();

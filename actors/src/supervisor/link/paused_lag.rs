@@ -4,7 +4,6 @@
 //! partition may also fetch nothing for minutes. This check reads high watermarks, with one or a few requests per
 //! broker. It reads records only if a paused partition's logs may have changed under it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,20 +11,15 @@ use std::time::Duration;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId, TopicId};
 use kafka::api::fetch::TopicPartition;
-use kafka::api::offsets;
-use kafka::{Client, Metadata, TopicMetadata};
 use tokio::time::Instant;
 
+use crate::clusters::high_watermarks;
 use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::clusters::log::idle_tail;
 use crate::status::registry::PartitionStats;
 use crate::supervisor::plan::LinkPartitionKey;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
-
-/// The number of partitions per request. It keeps responses well below the size limit of a control
-/// connection.
-const PARTITIONS_PER_REQUEST: usize = 2_000;
 
 /// The time that one round may spend on comparing records. The lags of the remaining partitions wait for the next.
 const COMPARISON_TIME_MAX: Duration = Duration::from_secs(5);
@@ -119,8 +113,12 @@ pub async fn check(
     let sources = inactive.iter().map(|entry| &entry.source).chain(unfetched.iter().map(|one| &one.source));
     let sources: Vec<_> = sources.collect();
     let (source, mirror) = tokio::join!(
-        high_watermarks(clusters.source(), &known.source, sources.into_iter()),
-        high_watermarks(clusters.destination(), &known.destination, inactive.iter().map(|one| &one.mirror))
+        high_watermarks::of_partitions(clusters.source(), &known.source, sources.into_iter()),
+        high_watermarks::of_partitions(
+            clusters.destination(),
+            &known.destination,
+            inactive.iter().map(|one| &one.mirror)
+        )
     );
     for one in unfetched {
         if let Some(source) = source.get(&one.source.0) {
@@ -146,51 +144,15 @@ pub async fn check(
     concurrency::join_unordered(idle_tail::CONCURRENT_COMPARISONS_MAX, each).await;
 }
 
-/// Returns the high watermarks of the partitions whose topic has the given id and whose leader responds.
-pub async fn high_watermarks(
-    client: &Client,
-    metadata: &Metadata,
-    partitions: impl Iterator<Item = &(TopicPartition, TopicId)>,
-) -> BTreeMap<TopicPartition, i64> {
-    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
-    for (partition, id) in partitions {
-        let Some(Ok(topic)) = metadata.topics.get(&*partition.topic) else { continue };
-        if !is_same_topic(topic, *id) {
-            continue;
-        }
-        let Some(found) = topic.partitions.get(&partition.partition) else { continue };
-        let Some(leader) = found.leader else { continue };
-        by_leader.entry(leader).or_default().push((partition.clone(), found.leader_epoch));
-    }
-    let mut all = BTreeMap::new();
-    for (leader, partitions) in by_leader {
-        let Ok(connection) = client.control(leader).await else { continue };
-        for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
-            match offsets::high_watermarks(&connection, chunk).await {
-                Ok(found) => all.extend(found),
-                Err(error) => {
-                    tracing::debug!(%error, "cannot read the high watermarks of partitions that are not fetching");
-                    break;
-                }
-            }
-        }
-    }
-    all
-}
-
-/// Returns true unless the topic was recreated, in which case its offsets say nothing about the lag. Old
-/// brokers have no topic ids.
-fn is_same_topic(topic: &TopicMetadata, id: TopicId) -> bool {
-    id.is_none() || topic.topic_id.is_nil() || *topic.topic_id.as_bytes() == id.0
-}
-
 #[cfg(test)]
 mod tests {
     use catalog::model::MirrorPartition;
     use catalog::stop::{Stop, StopKind};
     use catalog::{Failure, MirrorError};
+    use kafka::TopicMetadata;
 
     use super::*;
+    use crate::clusters::high_watermarks::is_same_topic;
     use crate::status::registry::PartitionState;
     use crate::support::fixture::{self, owned_by};
 
@@ -215,7 +177,7 @@ mod tests {
         let topic = |id: u8| TopicMetadata {
             topic_id: uuid::Uuid::from_bytes([id; 16]),
             is_internal: false,
-            partitions: BTreeMap::new(),
+            partitions: Default::default(),
         };
         let known = TopicId([7; 16]);
         assert!(is_same_topic(&topic(7), known) && !is_same_topic(&topic(8), known));

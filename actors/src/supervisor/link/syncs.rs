@@ -9,6 +9,7 @@ use kafka::client::Dial;
 use super::NodeContext;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::auto_create::{self, AutoCreate};
+use crate::lifecycle::link_operation::{self, OperationRunner, source_activity};
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
@@ -48,7 +49,7 @@ impl LinkTaskContext {
     }
 
     /// Returns the tasks that keep the destination in step with the source.
-    pub fn syncs(&self) -> [TaskSpec; 9] {
+    pub fn syncs(&self) -> [TaskSpec; 12] {
         [
             self.listed(
                 topic_configs::TASK,
@@ -100,7 +101,15 @@ impl LinkTaskContext {
             self.internal("EarlyDeletionWatch", |Self { link, node, clusters, catalog, .. }| {
                 EarlyDeletionWatch { link, node, clusters, catalog }.run()
             }),
+            self.internal(link_operation::TASK, |context| context.operation_runner().run()),
+            self.internal(link_operation::BLOCK_TASK, |context| context.operation_runner().write_blocks()),
+            self.internal(source_activity::TASK, |context| context.operation_runner().watch_source()),
         ]
+    }
+
+    fn operation_runner(self) -> OperationRunner {
+        let Self { link, clusters, catalog, status_registry: registry, dial, .. } = self;
+        OperationRunner { link, clusters, catalog, registry, dial }
     }
 
     /// Describes a task that has its own row in the task list. Its next complete round replaces the error of a panic.

@@ -122,7 +122,7 @@ fn first_matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> Option<&'a A
 }
 
 /// Returns the topics that the ACL applies to.
-fn matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl Iterator<Item = &'a Arc<str>> {
+pub(super) fn matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl Iterator<Item = &'a Arc<str>> {
     let name = &acl.resource_name;
     let is_topic = acl.resource_type == ResourceType::Topic;
     let is_every = acl.pattern_type == PatternType::Literal && &**name == EVERY_NAME;

@@ -45,6 +45,7 @@ pub mod settings;
 mod stop_plan;
 #[cfg(test)]
 mod tests;
+pub mod write_block;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -106,10 +106,11 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
 }
 
 /// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
-/// destination form. These ACLs originate from the destination.
+/// destination form. These ACLs originate from the destination. The source's write blocks count among them.
 pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::api::acls::Acl> {
     let known = reverse_links(catalog, link)
         .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
+        .chain(super::write_block::own_denies(catalog, &link.source_cluster_id))
         .collect();
     ResourcePrefixes::of(&link.configs).at_destination(&known)
 }
@@ -124,10 +125,7 @@ pub fn is_former_source(catalog: &Catalog, link: &Link, topic: &str) -> bool {
 }
 
 fn reverse_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
-    catalog.links.values().filter(|other| {
-        other.source_cluster_id == link.destination_cluster_id
-            && other.destination_cluster_id == link.source_cluster_id
-    })
+    catalog.links.values().filter(|other| other.is_reverse_of(link))
 }
 
 /// Returns the ACLs that other links wrote at the destination.

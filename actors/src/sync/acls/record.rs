@@ -68,7 +68,7 @@ pub fn binding(acl: &Acl) -> AclBinding {
 
 /// Converts a stored binding. Returns `None` if a newer version stored a code that this version does not
 /// support.
-fn from_binding(acl: &AclBinding) -> Option<Acl> {
+pub fn from_binding(acl: &AclBinding) -> Option<Acl> {
     Some(Acl {
         resource_type: ResourceType::of_code(acl.resource_type)?,
         pattern_type: PatternType::of_code(acl.pattern_type)?,

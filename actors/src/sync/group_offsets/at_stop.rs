@@ -18,6 +18,7 @@ use super::read::{self, REQUESTS_MAX, Side, Wanted, cluster_error};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
 use super::{coordinators, format_error};
+use crate::clusters::high_watermarks::TopicEnds;
 use crate::support::concurrency::try_join_ordered;
 use crate::sync::round_report::Errors;
 
@@ -140,9 +141,41 @@ async fn members(
     Ok((brokers, found.into_iter().flatten().filter(|(_, subscription)| *subscription != nothing).collect()))
 }
 
+/// Returns the synced groups that have members and have not committed the end of a topic that they consume.
+///
+/// A group without an offset in a partition counts only if the partition has ever had a record.
+pub(crate) async fn unfinished_groups(
+    source: &Client,
+    settings: &OffsetSettings,
+    ends: &TopicEnds,
+) -> Result<BTreeSet<String>, String> {
+    let mut wanted = Wanted::new();
+    for (topic, groups) in consumers(source, settings).await? {
+        let Some(ends) = ends.get(&topic) else { continue };
+        for group in groups {
+            wanted.entry(group).or_default().extend(
+                (0..ends.len() as i32).map(|partition| TopicPartition { topic: topic.clone(), partition }),
+            );
+        }
+    }
+    let (found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
+    first_error(errors)?;
+    wanted.retain(|group, partitions| {
+        let committed =
+            |at| found.get(group).and_then(|offsets| offsets.get(at)).map_or(0, |found| found.offset);
+        partitions.iter().any(|at| committed(at) < ends[&at.topic][at.partition as usize])
+    });
+    Ok(wanted.into_keys().collect())
+}
+
 async fn consumers(source: &Client, settings: &OffsetSettings) -> Consumers {
+    consumers_among(source, |group| settings.filters.includes(group)).await
+}
+
+/// Returns the selected groups that have members, by the topic that they consume.
+pub(crate) async fn consumers_among(source: &Client, is_selected: impl Fn(&str) -> bool) -> Consumers {
     let (brokers, mut active) = members(Side::Source, source).await?;
-    active.retain(|group, _| settings.filters.includes(group));
+    active.retain(|group, _| is_selected(group));
     let mut found = GroupsByTopic::new();
     if active.is_empty() {
         return Ok(found);

@@ -19,7 +19,8 @@ impl Catalog {
         as_of_ms: Option<i64>,
         changes: Vec<AclChange>,
     ) -> ApplyResult {
-        let name = &self.links.get(link).ok_or_else(|| CommandError::not_found("link", &link.0))?.name;
+        let syncing = self.links.get(link).ok_or_else(|| CommandError::not_found("link", &link.0))?;
+        let name = &syncing.name;
         let invalid = |message| Err(CommandError::Invalid { field: "acls".into(), message });
         if changes.len() > ACL_CHANGES_MAX {
             return invalid(format!(
@@ -36,8 +37,10 @@ impl Catalog {
         let mut record = before.map(|record| AclRecord::clone(record)).unwrap_or_default();
         for AclChange { acl, expected, state } in changes {
             let found = record.acls.get(&acl).copied();
+            // The proposer's copy of the catalog did not show the block yet.
+            let copies_block = found.is_none() && state.is_some() && self.is_write_block(syncing, &acl);
             // The ACL may already have the new state if this command is a retry after a lost response.
-            if found != expected && found != state {
+            if copies_block || (found != expected && found != state) {
                 return Err(CommandError::Stale(format!("the ACL record of link '{name}'")));
             }
             match state {

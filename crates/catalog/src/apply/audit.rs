@@ -42,6 +42,10 @@ impl Catalog {
                 link: LinkName::of(self.links.get(&mirror.link)?),
                 topic: mirror.topic.clone(),
             },
+            Action::RequestOperation { link, request } => Change::OperationRequested {
+                link: LinkName::of(self.links.get(link)?),
+                description: request.to_string().into(),
+            },
             Action::RecordChange(change) => change.clone().bounded(),
             _ => return None,
         })

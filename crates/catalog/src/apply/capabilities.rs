@@ -23,10 +23,13 @@ impl Catalog {
         Ok(replace(self.capabilities.entry(cluster_id).or_default(), Arc::new(capabilities)))
     }
 
-    pub(super) fn forget_unused_capabilities(&mut self) {
+    pub(super) fn forget_unused_clusters(&mut self) {
         let mut all = std::mem::take(&mut self.capabilities);
         all.retain(|cluster_id, _| self.uses_cluster(cluster_id));
         self.capabilities = all;
+        let mut blocks = std::mem::take(&mut self.write_blocks);
+        blocks.retain(|cluster_id, _| self.uses_cluster(cluster_id));
+        self.write_blocks = blocks;
     }
 
     fn uses_cluster(&self, cluster_id: &Arc<str>) -> bool {

@@ -37,6 +37,22 @@ struct Origin {
     is_audited: bool,
 }
 
+/// The initiator and the time of a command, for the events of the actions that it consists of.
+pub(super) struct Cause {
+    initiator: Initiator,
+    pub at_ms: i64,
+}
+
+impl Cause {
+    pub fn of(event: Option<&PendingEvent>, at_ms: i64) -> Self {
+        Self { initiator: event.map_or(Initiator::Link, |event| event.origin.initiator.clone()), at_ms }
+    }
+
+    pub fn of_link(at_ms: i64) -> Self {
+        Self::of(None, at_ms)
+    }
+}
+
 /// The facts that a request wrapper adds to its action.
 pub(super) struct Request {
     via_node: NodeId,
@@ -99,6 +115,17 @@ impl Catalog {
             change: self.pending_change(action).filter(|_| is_audited),
             status,
         })
+    }
+
+    /// Applies one action of a larger command. Only that command enters the audit trail.
+    pub(super) fn apply_part(&mut self, action: Action, cause: &Cause) -> ApplyResult {
+        let pending = self.pending_event(None, &action);
+        let outcome = self.apply_action(action, cause)?;
+        if let Some(mut pending) = pending {
+            pending.origin.initiator = cause.initiator.clone();
+            self.record_event(pending, &outcome, cause.at_ms);
+        }
+        Ok(outcome)
     }
 
     /// Describes a request for `action` at any command level, for the log. Call this before applying the

@@ -145,9 +145,10 @@ impl Catalog {
         let back = reverse_link.ok_or_else(|| {
             mirror.illegal("has no reverse link any more: create one and repeat the request")
         })?;
-        let is_reverse = back.source_cluster_id == forward_link.destination_cluster_id
-            && back.destination_cluster_id == forward_link.source_cluster_id;
-        if !is_reverse || new.mirror.topic != mirror.source_topic || new.source_topic != of.topic {
+        if !back.is_reverse_of(forward_link)
+            || new.mirror.topic != mirror.source_topic
+            || new.source_topic != of.topic
+        {
             return Err(mirror.illegal(&format!(
                 "does not match the clusters or topic names of the requested mirror on link '{}'",
                 back.name

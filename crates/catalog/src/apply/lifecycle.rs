@@ -62,8 +62,9 @@ impl Catalog {
             partition.divergence = Divergence::from_failure(&failure).or(partition.divergence);
         }
         partition.failure = Some(failure);
+        let was_promoting = mirror.stop.is_some();
         mirror.set_failed(at_ms);
-        Ok(Outcome::Done)
+        if was_promoting { self.on_promotion_dropped(key, at_ms) } else { Ok(Outcome::Done) }
     }
 
     /// Fails a mirror that cannot be set up. After setup, only individual partitions fail. The command is
@@ -206,7 +207,7 @@ impl Catalog {
                 let before = *before;
                 mirror.stop = None;
                 mirror.set_status(before, at_ms);
-                Ok(Outcome::Done)
+                self.on_promotion_dropped(key, at_ms)
             }
             Some(_) if mirror.status == MirrorStatus::Stopped => {
                 Err(mirror.illegal("has STOPPED, which cannot be undone"))
@@ -243,6 +244,9 @@ impl Catalog {
         requested_at_ms: i64,
         at_ms: i64,
     ) -> ApplyResult {
+        if self.links.get(&key.link).is_some_and(|link| link.holds_promotion(&key.topic)) {
+            return Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)));
+        }
         let mirror = self.mirror_with_producer(key, producer)?;
         let has_fillers = mirror.leader_fillers().next().is_some();
         match &mut mirror.stop {

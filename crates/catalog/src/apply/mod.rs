@@ -11,8 +11,10 @@ mod fail_back;
 mod fillers;
 mod fleet;
 mod lifecycle;
+mod link_operation;
 mod ownership;
 mod risks;
+mod write_blocks;
 mod writers;
 
 use std::ops::Range;
@@ -46,7 +48,7 @@ impl Catalog {
             Action::MirrorStopped { mirror, .. } => Some(mirror.clone()),
             _ => None,
         };
-        let outcome = self.apply_action(action, at_ms)?;
+        let outcome = self.apply_action(action, &events::Cause::of(pending_event.as_ref(), at_ms))?;
         if let Some(watched) = pending_event {
             self.record_event(watched, &outcome, at_ms);
         }
@@ -57,7 +59,8 @@ impl Catalog {
         Ok(outcome)
     }
 
-    fn apply_action(&mut self, action: Action, at_ms: i64) -> ApplyResult {
+    fn apply_action(&mut self, action: Action, cause: &events::Cause) -> ApplyResult {
+        let at_ms = cause.at_ms;
         self.check_secret_keys(&action)?;
         match action {
             Action::StartNode { node, name } => self.start_node(node, name),
@@ -74,7 +77,7 @@ impl Catalog {
                 Ok(replace(&mut Arc::make_mut(cluster).configs, configs))
             }
             Action::DeleteCluster { name } => {
-                self.delete_cluster(&name).inspect(|_| self.forget_unused_capabilities())
+                self.delete_cluster(&name).inspect(|_| self.forget_unused_clusters())
             }
             Action::CreateLink(link) => self.create_link(link),
             Action::CreateBidirectionalLink { forward, reverse } => {
@@ -88,15 +91,18 @@ impl Catalog {
                 }
                 link.has_used_filler_records |=
                     tracks_fillers && fillers::replaces_record_method(&link.configs, &configs);
+                // Only a change of the key restarts auto-create, so applying the same configs again does not.
+                let [was_on, is_on] = [&link.configs, &configs]
+                    .map(|configs| crate::model::is_enabled(configs, Link::AUTO_CREATE_KEY));
+                link.operations.has_ended_auto_create &=
+                    was_on || !is_on || link.running_operation().is_some();
                 let outcome = replace(&mut link.configs, configs);
                 if !self.tracks_deleted_mirrors(&id) {
                     self.deleted_mirrors.remove(&id);
                 }
                 Ok(outcome)
             }
-            Action::DeleteLink { link } => {
-                self.delete_link(&link).inspect(|_| self.forget_unused_capabilities())
-            }
+            Action::DeleteLink { link } => self.delete_link(&link).inspect(|_| self.forget_unused_clusters()),
             Action::CreateMirror(mirror) => self.create_mirror(mirror, at_ms),
             Action::MirrorReady { mirror, .. }
                 if self.mirror(&mirror).is_some_and(|m| m.is_unverified_adoption()) =>
@@ -147,6 +153,13 @@ impl Catalog {
             Action::RecordRisks { link, changes } => self.record_risks(&link, changes, at_ms),
             Action::RecordTopicChecks { link, checks } => self.record_topic_checks(&link, checks, at_ms),
             Action::DismissForeignConfig { mirror } => self.dismiss_foreign_config(&mirror),
+            Action::RequestOperation { link, request } => self.request_operation(&link, request, cause),
+            Action::AdvanceOperation { link, number, step } => {
+                self.advance_operation(&link, number, step, at_ms)
+            }
+            Action::RecordWriteBlocks { cluster_id, changes } => {
+                Ok(self.record_write_blocks(&cluster_id, changes))
+            }
             Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
             Action::CreateFleet { fleet, authority } => self.create_fleet(fleet, authority),
@@ -318,6 +331,7 @@ impl Catalog {
             configs: new.configs,
             mirrors: Default::default(),
             has_used_filler_records: false,
+            operations: Default::default(),
             risks: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
@@ -355,6 +369,7 @@ impl Catalog {
         }
         self.links.remove(id);
         self.acls.remove(id);
+        self.forget_blocks_without_acl(id);
         self.deleted_mirrors.remove(id);
         Ok(Outcome::Done)
     }
@@ -396,6 +411,7 @@ impl Catalog {
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
         self.forget_stopped(&new.mirror);
+        self.unblock_destination(&new.mirror);
         Ok(Outcome::Done)
     }
 

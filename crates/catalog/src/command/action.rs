@@ -426,6 +426,21 @@ pub enum Action {
     DismissForeignConfig {
         mirror: MirrorKey,
     },
+    /// Starts or cancels an operation on all mirrors of a link.
+    RequestOperation {
+        link: LinkId,
+        request: crate::link_operation::OperationRequest,
+    },
+    /// Advances the link's operation with this number, if it is still running.
+    AdvanceOperation {
+        link: LinkId,
+        number: u64,
+        step: crate::link_operation::OperationStep,
+    },
+    RecordWriteBlocks {
+        cluster_id: Arc<str>,
+        changes: Vec<crate::write_blocks::BlockChange>,
+    },
 }
 
 impl Action {

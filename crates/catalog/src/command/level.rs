@@ -93,6 +93,9 @@ impl Action {
             Self::CreateRelay { .. } | Self::DeleteRelay { .. } | Self::SetRelayAddress { .. } => {
                 Feature::Relays.level()
             }
+            Self::RequestOperation { .. }
+            | Self::AdvanceOperation { .. }
+            | Self::RecordWriteBlocks { .. } => Feature::LinkOperations.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

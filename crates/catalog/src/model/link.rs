@@ -25,6 +25,7 @@ pub struct Link {
     pub has_used_filler_records: bool,
     /// The observed risks that concern no single mirror topic.
     pub risks: crate::risks::Risks,
+    pub operations: crate::link_operation::Operations,
 }
 
 impl Link {
@@ -59,7 +60,13 @@ impl Link {
     }
 
     pub fn auto_creates_mirrors(&self) -> bool {
-        is_enabled(&self.configs, Self::AUTO_CREATE_KEY)
+        is_enabled(&self.configs, Self::AUTO_CREATE_KEY) && !self.operations.has_ended_auto_create
+    }
+
+    /// Returns true if this link leads from the destination of `other` to its source.
+    pub fn is_reverse_of(&self, other: &Link) -> bool {
+        self.source_cluster_id == other.destination_cluster_id
+            && self.destination_cluster_id == other.source_cluster_id
     }
 
     /// Returns the default name for the mirror of a source topic.

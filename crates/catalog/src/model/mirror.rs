@@ -150,6 +150,12 @@ impl MirrorTopic {
         self.fillers().filter(|(_, fillers)| fillers.is_on_leader())
     }
 
+    /// Returns true if a promotion would have to wait for a prefix to be trimmed or for fillers to be cleaned.
+    pub fn waits_for_filler_removal(&self) -> bool {
+        self.leader_fillers().next().is_some()
+            || self.partitions.iter().any(|p| p.prefix.is_some_and(|prefix| !prefix.settled))
+    }
+
     /// Returns true if `gap.fill=cleaner` may have written fillers at any time.
     pub fn has_had_fillers(&self) -> bool {
         self.partitions.iter().any(|partition| partition.fillers_revision > 0)

@@ -51,6 +51,7 @@ pub struct Catalog {
     pub capabilities: BTreeMap<Arc<str>, Arc<crate::Capabilities>>,
     pub relays: Arc<crate::relays::Relays>,
     pub restored_offsets: crate::restored_offsets::PendingOffsets,
+    pub write_blocks: crate::write_blocks::WriteBlocks,
 }
 
 impl Catalog {

@@ -11,6 +11,7 @@ mod fillers;
 mod fills;
 mod fleet;
 mod lifecycle;
+mod link_operations;
 mod links;
 mod placement;
 mod positions;

@@ -18,6 +18,7 @@ pub(crate) fn change_kind(change: &Change) -> EventKind {
         Change::GroupReset { .. } => EventKind::GroupOffsetsReset,
         Change::TopicDeletionRequested { .. } => EventKind::TopicDeletionAsked,
         Change::ForeignConfigDismissed { .. } => EventKind::ForeignConfigDismissed,
+        Change::OperationRequested { .. } => EventKind::LinkOperationRequested,
         Change::JoinTokenCreated { .. } => EventKind::JoinTokenCreated,
         Change::AuthorityAdded { .. } => EventKind::AuthorityAdded,
         Change::AuthorityRemoved { .. } => EventKind::AuthorityRemoved,
@@ -51,6 +52,9 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         }
         Change::AuthorityAdded { fingerprint } | Change::AuthorityRemoved { fingerprint } => {
             with_message(row, format!("authority {fingerprint}"))
+        }
+        Change::OperationRequested { link, description } => {
+            with_message(with_link(row, link), description.to_string())
         }
         Change::SecretKeyRotated => row,
         Change::RelayCreated { relay } | Change::RelayDeleted { relay } => {

@@ -89,6 +89,10 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("DELETE", "/kafka/v3/clusters/{cluster}/links/{link}/configs/{name}", Key(Operator, Cluster)),
     ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:reset", Key(Operator, Cluster)),
+    ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/operation", Key(Viewer, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:failover", Key(Operator, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:promote", Key(Operator, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:failback", Key(Operator, Cluster)),
 
     ("GET", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors", Key(Viewer, ClusterOrAll)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors", Key(Operator, Cluster)),

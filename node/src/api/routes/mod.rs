@@ -14,6 +14,7 @@ pub(crate) mod group_offsets;
 pub(crate) mod health;
 pub(crate) mod link_configs;
 pub(crate) mod link_deletion;
+pub(crate) mod link_operation;
 pub(crate) mod links;
 pub(crate) mod mirror_actions;
 pub(crate) mod mirror_deletion;

@@ -31,6 +31,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         configs: configs.clone(),
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
+        operations: Default::default(),
         risks: Default::default(),
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };

@@ -85,6 +85,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         configs: BTreeMap::new(),
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
+        operations: Default::default(),
         risks: Default::default(),
     };
     let mut catalog = Catalog::default();

@@ -6,6 +6,7 @@ pub(crate) mod capabilities;
 mod creation;
 pub(crate) mod events;
 pub(crate) mod gaps;
+pub(crate) mod link_operation;
 pub(crate) mod omissions;
 mod partitions;
 pub(crate) mod relays;
@@ -162,9 +163,13 @@ pub fn link(
     let (error, message) =
         seen.map_or((LinkError::NoError, None), |seen| (seen.error.clone(), seen.error_message.clone()));
     let row = LinkRow {
-        operation: None,
-        auto_create_ended: false,
         selected_configs: Vec::new(),
+        operation: link
+            .operations
+            .latest
+            .as_ref()
+            .map(|latest| link_operation::summary(catalog, link, latest)),
+        auto_create_ended: link.operations.has_ended_auto_create,
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),
         source_cluster: link.source.as_ref().map(ToString::to_string),
@@ -181,7 +186,7 @@ pub fn link(
         health_reason: assessed.reason,
         health_counts: health_counts.into_iter().rev().map(health_count).collect(),
         tasks: if include_tasks {
-            // A node reports an internal task only after that task has panicked.
+            // A node reports an internal task only while that task waits or has an error.
             let reported = seen.into_iter().flat_map(|seen| seen.tasks.keys()).map(String::as_str);
             let internal = reported.filter(|name| !TASKS.contains(name));
             TASKS.into_iter().chain(internal).map(|name| task(name, link, seen)).collect()

@@ -43,11 +43,7 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
              transaction"
         )
     }));
-    // Filled gaps are the only lasting sign that the source has transactions.
-    if !inside.is_empty()
-        || mirror.has_had_fillers()
-        || mirror.partitions.iter().any(|partition| partition.fill.is_some())
-    {
+    if !inside.is_empty() || has_had_gaps(mirror) {
         sentences.extend(
             format_partition_list(&maybe_inside)
                 .map(|named| format!("the topic may end inside a source transaction in {named}")),
@@ -68,6 +64,11 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         partitions_inside_transaction: inside,
         partitions_maybe_inside_transaction: maybe_inside,
     })
+}
+
+/// Filled gaps are the only lasting sign that the source has transactions.
+pub fn has_had_gaps(mirror: &MirrorTopic) -> bool {
+    mirror.has_had_fillers() || mirror.partitions.iter().any(|partition| partition.fill.is_some())
 }
 
 fn ends_inside_transaction(stop: &Stop, partition: &MirrorPartition, end: &StoppedPartition) -> Option<bool> {

@@ -156,6 +156,7 @@ impl TestFleet {
             configs: BTreeMap::new(),
             mirrors: [("orders".into(), Arc::new(mirror))].into(),
             has_used_filler_records: false,
+            operations: Default::default(),
             risks: Default::default(),
         };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };

@@ -1,0 +1,247 @@
+//! The task `LinkOperation`, which continues the failover, promotion or failback of a whole link (ADR 23).
+//!
+//! The Raft leader runs it, because a stopped link has no partition owner. The task keeps only timers, and the
+//! catalog checks each of its steps, so the next leader can take over at any point.
+//!
+//! - `readiness` decides when the mirrors of a promotion may stop.
+//! - [`failback`] plans the mirrors of the reverse link.
+//! - `source_activity` reports the clients that still use the source after a stop.
+
+pub mod failback;
+mod readiness;
+pub(crate) mod source_activity;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::link_operation::{LinkOperation, OperationStep, Phase, TopicState};
+use catalog::risks::{Names, RiskKind};
+use catalog::stop::total_lost;
+use catalog::{Action, Catalog, Link, LinkId};
+use kafka::client::Dial;
+use tokio::time::Instant;
+
+use self::failback::{FailbackPlanner, PLANS_AT_ONCE};
+use self::readiness::Readiness;
+use super::auto_create::forecast::unseen_topics;
+use crate::clusters::link_clusters::LinkClusters;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::support::catalog_port::CatalogPort;
+use crate::support::concurrency::join_unordered;
+use crate::sync::acls::write_block::{BlockWriter, has_unsettled};
+
+/// The task's remark says what the operation waits for.
+pub const TASK: &str = "LinkOperation";
+/// The task that creates and deletes write blocks. It is listed only while it has an error.
+pub const BLOCK_TASK: &str = "WriteBlock";
+const STEP_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval between rounds that wait for a cluster or its clients.
+const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+/// The time limit for listing the source's topics after a stop.
+const LIST_TIMEOUT: Duration = Duration::from_secs(3);
+/// A command is sent once it holds this many saved offsets.
+const OFFSETS_PER_COMMAND: usize = 10_000;
+
+pub(crate) struct OperationRunner {
+    pub link: LinkId,
+    pub clusters: Arc<LinkClusters>,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub registry: Arc<StatusRegistry>,
+    pub dial: Arc<dyn Dial>,
+}
+
+impl OperationRunner {
+    /// Continues the link's operations until the task is aborted.
+    pub async fn run(self) {
+        while self.wait_for(|_, link| link.running_operation().is_some()).await {
+            let mut readiness = Readiness::default();
+            while let Some(link) = self.led_link() {
+                let Some(operation) = link.running_operation() else { break };
+                // A round may wait for a silent source, and a failover that replaces the operation must not.
+                let is_replaced = |_: &Catalog, now: &Link| now.operations.number != link.operations.number;
+                let waiting = tokio::select! {
+                    biased;
+                    _ = self.wait_for(is_replaced) => break,
+                    round = Box::pin(self.round(&link, operation, &mut readiness)) => round.err(),
+                };
+                let pause = if waiting.is_some() { WAIT_INTERVAL } else { STEP_INTERVAL };
+                self.set_remark(TASK, waiting);
+                tokio::time::sleep(pause).await;
+            }
+            self.set_remark(TASK, None);
+            tokio::time::sleep(STEP_INTERVAL).await;
+        }
+    }
+
+    /// Creates and deletes the link's write blocks at both clusters until the task is aborted.
+    pub async fn write_blocks(self) {
+        let mut writers: [BlockWriter; 2] = Default::default();
+        while self.wait_for(has_unsettled).await {
+            let (mut errors, mut pause) = (BTreeMap::new(), WAIT_INTERVAL);
+            if let Some(link) = self.led_link() {
+                let lease = self.clusters.lease();
+                let gate = lease.gate(lease.current_generation(), Duration::ZERO);
+                let sides = [
+                    ("source", (&link.source_cluster_id, self.clusters.source())),
+                    ("destination", (&link.destination_cluster_id, self.clusters.destination())),
+                ];
+                for (writer, (side, cluster)) in writers.iter_mut().zip(sides) {
+                    match writer.round(&*self.catalog, &self.link, cluster, &gate).await {
+                        Ok(true) => pause = STEP_INTERVAL,
+                        Ok(false) => {}
+                        Err(why) => {
+                            let message = format!("the write block at the {side} cannot be changed: {why}");
+                            errors.insert("".into(), TaskError::internal(message));
+                        }
+                    }
+                }
+            } else {
+                writers = Default::default();
+            }
+            if !errors.is_empty() {
+                self.registry.set_task(
+                    &self.link,
+                    TaskView { name: BLOCK_TASK, errors: errors.clone(), remarks: BTreeMap::new() },
+                );
+            }
+            tokio::time::sleep(pause).await;
+            let catalog = &self.catalog.applied().catalog;
+            if errors.is_empty()
+                || !catalog.links.get(&self.link).is_some_and(|link| has_unsettled(catalog, link))
+            {
+                self.registry.clear_task(&self.link, BLOCK_TASK);
+            }
+        }
+    }
+
+    /// Takes the operation's next steps. The error says what the operation waits for.
+    async fn round(
+        &self,
+        link: &Link,
+        operation: &LinkOperation,
+        readiness: &mut Readiness,
+    ) -> Result<(), String> {
+        let applied = self.catalog.applied();
+        let catalog = &applied.catalog;
+        if operation.phase == Phase::Held {
+            readiness.check(&self.clusters, catalog, link).await?;
+            return self.submit(link, OperationStep::Release).await;
+        }
+        let states: Vec<_> = operation
+            .topics
+            .iter()
+            .map(|topic| (topic.0, catalog.topic_state(link, operation, topic)))
+            .collect();
+        if !states.iter().any(|(_, state)| state.is_pending()) {
+            let unmirrored = self.list_unmirrored(catalog, link, operation).await;
+            self.submit(link, OperationStep::End { unmirrored }).await?;
+            tracing::info!(link = %link.name, kind = operation.kind.name(), "the operation on the link has ended");
+            return Ok(());
+        }
+        let due: Vec<_> = states
+            .iter()
+            .filter(|(_, state)| *state == TopicState::FailbackDue)
+            .map(|(name, _)| *name)
+            .collect();
+        match operation.back.as_ref().and_then(|back| catalog.links.get(back)) {
+            Some(back) if !due.is_empty() => {
+                let planner = FailbackPlanner::new(self.dial.clone(), catalog, link, back);
+                let planner = planner.map_err(|error| format!("valid client configs: {error}"))?;
+                self.fail_back(&planner, link, operation, &due).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn fail_back(
+        &self,
+        planner: &FailbackPlanner<'_>,
+        link: &Link,
+        operation: &LinkOperation,
+        due: &[&Arc<str>],
+    ) -> Result<(), String> {
+        let mut result = Ok(());
+        for names in due.chunks(PLANS_AT_ONCE) {
+            let mut plans = Vec::new();
+            for &name in names {
+                let Some(failback) = &operation.topics[name].failback else { continue };
+                plans.push(
+                    async move { (name.clone(), Box::pin(planner.reverse_mirror(name, failback)).await) },
+                );
+            }
+            let (mut mirrors, mut offsets) = (Vec::new(), 0);
+            for (name, planned) in join_unordered(PLANS_AT_ONCE, plans).await {
+                match planned {
+                    Ok(mirror) => {
+                        offsets += failback::saved_offsets(&mirror);
+                        mirrors.push((name, mirror));
+                    }
+                    Err(why) => {
+                        result = Err(format!("the check of topic '{name}': {why}"));
+                        self.set_remark(TASK, result.clone().err());
+                    }
+                }
+                if offsets >= OFFSETS_PER_COMMAND {
+                    offsets = 0;
+                    self.submit(link, OperationStep::FailBack(std::mem::take(&mut mirrors))).await?;
+                }
+            }
+            if !mirrors.is_empty() {
+                self.submit(link, OperationStep::FailBack(mirrors)).await?;
+            }
+        }
+        result
+    }
+
+    /// Lists the selected source topics that have no mirror, unless the source has not responded to the stop.
+    async fn list_unmirrored(
+        &self,
+        catalog: &Catalog,
+        link: &Link,
+        operation: &LinkOperation,
+    ) -> Option<Names> {
+        let mut stops = link.mirrors.values().filter_map(|mirror| mirror.stop.as_ref());
+        if !operation.may_miss_topics || stops.any(|stop| total_lost(&stop.ends).is_none()) {
+            return None;
+        }
+        let selecting = Link { operations: Default::default(), risks: Default::default(), ..link.clone() };
+        let clients = (self.clusters.source(), self.clusters.destination());
+        match unseen_topics(clients, (catalog, &selecting), Instant::now() + LIST_TIMEOUT).await {
+            Some(change) if change.kind == RiskKind::NotChecked => None,
+            change => Some(change.and_then(|change| change.observed).unwrap_or_default().topics),
+        }
+    }
+
+    async fn submit(&self, link: &Link, step: OperationStep) -> Result<(), String> {
+        let action = Action::AdvanceOperation { link: link.id.clone(), number: link.operations.number, step };
+        self.catalog.submit(action).await.map(drop).map_err(|error| format!("the catalog: {error}"))
+    }
+
+    /// Waits until the link meets the condition. Returns false if consensus has stopped.
+    async fn wait_for(&self, condition: impl Fn(&Catalog, &Link) -> bool) -> bool {
+        let mut watch = self.catalog.watch();
+        watch
+            .wait_for(|now| {
+                now.catalog.links.get(&self.link).is_some_and(|link| condition(&now.catalog, link))
+            })
+            .await
+            .is_ok()
+    }
+
+    /// Returns the link if this node is the Raft leader.
+    fn led_link(&self) -> Option<Arc<Link>> {
+        let is_leader = self.catalog.status().leader == Some(self.catalog.node());
+        self.catalog.applied().catalog.links.get(&self.link).filter(|_| is_leader).cloned()
+    }
+
+    fn set_remark(&self, name: &'static str, remark: Option<String>) {
+        match remark {
+            Some(remark) => self.registry.set_task(
+                &self.link,
+                TaskView { name, errors: BTreeMap::new(), remarks: [("".into(), remark)].into() },
+            ),
+            None => self.registry.clear_task(&self.link, name),
+        }
+    }
+}

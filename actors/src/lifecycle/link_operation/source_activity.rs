@@ -1,0 +1,174 @@
+//! Reports the producers and groups that still use the source topics of stopped mirrors. Clients do not leave a
+//! cluster that responds, and nothing copies what they do there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
+use kafka::api::producers;
+use tokio::time::Instant;
+
+use super::OperationRunner;
+use crate::clusters::high_watermarks::{self, TopicEnds};
+use crate::clusters::partition_leaders;
+use crate::lifecycle::auto_create::task_owner;
+use crate::sync::group_offsets::at_stop::consumers_among;
+
+/// The task is listed only while it cannot read the source.
+pub const TASK: &str = "SourceActivity";
+const INTERVAL: Duration = Duration::from_secs(10);
+/// A topic counts as written to for this long after its log has grown.
+const ACTIVE_FOR: Duration = Duration::from_secs(60);
+/// The number of topics whose producers are read, and the number of producers that are named.
+const NAMED_MAX: usize = 8;
+
+/// The last high watermarks of the source topics, and the partition and time of each topic's last growth.
+#[derive(Default)]
+struct Growth {
+    ends: TopicEnds,
+    grown: BTreeMap<Arc<str>, (i32, Instant)>,
+}
+
+impl Growth {
+    fn update(&mut self, stopped: &[&MirrorTopic], ends: TopicEnds, now: Instant) {
+        self.grown.retain(|topic, (_, at)| now < *at + ACTIVE_FOR && ends.contains_key(topic));
+        for topic in stopped.iter().map(|mirror| &mirror.source_topic) {
+            let Some((before, after)) = self.ends.get(topic).zip(ends.get(topic)) else { continue };
+            let before = before.iter().chain(std::iter::repeat(&0));
+            if let Some(partition) = before.zip(after).position(|(before, after)| after > before) {
+                self.grown.insert(topic.clone(), (partition as i32, now));
+            }
+        }
+        self.ends = ends;
+    }
+}
+
+fn stopped(link: &Link) -> impl Iterator<Item = &MirrorTopic> {
+    link.mirrors.values().map(|mirror| &**mirror).filter(|mirror| mirror.status == MirrorStatus::Stopped)
+}
+
+impl OperationRunner {
+    /// Watches the source until the task is aborted.
+    pub async fn watch_source(self) {
+        loop {
+            let mut growth = Growth::default();
+            while let Some(link) = self.watched_link() {
+                let (risk, problem) = Box::pin(self.observe(&link, &mut growth)).await;
+                self.set_remark(
+                    TASK,
+                    problem.map(|why| format!("clients that remain at the source may go unreported: {why}")),
+                );
+                if let Err(error) = self
+                    .catalog
+                    .record_risks(&self.link, vec![RiskChange::of_link(RiskKind::ActiveAtSource, risk)])
+                    .await
+                {
+                    tracing::debug!(%error, "{TASK}: the active clients are not recorded yet");
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+            self.set_remark(TASK, None);
+            tokio::time::sleep(super::WAIT_INTERVAL).await;
+        }
+    }
+
+    /// Returns the link if it has something to watch and this node does so.
+    fn watched_link(&self) -> Option<Arc<Link>> {
+        let catalog = &self.catalog.applied().catalog;
+        let link = catalog.links.get(&self.link).filter(|_| catalog.supports(Feature::LinkOperations))?;
+        let has_work = link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some();
+        (has_work && task_owner(catalog, link, self.catalog.status().leader) == Some(self.catalog.node()))
+            .then(|| link.clone())
+    }
+
+    /// Returns the risk, and the reason why it may be incomplete.
+    async fn observe(&self, link: &Link, growth: &mut Growth) -> (Option<ObservedRisk>, Option<String>) {
+        let stopped: Vec<_> = stopped(link).collect();
+        if stopped.is_empty() || link.is_paused() {
+            return (None, None);
+        }
+        let source = self.clusters.group_source();
+        let topics =
+            stopped.iter().map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
+        match high_watermarks::of_topics(source, topics).await {
+            Ok(ends) => growth.update(&stopped, ends, Instant::now()),
+            Err(error) => return (None, Some(error.to_string())),
+        }
+        let consumers = consumers_among(source, |_| true).await;
+        let problem = consumers.as_ref().err().cloned();
+        let mut consumers = consumers.unwrap_or_default();
+        consumers.retain(|topic, _| growth.ends.contains_key(topic));
+        let mut sentences = Vec::new();
+        if !growth.grown.is_empty() {
+            let topics = api_model::text::named("topic", growth.grown.keys(), NAMED_MAX);
+            let ids = self.producer_ids(growth).await;
+            let ids = if ids.is_empty() {
+                String::new()
+            } else {
+                format!(" (among them the producer ids {})", ids.join(", "))
+            };
+            sentences.push(format!(
+                "producers{ids} still write to {topics} at the source, and those records are not mirrored"
+            ));
+        }
+        if !consumers.is_empty() {
+            sentences
+                .push("groups still have members at the source, and their commits are not synced".to_owned());
+        }
+        let risk = (!sentences.is_empty()).then(|| ObservedRisk {
+            topics: growth.grown.keys().chain(consumers.keys()).collect(),
+            groups: consumers.values().flatten().collect(),
+            ..ObservedRisk::new(sentences.join("; "))
+        });
+        (risk, problem)
+    }
+
+    /// Returns the latest producer of a grown partition of each of the first topics. Brokers know only idempotent producers.
+    async fn producer_ids(&self, growth: &Growth) -> Vec<String> {
+        let (source, mut ids) = (self.clusters.group_source(), BTreeSet::new());
+        let since_ms = self.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
+        for (topic, (partition, _)) in growth.grown.iter().take(NAMED_MAX) {
+            let latest = async {
+                let leader =
+                    partition_leaders::topic(source, topic).await.ok()?.partitions.get(partition)?.leader?;
+                let found =
+                    producers::describe_producers(&source.control(leader).await.ok()?, topic, *partition)
+                        .await
+                        .ok()?;
+                found.into_iter().max_by_key(|producer| producer.last_timestamp_ms)
+            };
+            ids.extend(
+                latest
+                    .await
+                    .filter(|producer| producer.last_timestamp_ms >= since_ms)
+                    .map(|producer| producer.producer_id),
+            );
+        }
+        ids.iter().map(ToString::to_string).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_is_active_from_its_growth_until_it_has_been_quiet_for_a_minute() {
+        let mirror = MirrorTopic { source_topic: "t".into(), ..Default::default() };
+        let (mut growth, start) = (Growth::default(), Instant::now());
+        let mut grown = |ends: &[i64], seconds| {
+            growth.update(
+                &[&mirror],
+                [("t".into(), ends.to_vec())].into(),
+                start + Duration::from_secs(seconds),
+            );
+            growth.grown.get("t").map(|(partition, _)| *partition)
+        };
+        assert_eq!(grown(&[7], 0), None);
+        assert_eq!(grown(&[7, 1], 10), Some(1));
+        assert_eq!(grown(&[7, 1], 69), Some(1));
+        assert_eq!(grown(&[7, 1], 70), None);
+    }
+}

@@ -1,0 +1,184 @@
+//! Checks, creates and deletes the DENY ACLs with which a promotion blocks writers (ADR 23).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::write_blocks::{BlockChange, BlockState, blocking_acl};
+use catalog::{Action, Catalog, Link, LinkId};
+use kafka::api::acls::{self, Acl, AclQuery, Operation, ResourceType};
+use kafka::api::authorized;
+use kafka::net::connection::Gate;
+use kafka::{Client, Error, ErrorCode};
+use tokio::time::Instant;
+
+use super::mirrors::matching;
+use super::read::{BrokerAcls, read};
+use super::record::from_binding;
+use super::scope::Scope;
+use crate::config::timeouts::TAKEOVER_WAIT;
+use crate::support::catalog_port::CatalogPort;
+
+/// The number of ACLs in one request. A controller accepts 10,000 records for one request.
+const ACLS_PER_REQUEST: usize = 1_000;
+
+fn deny(topic: &Arc<str>) -> Option<Acl> {
+    from_binding(&blocking_acl(topic))
+}
+
+/// Returns the DENY ACLs that Lockstep has or may have created at a cluster.
+pub(super) fn own_denies<'a>(catalog: &'a Catalog, cluster_id: &'a str) -> impl Iterator<Item = Acl> + 'a {
+    catalog
+        .blocks_at(cluster_id)
+        .filter(|(_, block)| block.state != BlockState::Requested)
+        .filter_map(|(topic, _)| deny(topic))
+}
+
+/// Checks that Lockstep can block writes at the source. Returns the topics that no ACL covers. With
+/// `allow.everyone.if.no.acl.found`, their first ACL would lock out their readers and Lockstep.
+///
+/// # Errors
+/// Returns the reason why no topic can be blocked.
+pub async fn check(source: &Client, topics: &BTreeSet<Arc<str>>) -> Result<BTreeSet<Arc<str>>, String> {
+    let connection = source.any_broker().await.map_err(|error| explain(&error))?;
+    let query = AclQuery { resource_type: Some(ResourceType::Topic), ..AclQuery::default() };
+    let found = acls::describe_matching(&connection, &query).await.map_err(|error| explain(&error))?;
+    if authorized::on_cluster(&connection).await.is_some_and(|allowed| !allowed.allows(Operation::Alter)) {
+        return Err("Lockstep lacks ALTER on that cluster".into());
+    }
+    let patterns: BTreeMap<_, _> =
+        found.acls.iter().map(|acl| ((acl.pattern_type, &acl.resource_name), acl)).collect();
+    let covered = patterns.values().flat_map(|acl| matching(topics, acl)).cloned().collect();
+    Ok(topics - &covered)
+}
+
+fn explain(error: &Error) -> String {
+    match error.code() {
+        Some(ErrorCode::SECURITY_DISABLED) => "its brokers have no authorizer (authorizer.class.name)".into(),
+        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            "Lockstep lacks DESCRIBE and ALTER on that cluster".into()
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// Returns the link's blocks at a cluster that need a request or a change of state.
+fn unsettled<'a>(
+    catalog: &'a Catalog,
+    link: &'a LinkId,
+    cluster_id: &'a str,
+) -> impl Iterator<Item = (&'a Arc<str>, BlockState)> {
+    let own = catalog.blocks_at(cluster_id).filter(move |(_, block)| block.link == *link);
+    own.map(|(topic, block)| (topic, block.state)).filter(|(_, state)| *state != BlockState::Placed)
+}
+
+pub(crate) fn has_unsettled(catalog: &Catalog, link: &Link) -> bool {
+    [&link.source_cluster_id, &link.destination_cluster_id]
+        .iter()
+        .any(|id| unsettled(catalog, &link.id, id).next().is_some())
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    Create,
+    Delete,
+    Record(Option<BlockState>),
+    Wait,
+}
+
+/// Decides the next step of a block. `is_settled` is true once no earlier request can still create the ACL.
+fn next_step(state: BlockState, exists: bool, is_settled: bool) -> Step {
+    match (state, exists) {
+        (BlockState::Requested, true) => Step::Record(None),
+        (BlockState::Requested, false) => Step::Record(Some(BlockState::Intended)),
+        (BlockState::Intended, false) => Step::Create,
+        (BlockState::Intended, true) => Step::Record(Some(BlockState::Placed)),
+        (BlockState::Lifting | BlockState::Lifted, true) => Step::Delete,
+        (BlockState::Lifting, false) => Step::Record(Some(BlockState::Lifted)),
+        (BlockState::Lifted, false) if is_settled => Step::Record(None),
+        (BlockState::Lifted, false) | (BlockState::Placed, _) => Step::Wait,
+    }
+}
+
+/// Brings the ACLs of one cluster into the state that the catalog asks for.
+#[derive(Default)]
+pub(crate) struct BlockWriter {
+    /// Each round reads another broker, so that a stale or unreachable one delays only that round.
+    round: usize,
+    /// The time since which every block has only waited.
+    idle_since: Option<Instant>,
+}
+
+impl BlockWriter {
+    /// Takes one step for each of the link's blocks at the cluster, and returns true if there was any to take.
+    pub async fn round(
+        &mut self,
+        catalog: &dyn CatalogPort,
+        link: &LinkId,
+        (cluster_id, client): (&Arc<str>, &Client),
+        gate: &Gate,
+    ) -> Result<bool, String> {
+        let applied = catalog.applied();
+        let blocks: Vec<_> = unsettled(&applied.catalog, link, cluster_id).collect();
+        let idle_since = self.idle_since.take().unwrap_or_else(Instant::now);
+        if blocks.is_empty() {
+            return Ok(false);
+        }
+        self.round += 1;
+        let is_settled = idle_since.elapsed() >= TAKEOVER_WAIT;
+        let denies = read(client, &Scope::DeniesAnd(BTreeSet::new()), self.round).await;
+        let BrokerAcls { described, connection, .. } = denies.map_err(|error| explain(&error))?;
+        let (mut create, mut delete, mut changes) = (Vec::new(), Vec::new(), Vec::new());
+        for (topic, from) in blocks {
+            let Some(acl) = deny(topic) else { continue };
+            match next_step(from, described.acls.contains(&acl), is_settled) {
+                Step::Create => create.push(acl),
+                Step::Delete => delete.push(acl),
+                Step::Record(to) => changes.push(BlockChange { topic: topic.clone(), from, to }),
+                Step::Wait => {}
+            }
+        }
+        if create.is_empty() && delete.is_empty() && changes.is_empty() {
+            self.idle_since = Some(idle_since);
+            return Ok(false);
+        }
+        for changes in changes.chunks(ACLS_PER_REQUEST) {
+            let action =
+                Action::RecordWriteBlocks { cluster_id: cluster_id.clone(), changes: changes.to_vec() };
+            catalog.submit(action).await.map_err(|error| error.to_string())?;
+        }
+        let mut results = Vec::new();
+        for denies in delete.chunks(ACLS_PER_REQUEST) {
+            results.extend(
+                acls::delete(&connection, denies, gate.clone()).await.map_err(|error| explain(&error))?,
+            );
+        }
+        for denies in create.chunks(ACLS_PER_REQUEST) {
+            results.extend(
+                acls::create(&connection, denies, gate.clone()).await.map_err(|error| explain(&error))?,
+            );
+        }
+        let refusal = results.into_iter().find_map(|(acl, result)| Some(format!("{acl}: {}", result.err()?)));
+        refusal.map_or(Ok(true), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_block_denies_every_writer_of_one_topic() {
+        assert_eq!(
+            deny(&"orders".into()).unwrap().to_string(),
+            "DENY User:* WRITE on TOPIC LITERAL 'orders' from *"
+        );
+    }
+
+    #[test]
+    fn an_acl_that_existed_before_is_forgotten_and_a_late_one_is_deleted() {
+        assert_eq!(next_step(BlockState::Requested, true, false), Step::Record(None));
+        assert_eq!(next_step(BlockState::Lifted, false, false), Step::Wait);
+        assert_eq!(next_step(BlockState::Lifted, true, true), Step::Delete);
+        assert_eq!(next_step(BlockState::Lifted, false, true), Step::Record(None));
+    }
+}

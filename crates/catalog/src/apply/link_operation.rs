@@ -1,0 +1,419 @@
+//! Starts, advances and ends the operations on a whole link. They apply the commands of single mirrors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::ApplyResult;
+use super::events::Cause;
+use crate::command::{Action, CommandError, Outcome};
+use crate::link_operation::{
+    LinkOperation, OperationKind, OperationRequest, OperationStep, OperationTopic, Phase, ReverseLink,
+    ReverseMirror, TopicFailback, TopicState,
+};
+use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, is_enabled};
+use crate::relays::write_refused;
+use crate::risks::{Names, RiskKind};
+use crate::write_blocks::BlockState;
+
+type Topics = BTreeMap<Arc<str>, OperationTopic>;
+
+impl Catalog {
+    pub(super) fn request_operation(
+        &mut self,
+        id: &LinkId,
+        request: OperationRequest,
+        cause: &Cause,
+    ) -> ApplyResult {
+        let link = self.link_before_change(id)?;
+        // Work on a copy, so that all topics change or none. The clone copies only pointers.
+        let mut changed = self.clone();
+        let outcome = match request {
+            OperationRequest::FailOver => changed.fail_over_link(&link, cause),
+            OperationRequest::Promote { blocks_writes, back } => {
+                changed.promote_link(&link, blocks_writes, back, cause)
+            }
+            OperationRequest::CancelPromotion => changed.cancel_link_promotion(&link, cause),
+            OperationRequest::FailBack { back, topics } => changed.fail_back_link(&link, back, topics, cause),
+        }?;
+        *self = changed;
+        Ok(outcome)
+    }
+
+    fn fail_over_link(&mut self, link: &Link, cause: &Cause) -> ApplyResult {
+        if link.has_operation(OperationKind::Failover, false) {
+            return Ok(Outcome::Unchanged);
+        }
+        self.check_is_not_reversed(link)?;
+        // Clients now move to this link's destination, so no failback may go on deleting topics there.
+        let mut topics = Topics::new();
+        while let Some(other) = self.failing_back_over(link).cloned() {
+            let interrupted = TopicState::Failed("the reverse link has failed over".into());
+            for (name, topic) in other.operations.latest.iter().flat_map(|operation| &operation.topics) {
+                self.unblock_destination(&link.key(&topic.source_topic));
+                let had_topic = topic.failback != Some(TopicFailback::Mirror);
+                topics.insert(
+                    topic.source_topic.clone(),
+                    new_topic(name, None, TopicState::Lost { had_topic }),
+                );
+            }
+            self.end_operation(&other, Phase::Ended { at_ms: cause.at_ms }, &interrupted)?;
+        }
+        for (name, mirror) in &link.mirrors {
+            let state = if mirror.producer.is_some() {
+                self.apply_part(Action::FailOverMirror { mirror: link.key(name) }, cause)?;
+                TopicState::Stopping
+            } else {
+                // No operator has deleted this mirror, so auto-create may create it again after a failback.
+                let deleted = self.deleted_mirrors.remove(&link.id);
+                self.apply_part(Action::DeleteMirror { mirror: link.key(name) }, cause)?;
+                self.deleted_mirrors.remove(&link.id);
+                self.deleted_mirrors.extend(deleted.map(|topics| (link.id.clone(), topics)));
+                TopicState::Lost { had_topic: mirror.former_source.is_some() || mirror.adopted.is_some() }
+            };
+            topics.insert(name.clone(), new_topic(&mirror.source_topic, None, state));
+        }
+        self.start_operation(link, OperationKind::Failover, None, topics, cause)
+    }
+
+    fn promote_link(
+        &mut self,
+        link: &Link,
+        blocks_writes: bool,
+        back: Option<ReverseLink>,
+        cause: &Cause,
+    ) -> ApplyResult {
+        let kind = OperationKind::Promotion { blocks_writes };
+        if link.has_operation(kind, back.is_some()) {
+            return Ok(Outcome::Unchanged);
+        }
+        self.check_operation_start(link, kind)?;
+        if back.is_none() || link.mirrors.is_empty() {
+            self.check_is_not_reversed(link)?;
+        }
+        let mut topics = Topics::new();
+        for (name, mirror) in &link.mirrors {
+            self.apply_part(Action::PromoteMirror { mirror: link.key(name) }, cause)?;
+            if blocks_writes && mirror.status != MirrorStatus::Stopped {
+                self.request_block(&link.key(name));
+            }
+            let failback = back.as_ref().map(|_| TopicFailback::Reverse);
+            topics.insert(name.clone(), new_topic(&mirror.source_topic, failback, TopicState::Stopping));
+        }
+        self.start_operation(link, kind, back, topics, cause)
+    }
+
+    fn fail_back_link(
+        &mut self,
+        link: &Link,
+        back: ReverseLink,
+        planned: BTreeMap<Arc<str>, TopicFailback>,
+        cause: &Cause,
+    ) -> ApplyResult {
+        if link.has_operation(OperationKind::Failback, true) {
+            return Ok(Outcome::Unchanged);
+        }
+        self.check_operation_start(link, OperationKind::Failback)?;
+        for (name, mirror) in &link.mirrors {
+            mirror.stopped()?;
+            if planned.get(name).is_none_or(|failback| *failback == TopicFailback::Mirror) {
+                return Err(stale(link));
+            }
+        }
+        let topic = |(name, failback): (Arc<str>, TopicFailback)| {
+            let source_topic = link.mirrors.get(&name).map_or(&name, |mirror| &mirror.source_topic);
+            (name.clone(), new_topic(source_topic, Some(failback), TopicState::FailbackDue))
+        };
+        self.start_operation(
+            link,
+            OperationKind::Failback,
+            Some(back),
+            planned.into_iter().map(topic).collect(),
+            cause,
+        )
+    }
+
+    /// Checks the conditions of a promotion or failback that concern no single topic.
+    ///
+    /// # Errors
+    /// Returns the reason why the operation cannot start now.
+    pub fn check_operation_start(&self, link: &Link, kind: OperationKind) -> Result<(), CommandError> {
+        if let Some(running) = link.running_operation() {
+            let cancel = if running.phase == Phase::Held { ", or cancel it" } else { "" };
+            return Err(illegal(
+                link,
+                &format!("has a running {}: wait until it ends{cancel}", running.kind.name()),
+            ));
+        }
+        if let Some(other) = self.failing_back_over(link) {
+            return Err(illegal(
+                link,
+                &format!(
+                    "is still receiving the topics of link '{}': wait until that operation ends",
+                    other.name
+                ),
+            ));
+        }
+        match (kind, self.source_relay(link)) {
+            (OperationKind::Promotion { .. }, _) if link.is_paused() => {
+                Err(illegal(link, "is paused and cannot catch up: resume it, or fail it over"))
+            }
+            (OperationKind::Promotion { blocks_writes: true }, Some(relay)) => Err(write_refused(
+                &format!("the source of link '{}'", link.name),
+                relay,
+                "blocked for writes",
+            )),
+            (OperationKind::Failback, _) if link.mirrors.is_empty() && link.operations.latest.is_none() => {
+                Err(illegal(link, "has no stopped mirror: promote it first, or fail it over"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Keeps an operator from stopping the empty link of a pair, and taking that for a success.
+    fn check_is_not_reversed(&self, link: &Link) -> Result<(), CommandError> {
+        let back = link.operations.latest.as_ref().and_then(|latest| self.links.get(latest.back.as_ref()?));
+        match back.filter(|_| link.mirrors.values().all(|mirror| mirror.status == MirrorStatus::Stopped)) {
+            Some(back) => Err(illegal(
+                link,
+                &format!(
+                    "has no running mirror, because its direction was reversed; to move clients to '{}', use link '{}'",
+                    back.destination, back.name
+                ),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a link whose running operation has `back` as its reverse link.
+    fn failing_back_over(&self, back: &Link) -> Option<&Arc<Link>> {
+        self.links.values().find(|link| {
+            link.running_operation().is_some_and(|running| running.back.as_ref() == Some(&back.id))
+        })
+    }
+
+    fn start_operation(
+        &mut self,
+        link: &Link,
+        kind: OperationKind,
+        back: Option<ReverseLink>,
+        topics: Topics,
+        cause: &Cause,
+    ) -> ApplyResult {
+        let operation = LinkOperation {
+            kind,
+            phase: if matches!(kind, OperationKind::Promotion { .. }) { Phase::Held } else { Phase::Running },
+            started_at_ms: cause.at_ms,
+            back: back.map(|back| self.prepare_reverse_link(link, back, cause)).transpose()?,
+            topics,
+            unmirrored: if kind == OperationKind::Failover {
+                known_unmirrored(link)
+            } else {
+                Names::default()
+            },
+            may_miss_topics: kind != OperationKind::Failback
+                && is_enabled(&link.configs, Link::AUTO_CREATE_KEY),
+            had_ended_auto_create: link.operations.has_ended_auto_create,
+        };
+        let operations = &mut self.link_mut(&link.id)?.operations;
+        operations.number += 1;
+        (operations.latest, operations.has_ended_auto_create) = (Some(Arc::new(operation)), true);
+        Ok(Outcome::Done)
+    }
+
+    fn prepare_reverse_link(
+        &mut self,
+        link: &Link,
+        back: ReverseLink,
+        cause: &Cause,
+    ) -> Result<LinkId, CommandError> {
+        let id = back.id().clone();
+        if let ReverseLink::New(new) = back {
+            self.apply_part(Action::CreateLink(new), cause)?;
+            // Auto-create would report each topic that the operation has not reached yet.
+            self.link_mut(&id)?.operations.has_ended_auto_create = true;
+        }
+        let back = self.link_before_change(&id)?;
+        if !back.is_reverse_of(link) {
+            return Err(illegal(&back, &format!("does not lead back to the source of link '{}'", link.name)));
+        }
+        if back.is_paused() {
+            return Err(illegal(&back, "is the reverse link, and is paused: resume it first"));
+        }
+        if back.running_operation().is_some() {
+            return Err(illegal(
+                &back,
+                "is the reverse link, and has a running operation: wait until it ends",
+            ));
+        }
+        Ok(id)
+    }
+
+    fn cancel_link_promotion(&mut self, link: &Link, cause: &Cause) -> ApplyResult {
+        let latest = link.operations.latest.as_ref();
+        let promotion = latest.filter(|latest| matches!(latest.kind, OperationKind::Promotion { .. }));
+        let promotion = promotion.ok_or_else(|| illegal(link, "is not being promoted as a whole"))?;
+        let mirrors = promotion.topics.keys().filter_map(|name| link.mirrors.get(name));
+        let waiting: Vec<_> = mirrors.filter(|mirror| mirror.stop.is_some() && !mirror.is_fenced()).collect();
+        match promotion.phase {
+            Phase::Cancelled { .. } => return Ok(Outcome::Unchanged),
+            Phase::Held => {
+                self.end_operation(link, Phase::Cancelled { at_ms: cause.at_ms }, &TopicState::Unchanged)?;
+                self.link_mut(&link.id)?.operations.has_ended_auto_create = promotion.had_ended_auto_create;
+            }
+            // Other mirrors may have stopped. The operation completes those, and reports the cancelled ones.
+            Phase::Running if !waiting.is_empty() => {}
+            _ => {
+                return Err(illegal(
+                    link,
+                    "has stopped its mirrors, which cannot be undone: fail back instead",
+                ));
+            }
+        }
+        for mirror in waiting {
+            self.apply_part(Action::CancelPromotion { mirror: link.key(&mirror.name) }, cause)?;
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Reacts to a mirror whose promotion has failed or was cancelled. A held promotion is cancelled for all topics.
+    pub(super) fn on_promotion_dropped(&mut self, key: &MirrorKey, at_ms: i64) -> ApplyResult {
+        self.release_block(key);
+        let link = self.link_before_change(&key.link)?;
+        match link.holds_promotion(&key.topic) {
+            true => self.cancel_link_promotion(&link, &Cause::of_link(at_ms)),
+            false => Ok(Outcome::Done),
+        }
+    }
+
+    pub(super) fn advance_operation(
+        &mut self,
+        id: &LinkId,
+        number: u64,
+        step: OperationStep,
+        at_ms: i64,
+    ) -> ApplyResult {
+        let link = self.link_before_change(id)?;
+        let operation = link
+            .running_operation()
+            .filter(|_| link.operations.number == number)
+            .ok_or_else(|| stale(&link))?;
+        let is_pending = |topic| self.topic_state(&link, operation, topic).is_pending();
+        match (operation.phase, step) {
+            (Phase::Held, OperationStep::Release)
+                if self.count_blocks(&link, &[BlockState::Requested, BlockState::Intended]) == 0 =>
+            {
+                self.operation_mut(&link)?.phase = Phase::Running;
+            }
+            (Phase::Running, OperationStep::FailBack(mirrors)) => {
+                for (name, mirror) in mirrors {
+                    let topic = operation.topics.get_key_value(&name);
+                    if topic.is_some_and(|topic| {
+                        self.topic_state(&link, operation, topic) == TopicState::FailbackDue
+                    }) {
+                        self.create_reverse_mirror(&link, &name, mirror, at_ms)?;
+                    }
+                }
+            }
+            (Phase::Running, OperationStep::End { unmirrored })
+                if !operation.topics.iter().any(is_pending) =>
+            {
+                let ended = self.end_operation(&link, Phase::Ended { at_ms }, &TopicState::Unchanged)?;
+                if let Some(unmirrored) = unmirrored {
+                    (ended.unmirrored, ended.may_miss_topics) = (unmirrored, false);
+                }
+                if let Some(back) = &operation.back {
+                    self.activate_reverse_link(back);
+                }
+            }
+            _ => return Err(stale(&link)),
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn create_reverse_mirror(
+        &mut self,
+        link: &Link,
+        name: &Arc<str>,
+        mirror: ReverseMirror,
+        at_ms: i64,
+    ) -> Result<(), CommandError> {
+        let action = match mirror {
+            ReverseMirror::Swap(request, offsets) if offsets.is_empty() => Ok(Action::FailBack(*request)),
+            ReverseMirror::Swap(request, offsets) => {
+                Ok(Action::RestoreWithOffsets { request: *request, offsets })
+            }
+            ReverseMirror::New(mirror) => Ok(Action::CreateMirror(mirror)),
+            ReverseMirror::Impossible(why) => Err(why),
+        };
+        let created = action.and_then(|action| {
+            self.apply_part(action, &Cause::of_link(at_ms)).map_err(|error| error.to_string().into())
+        });
+        let operation = self.operation_mut(link)?;
+        let promoted = link.mirrors.get(name).filter(|_| operation.kind != OperationKind::Failback);
+        if let Some(topic) = operation.topics.get_mut(name) {
+            topic.state = created.map_or_else(TopicState::Failed, |_| TopicState::SettingUp);
+            topic.promoted = promoted.map(|mirror| {
+                Arc::new(MirrorTopic { history: Default::default(), ..MirrorTopic::clone(mirror) })
+            });
+        }
+        Ok(())
+    }
+
+    /// Lets a reverse link protect its topics as it did before it was stopped.
+    fn activate_reverse_link(&mut self, id: &LinkId) {
+        let Some(back) = self.links.get_mut(id).map(Arc::make_mut) else { return };
+        (back.operations.latest, back.operations.has_ended_auto_create) = (None, false);
+        if let Some(deleted) = self.deleted_mirrors.get_mut(id).map(Arc::make_mut) {
+            for mirror in back.mirrors.values() {
+                deleted.remove(&mirror.source_topic);
+            }
+        }
+    }
+
+    /// Records the state of every topic. The topics that are still pending get the state `unfinished`.
+    fn end_operation(
+        &mut self,
+        link: &Link,
+        phase: Phase,
+        unfinished: &TopicState,
+    ) -> Result<&mut LinkOperation, CommandError> {
+        let before = link.running_operation().ok_or_else(|| stale(link))?;
+        let states: Vec<_> =
+            before.topics.iter().map(|topic| self.topic_state(link, before, topic)).collect();
+        let operation = self.operation_mut(link)?;
+        operation.phase = phase;
+        for (topic, state) in operation.topics.values_mut().zip(states) {
+            topic.state = if state.is_pending() { unfinished.clone() } else { state };
+        }
+        Ok(operation)
+    }
+
+    fn operation_mut(&mut self, link: &Link) -> Result<&mut LinkOperation, CommandError> {
+        self.link_mut(&link.id)?.operations.latest.as_mut().map(Arc::make_mut).ok_or_else(|| stale(link))
+    }
+
+    fn link_before_change(&self, id: &LinkId) -> Result<Arc<Link>, CommandError> {
+        self.links.get(id).cloned().ok_or_else(|| CommandError::not_found("link", &id.0))
+    }
+}
+
+fn new_topic(source_topic: &Arc<str>, failback: Option<TopicFailback>, state: TopicState) -> OperationTopic {
+    OperationTopic { source_topic: source_topic.clone(), failback, state, promoted: None }
+}
+
+/// Returns the selected topics for which auto-create has reported no mirror, and that still have none.
+fn known_unmirrored(link: &Link) -> Names {
+    let Some(risk) = link.risks.get(&RiskKind::TopicNotMirrored) else { return Names::default() };
+    let Names { first, count } = &risk.observed.topics;
+    let (mirrored, first): (Vec<_>, _) =
+        first.iter().cloned().partition(|topic| link.mirrors.contains_key(&*link.mirror_name(topic)));
+    Names { first, count: count.saturating_sub(mirrored.len() as u64) }
+}
+
+fn illegal(link: &Link, why: &str) -> CommandError {
+    CommandError::Illegal(format!("link '{}' {why}", link.name))
+}
+
+fn stale(link: &Link) -> CommandError {
+    CommandError::Stale(format!("the operation of link '{}'", link.name))
+}

@@ -1,0 +1,274 @@
+//! The failover, promotion or failback of a whole link (ADR 23).
+//!
+//! An operation records what was requested for each topic. Its progress follows from the mirrors of the link and of
+//! the reverse link, so any node can continue it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::{NewLink, NewMirror};
+use crate::fail_back::FailBack;
+use crate::model::{Catalog, Link, LinkId, MirrorStatus, MirrorTopic};
+use crate::restored_offsets::RestoredOffsets;
+use crate::risks::Names;
+
+/// What a link keeps of its operations.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Operations {
+    /// The number of the latest operation, counted from 1.
+    pub number: u64,
+    /// It is removed when the link becomes the reverse link of another operation.
+    pub latest: Option<Arc<LinkOperation>>,
+    /// True if the link creates no mirrors, whatever its configs say.
+    pub has_ended_auto_create: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationKind {
+    Failover,
+    Promotion { blocks_writes: bool },
+    Failback,
+}
+
+impl OperationKind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Failover => "failover",
+            Self::Promotion { .. } => "promotion",
+            Self::Failback => "failback",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    /// No mirror of a promotion may stop until all of them can.
+    Held,
+    Running,
+    Ended {
+        at_ms: i64,
+    },
+    Cancelled {
+        at_ms: i64,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LinkOperation {
+    pub kind: OperationKind,
+    pub phase: Phase,
+    pub started_at_ms: i64,
+    /// The link over which the source is to follow the destination.
+    pub back: Option<LinkId>,
+    /// The topics, by their name at the destination.
+    pub topics: BTreeMap<Arc<str>, OperationTopic>,
+    /// The source topics that the link's filters select and that have no mirror.
+    pub unmirrored: Names,
+    /// True until the source's topics have been listed after the stop. `unmirrored` may lack the newest ones.
+    pub may_miss_topics: bool,
+    /// The value of [`Operations::has_ended_auto_create`] that a cancellation restores.
+    pub had_ended_auto_create: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OperationTopic {
+    pub source_topic: Arc<str>,
+    pub failback: Option<TopicFailback>,
+    /// The recorded state. [`Catalog::topic_state`] returns the current one.
+    pub state: TopicState,
+    /// The promoted mirror that a reversal has replaced, which holds the result of the promotion.
+    pub promoted: Option<Arc<MirrorTopic>>,
+}
+
+/// The method by which the source comes to follow one destination topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicFailback {
+    Reverse,
+    /// The source topic may be deleted only while it has these log ends, and while no more than `lost` of its offsets
+    /// are missing at the destination.
+    Restore {
+        ends: Vec<i64>,
+        lost: i64,
+    },
+    /// The topic is new at the destination.
+    Mirror,
+}
+
+impl TopicFailback {
+    /// Returns the number of offsets that the failback deletes for good.
+    pub fn lost(&self) -> i64 {
+        match self {
+            Self::Restore { lost, .. } => *lost,
+            Self::Reverse | Self::Mirror => 0,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicState {
+    Stopping,
+    /// The topic is ready for its mirror on the reverse link.
+    FailbackDue,
+    /// That mirror exists and is being set up.
+    SettingUp,
+    Done,
+    /// The promotion was cancelled.
+    Unchanged,
+    /// A failover removed the mirror before it was set up. `had_topic` is true for a failback or an adoption.
+    Lost {
+        had_topic: bool,
+    },
+    Failed(Arc<str>),
+}
+
+impl TopicState {
+    pub fn is_pending(&self) -> bool {
+        matches!(self, Self::Stopping | Self::FailbackDue | Self::SettingUp)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReverseLink {
+    Existing(LinkId),
+    New(NewLink),
+}
+
+impl ReverseLink {
+    pub fn id(&self) -> &LinkId {
+        match self {
+            Self::Existing(id) | Self::New(NewLink { id, .. }) => id,
+        }
+    }
+}
+
+/// An operator's request. Repeating it changes nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationRequest {
+    FailOver,
+    Promote { blocks_writes: bool, back: Option<ReverseLink> },
+    CancelPromotion,
+    FailBack { back: ReverseLink, topics: BTreeMap<Arc<str>, TopicFailback> },
+}
+
+impl fmt::Display for OperationRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FailOver => f.write_str("failover"),
+            Self::CancelPromotion => f.write_str("cancellation of the promotion"),
+            Self::Promote { blocks_writes, back } => {
+                let reversal = if back.is_some() { " and reversal" } else { "" };
+                let block = if *blocks_writes { " with a write block" } else { "" };
+                write!(f, "promotion{reversal}{block}")
+            }
+            Self::FailBack { topics, .. } => {
+                let lost = topics.values().map(TopicFailback::lost).fold(0, i64::saturating_add);
+                write!(f, "failback that deletes {lost} offsets that only the source holds")
+            }
+        }
+    }
+}
+
+/// A step of the node that runs the operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OperationStep {
+    /// Lets the mirrors of a held promotion stop.
+    Release,
+    /// Creates mirrors on the reverse link. A topic whose mirror is refused fails alone.
+    FailBack(Vec<(Arc<str>, ReverseMirror)>),
+    /// Ends the operation. `unmirrored` is `None` if the source's topics were not listed.
+    End { unmirrored: Option<Names> },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReverseMirror {
+    Swap(Box<FailBack>, RestoredOffsets),
+    New(NewMirror),
+    Impossible(Arc<str>),
+}
+
+impl LinkOperation {
+    pub fn is_running(&self) -> bool {
+        matches!(self.phase, Phase::Held | Phase::Running)
+    }
+
+    /// Returns true if the operation has left a topic undone. A failover is expected to lose topics.
+    pub fn has_failed(&self) -> bool {
+        self.topics.values().any(|topic| matches!(topic.state, TopicState::Failed(_)))
+            || (self.kind != OperationKind::Failover && self.unmirrored.count > 0)
+    }
+}
+
+impl Link {
+    pub fn running_operation(&self) -> Option<&Arc<LinkOperation>> {
+        self.operations.latest.as_ref().filter(|operation| operation.is_running())
+    }
+
+    /// Returns true if the topic's promotion must wait for the other topics of the link.
+    pub fn holds_promotion(&self, topic: &str) -> bool {
+        self.running_operation()
+            .is_some_and(|operation| operation.phase == Phase::Held && operation.topics.contains_key(topic))
+    }
+
+    /// Returns true if the latest operation is of this kind, and is running or has left nothing to do.
+    pub fn has_operation(&self, kind: OperationKind, reverses: bool) -> bool {
+        let Some(latest) = &self.operations.latest else { return false };
+        let covers =
+            |mirror: &Arc<MirrorTopic>| mirror.is_fenced() && latest.topics.contains_key(&mirror.name);
+        let covers_link = self.operations.has_ended_auto_create && self.mirrors.values().all(covers);
+        (latest.kind, latest.back.is_some()) == (kind, reverses)
+            && match latest.phase {
+                Phase::Held | Phase::Running => kind != OperationKind::Failover || covers_link,
+                Phase::Ended { .. } => {
+                    covers_link && !latest.has_failed() && (!reverses || self.mirrors.is_empty())
+                }
+                Phase::Cancelled { .. } => false,
+            }
+    }
+}
+
+impl Catalog {
+    /// Returns the current state of the topic `name` in the link's operation.
+    pub fn topic_state(
+        &self,
+        link: &Link,
+        operation: &LinkOperation,
+        (name, topic): (&Arc<str>, &OperationTopic),
+    ) -> TopicState {
+        if !topic.state.is_pending() {
+            return topic.state.clone();
+        }
+        let failed = |message: &str| TopicState::Failed(message.into());
+        let failure =
+            |mirror: &MirrorTopic| mirror.first_failure().map(|(_, failure)| failed(&failure.message));
+        let back = operation.back.as_ref().and_then(|back| self.links.get(back));
+        let reversed = back.and_then(|back| back.mirrors.get(&topic.source_topic));
+        match (
+            reversed.filter(|mirror| mirror.source_topic == *name && mirror.status != MirrorStatus::Stopped),
+            &topic.state,
+        ) {
+            (Some(mirror), _) if mirror.producer.is_some() => {
+                return failure(mirror).unwrap_or(TopicState::Done);
+            }
+            (Some(mirror), TopicState::SettingUp) => return failure(mirror).unwrap_or(TopicState::SettingUp),
+            (Some(mirror), _) if mirror.first_failure().is_none() => return TopicState::SettingUp,
+            (None, TopicState::SettingUp) => {
+                return failed("the mirror on the reverse link was stopped or deleted");
+            }
+            // A set-up that failed before this operation is tried again.
+            _ => {}
+        }
+        match (link.mirrors.get(name), &topic.failback) {
+            (Some(mirror), _) if mirror.stop.is_none() => {
+                failure(mirror).unwrap_or_else(|| failed("the mirror's promotion was cancelled"))
+            }
+            (Some(mirror), _) if mirror.status != MirrorStatus::Stopped => TopicState::Stopping,
+            (Some(_), None) => TopicState::Done,
+            (_, Some(_)) if back.is_none() => failed("the reverse link was deleted"),
+            (Some(_), Some(_)) | (None, Some(TopicFailback::Mirror)) => TopicState::FailbackDue,
+            (None, _) => failed("the mirror was deleted or reversed during the operation"),
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The DENY ACLs with which promotions block the writers of their source topics (ADR 23).
+//!
+//! A block is recorded before its ACL is created, and is forgotten only after its ACL is deleted. It outlives its
+//! link, so that no other link of the same source syncs the ACL.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::acls::AclBinding;
+use crate::model::{Catalog, Link, LinkId, MirrorKey};
+
+/// The blocks by Kafka cluster id and topic. No inner map is empty.
+pub type WriteBlocks = BTreeMap<Arc<str>, Arc<BTreeMap<Arc<str>, WriteBlock>>>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WriteBlock {
+    pub state: BlockState,
+    /// The link whose credentials create or delete the ACL.
+    pub link: LinkId,
+    /// The mirrors whose promotions rely on the block.
+    pub mirrors: BTreeSet<MirrorKey>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BlockState {
+    /// The cluster may have the same ACL already. Such an ACL is not Lockstep's, and the block is forgotten.
+    Requested,
+    /// The ACL was absent, and is about to be created.
+    Intended,
+    Placed,
+    Lifting,
+    /// The ACL was deleted, but a late request may still create it, and a sync may still read it.
+    Lifted,
+}
+
+/// Changes a block that is in the state `from`. `None` forgets it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockChange {
+    pub topic: Arc<str>,
+    pub from: BlockState,
+    pub to: Option<BlockState>,
+}
+
+/// Returns the literal DENY WRITE for every principal and host on a topic.
+pub fn blocking_acl(topic: &Arc<str>) -> AclBinding {
+    const TOPIC: i8 = 2;
+    const LITERAL: i8 = 3;
+    const WRITE: i8 = 4;
+    const DENY: i8 = 2;
+    AclBinding {
+        resource_type: TOPIC,
+        pattern_type: LITERAL,
+        resource_name: topic.clone(),
+        principal: "User:*".into(),
+        host: "*".into(),
+        operation: WRITE,
+        permission: DENY,
+    }
+}
+
+impl Catalog {
+    pub fn blocks_at(&self, cluster_id: &str) -> impl Iterator<Item = (&Arc<str>, &WriteBlock)> {
+        self.write_blocks.get(cluster_id).into_iter().flat_map(|blocks| blocks.iter())
+    }
+
+    pub fn block_state(&self, cluster_id: &str, topic: &str) -> Option<BlockState> {
+        Some(self.write_blocks.get(cluster_id)?.get(topic)?.state)
+    }
+
+    /// Returns true if an earlier promotion may still block the writes to this mirror topic.
+    pub fn is_write_blocked(&self, mirror: &MirrorKey) -> bool {
+        let link = self.links.get(&mirror.link);
+        link.and_then(|link| self.block_state(&link.destination_cluster_id, &mirror.topic))
+            == Some(BlockState::Lifting)
+    }
+
+    /// Returns the number of the link's blocks at its source that are in one of these states.
+    pub fn count_blocks(&self, link: &Link, states: &[BlockState]) -> usize {
+        let is_of_link = |block: &WriteBlock| {
+            block.link == link.id || block.mirrors.iter().any(|mirror| mirror.link == link.id)
+        };
+        self.blocks_at(&link.source_cluster_id)
+            .filter(|(_, block)| is_of_link(block) && states.contains(&block.state))
+            .count()
+    }
+
+    /// Returns true if the ACL, in its form for the link's destination, is a block at the link's source.
+    pub(crate) fn is_write_block(&self, link: &Link, acl: &AclBinding) -> bool {
+        let topic = acl.resource_name.strip_prefix(link.prefix());
+        let state = topic.and_then(|topic| self.block_state(&link.source_cluster_id, topic));
+        state.is_some_and(|state| state != BlockState::Requested) && *acl == blocking_acl(&acl.resource_name)
+    }
+}

@@ -1,0 +1,268 @@
+//! Tests of the operations on a whole link, and of their write blocks.
+
+use catalog::acls::{AclChange, AclState};
+use catalog::command::{Move, NewLink, NewMirror};
+use catalog::fail_back::{FailBack, FailbackMode};
+use catalog::link_operation::*;
+use catalog::stop::StoppedPartition;
+use catalog::write_blocks::BlockState::{self, *};
+use catalog::write_blocks::{BlockChange, blocking_acl};
+use catalog::*;
+
+use crate::support::*;
+
+const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 5, producer_epoch: 0 };
+const END: OperationStep = OperationStep::End { unmirrored: None };
+const CUT_OVER: OperationRequest = OperationRequest::Promote { blocks_writes: true, back: None };
+
+/// A catalog whose link creates mirrors automatically, and has the running mirrors `a` and `b`.
+struct Case(Catalog);
+
+fn back_link() -> NewLink {
+    NewLink {
+        id: LinkId("back".into()),
+        name: "back".into(),
+        destination: "east".into(),
+        source: Some("west".into()),
+        source_cluster_id: "id-west".into(),
+        configs: [
+            (Link::AUTO_CREATE_KEY.into(), "true".into()),
+            (Link::AUTO_CREATE_FILTERS_KEY.into(), "{}".into()),
+        ]
+        .into(),
+    }
+}
+
+fn back_key(topic: &str) -> MirrorKey {
+    MirrorKey { link: back_link().id, topic: topic.into() }
+}
+
+fn reversal(topic: &str, end: i64) -> OperationStep {
+    let mirror = NewMirror { mirror: back_key(topic), ..new_mirror(topic, 1) };
+    let request = FailBack {
+        stopped: key(topic),
+        producer: Some(PRODUCER),
+        mode: FailbackMode::Reverse,
+        topic_id: TopicId([1; 16]),
+        ends: vec![end],
+        mirror,
+        is_paused: false,
+    };
+    OperationStep::FailBack(vec![(topic.into(), ReverseMirror::Swap(Box::new(request), Default::default()))])
+}
+
+fn fence(topic: &str) -> Action {
+    Action::FenceMirror { mirror: key(topic), producer: PRODUCER, requested_at_ms: 1 }
+}
+
+fn request(request: OperationRequest) -> Action {
+    Action::RequestOperation { link: new_link().id, request }
+}
+
+fn step(number: u64, step: OperationStep) -> Action {
+    Action::AdvanceOperation { link: new_link().id, number, step }
+}
+
+impl Case {
+    fn new() -> Self {
+        let mut case = Self(founded(fleet::LEVEL, &["east", "west"]));
+        case.ok(Action::CreateLink(NewLink { configs: back_link().configs, ..new_link() }));
+        for topic in ["a", "b"] {
+            case.ok(Action::CreateMirror(new_mirror(topic, 1)));
+            case.set_up(key(topic));
+        }
+        case
+    }
+
+    /// Returns the case after a cut-over, with a failback as the running operation 2.
+    fn failing_back() -> Self {
+        let mut case = Self::new();
+        case.ok(request(CUT_OVER));
+        case.move_blocks(Requested, Placed);
+        case.ok(step(1, OperationStep::Release));
+        for topic in ["a", "b"] {
+            case.ok(fence(topic));
+            case.stop(topic);
+        }
+        case.ok(step(1, END));
+        let topics = ["a", "b"].map(|topic| (topic.into(), TopicFailback::Reverse)).into();
+        case.ok(request(OperationRequest::FailBack { back: ReverseLink::New(back_link()), topics }));
+        case
+    }
+
+    #[track_caller]
+    fn ok(&mut self, action: Action) {
+        assert_eq!(apply(&mut self.0, action), Ok(Outcome::Done));
+    }
+
+    #[track_caller]
+    fn refused(&mut self, action: Action) {
+        let before = self.0.clone();
+        apply(&mut self.0, action).expect_err("refused");
+        assert_eq!(self.0, before);
+    }
+
+    fn set_up(&mut self, mirror: MirrorKey) {
+        self.ok(Action::Assign {
+            moves: vec![Move { mirror: mirror.clone(), partition: 0, node: NODE, expected_epoch: None }],
+        });
+        self.ok(Action::MirrorReady { mirror, destination_topic_id: TopicId([2; 16]), producer: PRODUCER });
+    }
+
+    fn epoch(&self, topic: &str) -> u64 {
+        self.link().mirrors[topic].first_assignment().expect("assigned").epoch
+    }
+
+    fn stop(&mut self, topic: &str) {
+        let ends = vec![StoppedPartition { records_end: 10, log_end: 10, source_end: Some(10) }];
+        self.ok(Action::MirrorStopped {
+            mirror: key(topic),
+            producer: PRODUCER,
+            assignment_epoch: self.epoch(topic),
+            ends,
+            remarks: vec![],
+        });
+    }
+
+    fn fail(&mut self, topic: &str) {
+        let failure =
+            Failure { error: MirrorError::ForeignWrite, offset: 1, message: "foreign".into(), at_ms: 1 };
+        self.ok(Action::FailPartition {
+            mirror: key(topic),
+            partition: 0,
+            assignment_epoch: self.epoch(topic),
+            failure,
+        });
+    }
+
+    fn move_blocks(&mut self, from: BlockState, to: BlockState) {
+        let changes = ["a", "b"].map(|topic| BlockChange { topic: topic.into(), from, to: Some(to) }).into();
+        self.ok(Action::RecordWriteBlocks { cluster_id: "id-east".into(), changes });
+    }
+
+    fn blocks(&self) -> Vec<BlockState> {
+        self.0.blocks_at("id-east").map(|(_, block)| block.state).collect()
+    }
+
+    fn link(&self) -> &Link {
+        &self.0.links[&new_link().id]
+    }
+
+    fn states(&self) -> Vec<TopicState> {
+        let operation = self.link().operations.latest.as_ref().expect("an operation");
+        operation.topics.iter().map(|topic| self.0.topic_state(self.link(), operation, topic)).collect()
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        let (expected, mut configs) = (self.link().configs.clone(), self.link().configs.clone());
+        configs.insert(key.into(), value.into());
+        self.ok(Action::AlterLinkConfigs { link: new_link().id, expected, configs });
+    }
+}
+
+#[test]
+fn a_failover_fences_all_mirrors_loses_the_unfinished_one_and_can_be_repeated() {
+    let mut case = Case::new();
+    case.fail("b");
+    case.ok(Action::AutoCreateMirror(new_mirror("c", 1)));
+    case.ok(request(OperationRequest::FailOver));
+    assert!(case.link().mirrors.values().all(|mirror| mirror.is_fenced()));
+    assert!(!case.0.was_mirror_deleted(&new_link().id, "c"));
+    case.stop("a");
+    assert_eq!(
+        case.states(),
+        [TopicState::Done, TopicState::Stopping, TopicState::Lost { had_topic: false }]
+    );
+    case.refused(step(1, END));
+    case.stop("b");
+    case.refused(step(2, END));
+    case.ok(step(1, END));
+    assert_eq!(apply(&mut case.0, request(OperationRequest::FailOver)), Ok(Outcome::Unchanged));
+
+    case.set("metadata.max.age.ms", "1000");
+    case.refused(Action::AutoCreateMirror(new_mirror("d", 1)));
+    case.set(Link::AUTO_CREATE_KEY, "false");
+    case.set(Link::AUTO_CREATE_KEY, "true");
+    case.ok(Action::AutoCreateMirror(new_mirror("d", 1)));
+    case.ok(request(OperationRequest::FailOver));
+}
+
+#[test]
+fn no_mirror_stops_before_the_block_and_the_release() {
+    let mut case = Case::new();
+    case.ok(request(CUT_OVER));
+    case.move_blocks(Requested, Intended);
+    case.refused(step(1, OperationStep::Release));
+    case.move_blocks(Intended, Placed);
+    case.refused(fence("a"));
+    case.ok(step(1, OperationStep::Release));
+    case.ok(fence("a"));
+    case.ok(request(OperationRequest::CancelPromotion));
+    assert_eq!(case.blocks(), [Placed, Lifting], "the stopped topic stays blocked");
+}
+
+#[test]
+fn one_failed_mirror_cancels_a_held_promotion_and_refuses_the_next() {
+    let mut case = Case::new();
+    case.ok(request(CUT_OVER));
+    case.move_blocks(Requested, Intended);
+    case.fail("b");
+    assert_eq!(case.states(), [TopicState::Unchanged, TopicState::Failed("foreign".into())]);
+    assert_eq!(case.blocks(), [Lifting; 2]);
+    assert_eq!(case.link().mirrors["a"].status, MirrorStatus::Active);
+    assert!(case.link().auto_creates_mirrors());
+    case.refused(request(CUT_OVER));
+}
+
+#[test]
+fn a_cancellation_deletes_no_acl_that_was_not_known_to_be_absent() {
+    let mut case = Case::new();
+    case.ok(request(CUT_OVER));
+    case.ok(request(OperationRequest::CancelPromotion));
+    assert!(case.0.write_blocks.is_empty());
+}
+
+#[test]
+fn a_sync_with_a_stale_catalog_cannot_record_a_block() {
+    let mut case = Case::new();
+    case.ok(request(CUT_OVER));
+    case.move_blocks(Requested, Intended);
+    let copy = |topic: &str| {
+        let changes = vec![AclChange {
+            acl: blocking_acl(&topic.into()),
+            expected: None,
+            state: Some(AclState::Intended),
+        }];
+        Action::RecordAcls { link: new_link().id, as_of_ms: None, changes }
+    };
+    case.refused(copy("a"));
+    case.ok(copy("other"));
+}
+
+#[test]
+fn a_failback_unblocks_each_topic_that_it_takes_and_a_refused_topic_fails_alone() {
+    let mut case = Case::failing_back();
+    case.ok(step(2, reversal("a", 10)));
+    case.ok(step(2, reversal("a", 10)));
+    case.ok(step(2, reversal("b", 11)));
+    assert!(matches!(case.states()[..], [TopicState::SettingUp, TopicState::Failed(_)]));
+    assert_eq!(case.blocks(), [Lifting, Placed]);
+    assert!(case.0.is_write_blocked(&back_key("a")) && !case.0.links[&back_link().id].auto_creates_mirrors());
+    case.set_up(back_key("a"));
+    case.ok(step(2, END));
+    assert!(case.0.links[&back_link().id].auto_creates_mirrors());
+    case.refused(request(OperationRequest::FailOver));
+    let topics = [("b".into(), TopicFailback::Restore { ends: vec![11], lost: 1 })].into();
+    case.ok(request(OperationRequest::FailBack { back: ReverseLink::Existing(back_link().id), topics }));
+    assert_eq!(case.states(), [TopicState::FailbackDue]);
+}
+
+#[test]
+fn a_failover_of_the_reverse_link_ends_the_failback_and_names_its_topics() {
+    let mut case = Case::failing_back();
+    case.ok(Action::RequestOperation { link: back_link().id, request: OperationRequest::FailOver });
+    case.refused(step(2, reversal("a", 10)));
+    let failover = case.0.links[&back_link().id].running_operation().unwrap();
+    assert_eq!(failover.topics["a"].state, TopicState::Lost { had_topic: true });
+    assert_eq!(case.blocks(), [Lifting; 2], "the clients now return to these topics");
+}

@@ -1,0 +1,141 @@
+//! Collects the outcome of each topic, and groups the topics that share one.
+
+use std::collections::BTreeMap;
+
+use api_model::{OutcomeGroup, TopicOutcome};
+use catalog::link_operation::TopicFailback;
+use catalog::risks::Names;
+
+/// The number of different messages for one outcome. The remaining topics share one more line.
+const MESSAGES_MAX: usize = 20;
+
+#[derive(Default)]
+pub struct Outcomes {
+    by_topic: BTreeMap<String, (TopicOutcome, String)>,
+    /// The outcome and the number of the topics whose names are not known.
+    unnamed: Option<(TopicOutcome, u64)>,
+}
+
+impl Outcomes {
+    /// Sets a topic's outcome, unless the topic has already failed.
+    pub fn set(&mut self, topic: &str, outcome: TopicOutcome, message: impl Into<String>) {
+        if self.by_topic.get(topic).is_none_or(|(known, _)| *known != TopicOutcome::Failed) {
+            self.by_topic.insert(topic.to_owned(), (outcome, message.into()));
+        }
+    }
+
+    pub(super) fn set_all(&mut self, topics: &Names, outcome: TopicOutcome, message: &str) {
+        for topic in &topics.first {
+            self.by_topic.entry(topic.to_string()).or_insert_with(|| (outcome.clone(), message.to_owned()));
+        }
+        self.unnamed = Some((outcome, topics.count.saturating_sub(topics.first.len() as u64)))
+            .filter(|(_, count)| *count > 0);
+    }
+
+    pub(super) fn counts(&self) -> BTreeMap<TopicOutcome, u64> {
+        let mut counts = BTreeMap::from_iter(self.unnamed.clone());
+        for (outcome, _) in self.by_topic.values() {
+            *counts.entry(outcome.clone()).or_default() += 1;
+        }
+        counts
+    }
+
+    /// Returns text such as `12 topics: 10 stopped, 2 lost`.
+    pub(super) fn total(&self) -> String {
+        let counts = self.counts();
+        let part = |(outcome, count): (&TopicOutcome, &u64)| match outcome {
+            TopicOutcome::Conflict => format!("{count} in conflict"),
+            _ => format!("{count} {}", outcome.name().to_lowercase()),
+        };
+        let parts = counts.iter().map(part).collect::<Vec<_>>().join(", ");
+        match counts.values().sum::<u64>() {
+            0 => "no topic".to_owned(),
+            1 => format!("1 topic: {parts}"),
+            all => format!("{all} topics: {parts}"),
+        }
+    }
+
+    pub(super) fn groups(&self) -> Vec<OutcomeGroup> {
+        let mut by_outcome: BTreeMap<_, BTreeMap<_, Vec<String>>> = BTreeMap::new();
+        for (topic, (outcome, message)) in &self.by_topic {
+            // Errors name their topic, which would give each topic a line of its own.
+            let shared = message.replace(&format!("topic '{topic}'"), "topic");
+            by_outcome.entry(outcome).or_default().entry(shared).or_default().push(topic.clone());
+        }
+        let mut groups = Vec::new();
+        for (outcome, by_message) in by_outcome {
+            let mut similar = by_message.into_iter().map(|(message, topics)| OutcomeGroup {
+                outcome: outcome.clone(),
+                message,
+                topics,
+            });
+            groups.extend(similar.by_ref().take(MESSAGES_MAX));
+            if let Some(mut rest) = similar.next() {
+                rest.message.insert_str(0, "for example, ");
+                rest.topics.extend(similar.flat_map(|group| group.topics));
+                groups.push(rest);
+            }
+        }
+        groups
+    }
+}
+
+/// Describes a topic's failback to the cluster `source`.
+pub fn describe_failback(method: &TopicFailback, source: &str) -> (TopicOutcome, String) {
+    match method {
+        TopicFailback::Reverse => (
+            TopicOutcome::Reversed,
+            format!("the topic on '{source}' keeps its records and continues as a mirror"),
+        ),
+        TopicFailback::Restore { lost: 0, .. } => (
+            TopicOutcome::Restored,
+            format!("the topic on '{source}' is deleted and mirrored again, and no record is lost"),
+        ),
+        TopicFailback::Restore { .. } => (
+            TopicOutcome::Restored,
+            format!(
+                "the topic on '{source}' is deleted with the records that only it holds, and mirrored again"
+            ),
+        ),
+        TopicFailback::Mirror => {
+            (TopicOutcome::Mirrored, format!("the topic is new, and gets a mirror on '{source}'"))
+        }
+    }
+}
+
+pub(super) fn describe_lost(had_topic: bool) -> &'static str {
+    match had_topic {
+        true => {
+            "the failback or adoption was not finished, so the destination has at most the topic's earlier records"
+        }
+        false => {
+            "the mirror was not set up, so no record was copied and no write ACL is granted; if it left an empty topic, \
+                  check that topic's configs before you use it"
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn topics_share_lines_and_every_topic_is_counted() {
+        let mut outcomes = Outcomes::default();
+        for number in 0..500 {
+            outcomes.set(&format!("a{number}"), TopicOutcome::Failed, format!("topic 'a{number}' is gone"));
+            outcomes.set(&format!("b{number}"), TopicOutcome::Pending, format!("lag {number}"));
+        }
+        outcomes.set("a0", TopicOutcome::Stopped, "a later check hides no failure");
+        outcomes.set_all(
+            &(0..150).map(|number| format!("c{number}")).collect(),
+            TopicOutcome::Lost,
+            "no mirror",
+        );
+        let groups = outcomes.groups();
+        assert_eq!(groups.len(), MESSAGES_MAX + 3);
+        assert_eq!(groups.iter().map(|group| group.topics.len()).sum::<usize>(), 1_100);
+        assert_eq!(groups.last().unwrap().message, "topic is gone");
+        assert_eq!(outcomes.total(), "1150 topics: 500 pending, 150 lost, 500 failed");
+    }
+}

@@ -1,0 +1,130 @@
+//! Checks, starts and cancels the promotion of a whole link.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use actors::config::client::client_configs;
+use actors::lifecycle::preflight::PreflightError;
+use actors::sync::acls::write_block;
+use api_model::{LinkOperationRow, PromoteLink, TopicOutcome};
+use catalog::link_operation::{OperationKind, OperationRequest, TopicFailback};
+use catalog::stop::StopKind;
+use catalog::{Action, Link};
+use kafka::Client;
+
+use super::{check_each, describe, failback, find_supported_link, start};
+use crate::api::Api;
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::views::link_operation::{Plan, source_name};
+use crate::operations::{reverse_link, stop_forecast};
+use crate::protection::{BEHIND_FROM_MS, Facts};
+
+const BLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Stops all mirrors together, once they have caught up.
+pub async fn promote(
+    api: &Api,
+    cluster: &str,
+    name: &str,
+    body: PromoteLink,
+    validate_only: bool,
+) -> ApiResult<LinkOperationRow> {
+    let PromoteLink { block_writes: blocks_writes, reverse, back_link, cancel: cancels } = body;
+    if cancels && (blocks_writes || reverse) {
+        return Err(ApiError::invalid("cancel", "excludes block_writes and reverse; set it alone"));
+    }
+    if back_link.is_some() && !reverse {
+        return Err(ApiError::invalid("back_link", "needs reverse; set both or neither"));
+    }
+    let applied = api.catalog();
+    let catalog = &applied.catalog;
+    let link = find_supported_link(catalog, cluster, name)?;
+    if cancels {
+        return cancel(api, link, validate_only).await;
+    }
+    if blocks_writes || reverse {
+        api.caller.require_source(catalog, link)?;
+    }
+    let kind = OperationKind::Promotion { blocks_writes };
+    if link.has_operation(kind, reverse) {
+        return describe(api, cluster, name).await;
+    }
+    catalog.check_operation_start(link, kind)?;
+    let back = reverse.then(|| reverse_link::choose(api, catalog, link, back_link.as_deref())).transpose()?;
+    let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
+    let (observed, snapshot) = stop_forecast::gather(api, catalog, link, &mirrors, StopKind::Promote).await;
+    let facts = Facts { catalog, link: &observed, snapshot: &snapshot };
+    let mut plan = Plan::new(kind);
+    plan.add_stops(facts, StopKind::Promote);
+    check_each(&mut plan, catalog, link, |mirror| Action::PromoteMirror { mirror });
+    check_sources(&mut plan, facts);
+    if blocks_writes && plan.refusal().is_none() {
+        check_block(api, &mut plan, facts).await?;
+    }
+    if let Some(back) = back.as_ref().filter(|_| plan.refusal().is_none()) {
+        let methods = Box::pin(failback::plan_topics(api, link, back, &mut plan)).await?;
+        for (topic, _) in methods.iter().filter(|(_, method)| **method != TopicFailback::Reverse) {
+            let why = "the mirror has stopped, and its source has other records; promote without --reverse, and then fail back";
+            plan.topics.set(topic, TopicOutcome::Failed, why);
+        }
+        plan.deletions.clear();
+    }
+    start(api, link, plan, OperationRequest::Promote { blocks_writes, back }, validate_only).await
+}
+
+async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOperationRow> {
+    let mut plan = Plan::new(OperationKind::Promotion { blocks_writes: false });
+    plan.is_cancellation = true;
+    for (name, mirror) in &link.mirrors {
+        match mirror.is_fenced() {
+            true => plan.topics.set(name, TopicOutcome::Stopped, "the stop is final"),
+            false => plan.topics.set(name, TopicOutcome::Unchanged, "mirroring continues"),
+        }
+    }
+    start(api, link, plan, OperationRequest::CancelPromotion, validate_only).await
+}
+
+/// Refuses the mirrors that cannot catch up, because their source cannot be read.
+fn check_sources(plan: &mut Plan, Facts { link, snapshot, .. }: Facts<'_>) {
+    let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available);
+    for (name, _) in link.mirrors.iter().filter(|(_, mirror)| !mirror.is_fenced()) {
+        if is_down || snapshot.unreadable_sources.contains(&link.key(name)) {
+            plan.topics.set(
+                name,
+                TopicOutcome::Failed,
+                "the source topic cannot be read; if the source is lost, fail over instead",
+            );
+        }
+    }
+}
+
+/// Refuses a block that would lock out readers, or that would keep the writers waiting for long.
+async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<()> {
+    let Facts { catalog, link, .. } = facts;
+    let running = || link.mirrors.values().filter(|mirror| !mirror.is_fenced());
+    let topics: BTreeSet<_> = running().map(|mirror| mirror.source_topic.clone()).collect();
+    let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
+    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+    let checked = tokio::time::timeout(BLOCK_CHECK_TIMEOUT, write_block::check(&source, &topics)).await;
+    let without_acl = checked.unwrap_or_else(|_| Err("it does not respond".into())).map_err(|why| {
+        ApiError::conflict(format!(
+            "writes cannot be blocked on '{}': {why}. Fix that, or stop the producers and promote without --block-writes",
+            source_name(catalog, link)
+        ))
+    })?;
+    for mirror in running() {
+        let loss = facts.of_mirror(mirror).loss;
+        let why = if without_acl.contains(&mirror.source_topic) {
+            "the source topic has no ACL. With allow.everyone.if.no.acl.found, the block would lock out its readers and \
+             Lockstep; grant them READ on it first"
+        } else if mirror.waits_for_filler_removal() {
+            "the mirror still has to remove fillers, and writers would be blocked meanwhile; try again later"
+        } else if loss.ms >= Some(BEHIND_FROM_MS) || loss.partitions_unmeasured > 0 {
+            "the lag is above a minute or unknown, and writers would be blocked meanwhile; let the mirror catch up first"
+        } else {
+            continue;
+        };
+        plan.topics.set(&mirror.name, TopicOutcome::Failed, why);
+    }
+    Ok(())
+}
