@@ -53,12 +53,13 @@ impl Client {
         operation: &LinkOperation,
         dry_run: bool,
     ) -> Response<LinkOperationRow> {
-        let (verb, body) = match operation {
-            LinkOperation::Failover => ("failover", None),
-            LinkOperation::Promote(body) => ("promote", Some(json(body)?)),
-            LinkOperation::Failback(body) => ("failback", Some(json(body)?)),
+        let (verb, method) = match operation {
+            LinkOperation::Failover => ("failover", Method::IdempotentPost(None)),
+            LinkOperation::Promote(body) if body.reverse => ("promote", Method::SlowPost(json(body)?)),
+            LinkOperation::Promote(body) => ("promote", Method::IdempotentPost(Some(json(body)?))),
+            LinkOperation::Failback(body) => ("failback", Method::SlowPost(json(body)?)),
         };
         let path = format!("{}/operation:{verb}{}", link.own_path(), Query::dry_run(dry_run));
-        parse(self.call(&Method::IdempotentPost(body), &path)?)
+        parse(self.call(&method, &path)?)
     }
 }

@@ -42,6 +42,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than a node waits for Kafka clusters or for a Raft leader, so that the CLI receives the node's own
 /// error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time for which a node may compare the logs of all topics of a link.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(600);
 /// A read request moves on to the next node, if there is one, after this time.
 const READ_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node's own limits for a check add up to less than this. After it, the next node is asked.
@@ -72,6 +74,8 @@ enum Method {
     Post(Value),
     /// A POST that has the same effect if it arrives twice.
     IdempotentPost(Option<Value>),
+    /// An idempotent request whose time grows with the number of topics.
+    SlowPost(Value),
     Put(Value),
     Patch(Value),
     Delete,
@@ -249,6 +253,12 @@ impl Client {
             Method::Post(body) | Method::IdempotentPost(Some(body)) => {
                 self.authorized(self.agent.post(&target)).send_json(body)
             }
+            Method::SlowPost(body) => self
+                .authorized(self.agent.post(&target))
+                .config()
+                .timeout_global(Some(PLAN_TIMEOUT))
+                .build()
+                .send_json(body),
             Method::Put(body) => self.authorized(self.agent.put(&target)).send_json(body),
             Method::Patch(body) => self.authorized(self.agent.patch(&target)).send_json(body),
             Method::Delete => self.authorized(self.agent.delete(&target)).call(),
@@ -273,7 +283,9 @@ impl Client {
             other => other.to_string(),
         };
         // Trying another node is safe, because the request was not sent or can be repeated.
-        if is_unreachable(&error) || matches!(method, Method::Get | Method::IdempotentPost(_)) {
+        if is_unreachable(&error)
+            || matches!(method, Method::Get | Method::IdempotentPost(_) | Method::SlowPost(_))
+        {
             let is_slow = matches!(error, ureq::Error::Timeout(_)) && !is_unreachable(&error);
             return Ok(RequestOutcome::NoResponse { why, is_slow });
         }
