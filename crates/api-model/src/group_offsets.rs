@@ -13,11 +13,26 @@ pub struct GroupOffsets {
     /// `more_out_of_step` counts the rest.
     pub out_of_step: Vec<GroupOffsetRow>,
     pub more_out_of_step: usize,
+    /// With `include_in_step`, the committed offsets that need no sync, up to 10000. `more_in_step` counts the rest.
+    /// Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_step: Vec<InStepOffsetRow>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more_in_step: Option<usize>,
     /// The errors that prevented parts of the comparison.
     pub errors: Vec<String>,
     /// What the sync leaves out although it matches the filters, such as share groups. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct InStepOffsetRow {
+    pub consumer_group_id: String,
+    pub mirror_topic_name: String,
+    pub partition: i32,
+    /// The group's committed offset at the destination. The source has the same offset, or one before the mirror's start.
+    pub offset: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -47,7 +47,7 @@ pub use fail_back::{
 };
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
 pub use gaps::{EstimatedGaps, FillersRow};
-pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use group_offsets::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, ResetGroup};
 pub use link_operations::{
     FailBackLink, LinkOperationRow, OperationKind, OperationState, OperationSummary, OutcomeGroup,
     PromoteLink, TopicDeletion, TopicOutcome,

@@ -25,6 +25,8 @@ use crate::sync::round_report::RoundReport;
 
 /// The maximum number of out-of-sync partitions that a report lists.
 const ROWS_MAX: usize = 1_000;
+/// The maximum number of in-sync partitions that a report lists. They make about a megabyte of JSON.
+const IN_SYNC_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetReport {
@@ -34,10 +36,20 @@ pub struct OffsetReport {
     pub out_of_sync: Vec<OutOfSyncOffset>,
     /// The number of further differences.
     pub more: usize,
+    /// The first 10,000 positions that need no sync.
+    pub in_sync: Vec<InSyncOffset>,
+    pub more_in_sync: usize,
     /// The errors that kept groups or topics from being compared.
     pub errors: Vec<String>,
     /// What the sync leaves out although it matches the filters.
     pub remarks: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InSyncOffset {
+    pub group: String,
+    pub mirror: TopicPartition,
+    pub offset: i64,
 }
 
 /// A group whose position in one mirror partition differs from the source's.
@@ -166,6 +178,8 @@ pub async fn compare(
         groups: groups.positions.len(),
         out_of_sync: rows,
         more,
+        in_sync: differences.in_sync,
+        more_in_sync: differences.more_in_sync,
         errors: found.bounded(REPORTED_MAX).errors.into_iter().map(format_error).collect(),
         remarks: remarks.into_iter().flatten().collect(),
     })
@@ -192,6 +206,8 @@ struct Comparison<'a> {
 #[derive(Default)]
 struct Differences {
     rows: Vec<OutOfSyncOffset>,
+    in_sync: Vec<InSyncOffset>,
+    more_in_sync: usize,
     abandoned: BTreeSet<String>,
     only_at_destination: BTreeSet<String>,
 }
@@ -206,7 +222,9 @@ impl Comparison<'_> {
         differences: &mut Differences,
     ) {
         let Self { link, owners, .. } = *self;
+        let mut in_sync: BTreeMap<_, _> = targets.iter().collect();
         let mut add = |mirror: &TopicPartition, state| {
+            in_sync.remove(mirror);
             let (wanted, found) =
                 (targets.get(mirror).map(|at| at.offset), current.get(mirror).map(|at| at.offset));
             let (group, mirror) = (group.to_owned(), mirror.clone());
@@ -243,6 +261,13 @@ impl Comparison<'_> {
                 _ => drop(differences.only_at_destination.insert(group.to_owned())),
             }
         }
+        let room = IN_SYNC_MAX - differences.in_sync.len();
+        differences.more_in_sync += in_sync.len().saturating_sub(room);
+        differences.in_sync.extend(in_sync.into_iter().take(room).map(|(mirror, position)| InSyncOffset {
+            group: group.to_owned(),
+            mirror: mirror.clone(),
+            offset: position.offset,
+        }));
     }
 }
 
@@ -342,6 +367,7 @@ mod tests {
                 (Rules { policy, renews: false, keeps_marks: false }, Differences::default());
             let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms: 0 };
             comparison.add("app", &targets, &current, |_| None, &mut found);
+            assert_eq!(found.in_sync, [InSyncOffset { group: "app".into(), mirror: at(0), offset: 40 }]);
             found.rows.iter().map(|row| (row.wanted, row.found, row.state)).collect::<Vec<_>>()
         };
         let (marked, missing) = ((Some(60), Some(61), Pending), (Some(70), None, Pending));
@@ -349,6 +375,19 @@ mod tests {
         assert_eq!(rows(OffsetSyncPolicy::NoRewind, "app"), [marked, missing, unknown(Ahead)]);
         assert_eq!(rows(OffsetSyncPolicy::NoRewind, "other"), [marked, missing, unknown(Pending)]);
         assert_eq!(rows(OffsetSyncPolicy::Source, "app"), [unknown(Pending), marked, missing]);
+    }
+
+    #[test]
+    fn in_sync_positions_beyond_the_limit_are_only_counted() {
+        let (link, owners) = (fixture::link(&[("orders", vec![])]), GroupStates::default());
+        let rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false, keeps_marks: false };
+        let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms: 0 };
+        let offsets: Targets = (0..6_000).map(|partition| (at(partition), GroupOffset::new(7, ""))).collect();
+        let mut found = Differences::default();
+        for group in ["a", "b", "c"] {
+            comparison.add(group, &offsets, &offsets, |_| None, &mut found);
+        }
+        assert_eq!((found.in_sync.len(), found.more_in_sync), (IN_SYNC_MAX, 8_000));
     }
 
     #[test]

@@ -152,7 +152,7 @@ fn table(rows: &[GroupOffsetRow]) -> String {
 }
 
 fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
-    let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors, remarks } = status;
+    let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors, remarks, .. } = status;
     output::warn(remarks);
     let (lasting, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| stays(row));
     if !errors.is_empty() || !pending.is_empty() || *more_out_of_step > 0 {
@@ -244,6 +244,8 @@ mod tests {
                 consumer_groups: 2,
                 out_of_step: rows.to_vec(),
                 more_out_of_step: 0,
+                in_step: Vec::new(),
+                more_in_step: None,
                 errors,
                 remarks: Vec::new(),
             };

@@ -1,16 +1,26 @@
 //! Compares and resets the committed offsets of the consumer groups that a link syncs:
 //! `/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets`.
 
-use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
+use actors::sync::group_offsets::report::{InSyncOffset, OffsetReport, OutOfSyncOffset};
 use actors::sync::group_offsets::reset::NO_OFFSET;
-use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
+use api_model::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, ResetGroup};
 use axum::Json;
 use axum::http::StatusCode;
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use crate::api::error::ApiResult;
-use crate::api::extract::{ApiJson, ApiPath, LinkPath};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
 use crate::api::{Api, find_link};
 use crate::operations::group_offsets;
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct OffsetsQuery {
+    /// Also lists the committed offsets that need no sync.
+    #[serde(default)]
+    include_in_step: bool,
+}
 
 /// Lists the committed offsets that differ between the source and the destination.
 #[utoipa::path(
@@ -18,21 +28,24 @@ use crate::operations::group_offsets;
     path = "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets",
     operation_id = "listConsumerOffsets",
     tag = "links",
-    params(LinkPath),
+    params(LinkPath, OffsetsQuery),
     responses((status = 200, description = "The differences between the offsets that both clusters currently report.", body = GroupOffsets))
 )]
 pub async fn show(
     api: Api,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(OffsetsQuery { include_in_step }): ApiQuery<OffsetsQuery>,
 ) -> ApiResult<Json<GroupOffsets>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let OffsetReport { groups, out_of_sync: out_of_step, more, errors, remarks } =
+    let OffsetReport { groups, out_of_sync: out_of_step, more, in_sync, more_in_sync, errors, remarks } =
         group_offsets::compare(&api, &applied.catalog, link).await?;
     Ok(Json(GroupOffsets {
         consumer_groups: groups,
         out_of_step: out_of_step.into_iter().map(row).collect(),
         more_out_of_step: more,
+        in_step: if include_in_step { in_sync.into_iter().map(in_step_row).collect() } else { Vec::new() },
+        more_in_step: include_in_step.then_some(more_in_sync),
         errors,
         remarks,
     }))
@@ -58,6 +71,15 @@ pub async fn reset(
 ) -> ApiResult<StatusCode> {
     group_offsets::reset(&api, &cluster, &link, &body.consumer_group_id).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+fn in_step_row(InSyncOffset { group, mirror, offset }: InSyncOffset) -> InStepOffsetRow {
+    InStepOffsetRow {
+        consumer_group_id: group,
+        mirror_topic_name: mirror.topic.to_string(),
+        partition: mirror.partition,
+        offset,
+    }
 }
 
 fn row(OutOfSyncOffset { group, mirror, wanted, found, state }: OutOfSyncOffset) -> GroupOffsetRow {

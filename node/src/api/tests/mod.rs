@@ -28,7 +28,7 @@ use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Fai
 use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::lifecycle::start_offset::SourceLog;
 use actors::sync::acls::prerequisites::AclSyncObstacle;
-use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
+use actors::sync::group_offsets::report::{InSyncOffset, OffsetReport, OffsetState, OutOfSyncOffset};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
@@ -224,7 +224,10 @@ impl Preflight for FakeClusters {
         };
         let errors = vec![format!("link {}", link.name)];
         let out_of_step = vec![row(0, Some(9), OffsetState::Ahead), row(1, None, OffsetState::Pending)];
-        let report = OffsetReport { groups: 3, out_of_sync: out_of_step, errors, ..OffsetReport::default() };
+        let mirror = TopicPartition { topic: "orders".into(), partition: 2 };
+        let in_sync = vec![InSyncOffset { group: "app".into(), mirror, offset: 7 }];
+        let report =
+            OffsetReport { groups: 3, out_of_sync: out_of_step, in_sync, errors, ..OffsetReport::default() };
         Box::pin(async move { Ok(report) })
     }
 
