@@ -141,4 +141,5 @@ setInterval(loadDue, TICK_MS);
 
 /** Each read of this list makes the node contact every cluster. */
 export const pollClusters = () => poll('lockstep/v1/clusters', 15_000, getAll);
+export const pollConfigs = at => poll(`${at.kafka}/configs`, 10_000);
 export const pollFleet = () => poll('lockstep/v1/fleet', 3_000);

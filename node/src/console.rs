@@ -5,6 +5,7 @@
 //!
 //! - `main.js` signs in and routes, and `api.js` sends every request.
 //! - `pages/` has one module for each page or tab, and `actions/` has the dialogs that change something.
+//! - `stage.js` and `filters.js` interpret a link's state and filters, and `types.js` has the types of the bodies.
 //! - `ui/` builds elements. It inserts every string as a text node.
 
 use axum::Router;
@@ -32,29 +33,39 @@ macro_rules! files {
 /// The name and the text of each file under `/console/`.
 const FILES: &[(&str, &str)] = files![
     "actions/create.js",
+    "actions/deletions.js",
     "actions/dialog.js",
+    "actions/filters.js",
     "actions/links.js",
     "actions/mirrors.js",
+    "actions/operations.js",
     "actions/progress.js",
     "api.js",
+    "filters.js",
     "icon.svg",
     "main.js",
     "pages/clusters.js",
     "pages/doctor.js",
     "pages/events.js",
     "pages/fleet.js",
+    "pages/link-filters.js",
+    "pages/link-marks.js",
+    "pages/link-operation.js",
     "pages/link-syncs.js",
     "pages/link-topics.js",
     "pages/link.js",
     "pages/login.js",
     "pages/overview.js",
     "pages/topic.js",
+    "stage.js",
     "style/components.css",
     "style/layout.css",
     "style/theme.css",
+    "types.js",
     "ui/chart.js",
     "ui/dom.js",
     "ui/format.js",
+    "ui/operation.js",
     "ui/table.js",
     "ui/topology.js",
     "ui/widgets.js",

@@ -1,11 +1,12 @@
 // Registers a cluster, and creates a link or a mirror topic.
 
 import { linkAt, path, pollClusters, pollFleet, request } from '../api.js';
+import { ACL_FILTERS, writeFilters } from '../filters.js';
+import { h } from '../ui/dom.js';
 import { commandLine, count, duration, number } from '../ui/format.js';
 import { facts, notices } from '../ui/widgets.js';
 import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
 
-const EVERY = '[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]';
 const config = (name, value) => ({ name, value });
 
 export function createCluster() {
@@ -39,40 +40,65 @@ export function createCluster() {
   });
 }
 
-export function createLink() {
+export const createLink = () => linkDialog(false);
+export const protectCluster = () => linkDialog(true);
+
+/** Each field has the name of its list in a link's `selection`. */
+const INCLUSIONS = [
+  { name: 'topics', label: 'Topics to mirror automatically (optional)', placeholder: 'orders, payments-*', hint: 'This includes topics that are created later.' },
+  { name: 'groups', label: 'Groups whose offsets are synced (optional)', hint: 'Their consumers can then continue at the destination.' },
+];
+const EXCLUSIONS = [
+  { name: 'exclude_topics', label: 'Topics to leave out (optional)', placeholder: 'scratch, test-*' },
+  { name: 'exclude_groups', label: 'Groups to leave out (optional)', placeholder: 'console-consumer-*' },
+];
+
+const parseLists = values => [...INCLUSIONS, ...EXCLUSIONS]
+  .map(({ name }) => [name, (values[name] ?? '').split(',').map(glob => glob.trim()).filter(Boolean)])
+  .filter(([, globs]) => globs.length > 0);
+
+const selectedConfigs = (configs = []) => configs.length > 0 && h('details',
+  h('summary', `The selection becomes ${count(configs.length, 'setting')}`), facts(configs.map(({ name, value }) => [name, h('code', value)])));
+
+function linkDialog(selectsAll) {
   openDialog({
-    title: 'Create a link',
-    values: { syncsOffsets: true },
+    title: selectsAll ? 'Protect a cluster' : 'Create a link',
+    values: selectsAll ? {} : { groups: '*' },
     fields() {
       const { data, error } = pollClusters();
       const first = data ? 'Choose a cluster' : error?.message ?? 'Loading…';
       const options = [['', first], ...(data ?? []).map(({ name }) => [name, name])];
       return [
-        { name: 'name', label: 'Name', required: true, placeholder: 'east-west' },
-        { name: 'source', label: 'Source', required: true, options },
-        { name: 'destination', label: 'Destination', required: true, options },
-        { name: 'syncsOffsets', type: 'checkbox', label: 'Sync the offsets of all consumer groups', hint: 'Consumers can then continue at the destination.' },
-        { name: 'mirrorsAll', type: 'checkbox', label: 'Mirror all topics automatically', hint: 'This includes topics that are created later.' },
+        { name: 'source', label: selectsAll ? 'Cluster to protect' : 'Source', required: true, autofocus: true, options },
+        { name: 'destination', label: selectsAll ? 'Cluster that gets the copy' : 'Destination', required: true, options },
+        { name: 'name', label: 'Name of the link', required: true, placeholder: 'east-west' },
+        ...(selectsAll ? EXCLUSIONS : [...INCLUSIONS, ...EXCLUSIONS, { name: 'syncsAcls', type: 'checkbox', label: 'Sync all ACLs', hint: 'Both clusters need an authorizer.' }]),
         { name: 'configs', type: 'lines', label: 'More settings (optional)', placeholder: 'cluster.link.prefix=east.', hint: 'One key=value on each line.' },
       ];
     },
-    plan({ name, source, destination, syncsOffsets, mirrorsAll, configs }) {
+    plan({ name, source, destination, syncsAcls, configs, ...values }) {
       const typed = parseConfigs(configs);
-      const ticked = [
-        syncsOffsets && [config('consumer.offset.sync.enable', 'true'), config('consumer.offset.group.filters', `{"groupFilters":${EVERY}}`)],
-        mirrorsAll && [config('auto.create.mirror.topics.enable', 'true'), config('auto.create.mirror.topics.filters', `{"topicFilters":${EVERY}}`)],
-      ].filter(Boolean).flat();
+      const lists = parseLists(values);
+      const ticked = syncsAcls ? writeFilters(ACL_FILTERS, { isOn: true, rows: [ACL_FILTERS.everything] }) : [];
       const all = [...ticked.filter(entry => !typed.some(other => other.name === entry.name)), ...typed];
-      const body = { configs: [config('source.cluster', source), ...all] };
+      const body = { configs: [config('source.cluster', source), ...all], selection: { all: selectsAll, ...Object.fromEntries(lists) } };
       const send = isDryRun => request('POST', path`kafka/v3/clusters/${destination}/links?link_name=${name}&validate_only=${isDryRun}`, body);
       const deletesAcls = mirrorsAcls(all);
+      const effect = selectsAll
+        ? `Copies the topics, consumer offsets and ACLs of ${source} to ${destination}, including those that are created later.`
+        : `Links ${source} to ${destination}.`;
       return {
-        about: `Links ${source} to ${destination}.${deletesAcls ? ` ${ACL_WARNING}` : ''}${configFileNote(all)}`,
-        command: commandLine('link', 'create', name, '--source', source, '--destination', destination, configFlags(all)),
+        about: `${effect}${deletesAcls ? ` ${ACL_WARNING}` : ''}${configFileNote(all)}`,
+        command: commandLine('link', 'create', name, '--source', source, '--destination', destination, selectsAll && '--all',
+          lists.map(([list, globs]) => [`--${list.replace('_', '-')}`, globs.join(',')]), configFlags(all)),
         dryRun: () => send(true),
-        review: link => [facts([['Source id', link.source_cluster_id], ['Destination id', link.destination_cluster_id]]), notices('warn', link.warnings)],
+        review: link => [
+          facts([['Source id', link.source_cluster_id], ['Destination id', link.destination_cluster_id]]),
+          selectedConfigs(link.selected_configs),
+          notices('warn', link.warnings),
+        ],
         confirm: deletesAcls && name,
-        button: 'Create',
+        button: selectsAll ? 'Protect' : 'Create',
         async run() {
           await send(false);
           location.hash = linkAt(destination, name).page;

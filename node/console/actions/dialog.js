@@ -1,9 +1,11 @@
 // The dialog through which every change passes: a form, the dry run with the equal command line, and the outcome.
 //
-// An action has a `title`, and optionally `fields` with their initial `values`. Its `plan` turns the values into:
+// An action has a `title`, and optionally `fields` with their initial `values`. A field with a `view` draws itself.
+// The action's `plan` turns the values into:
 //
-// - `command`, the equal command line, and `about`, which says what will happen.
-// - `dryRun()`, which throws if the change is refused, and `review(result)`, which shows its result.
+// - `command`, the equal command line or a function of the dry run's result, and `about`, which says what will happen.
+// - `dryRun()`, which throws if the change is refused, and `review(result)`, which shows its result. An error
+//   can have `details` to show. `isAllowed(result)` is false while the review waits for a choice.
 // - `confirm`, the text to type if the change cannot be undone, and `button`, the label that applies the change.
 // - `run(result)`, which applies it. It may return a view, which the dialog then shows until it is closed.
 
@@ -11,6 +13,9 @@ import { reloadAll } from '../api.js';
 import { h, redraw, update } from '../ui/dom.js';
 import { sentence } from '../ui/format.js';
 import { button, command, notice, spinner } from '../ui/widgets.js';
+
+/** A dialog that shows the loss of a stop repeats its dry run this often. */
+export const ASSESS_EVERY_MS = 5_000;
 
 let current = null;
 let opened = 0;
@@ -62,7 +67,7 @@ async function run(state) {
   reloadAll();
 }
 
-const canRun = ({ step, plan, typed }) => step === 'ready' && (!plan.confirm || typed === plan.confirm);
+const canRun = ({ step, plan, typed, result }) => step === 'ready' && (plan.isAllowed?.(result) ?? true) && (!plan.confirm || typed === plan.confirm);
 
 export function dialog() {
   if (!current) return null;
@@ -85,7 +90,7 @@ export function dialog() {
 
 function formStep({ action, values, error }) {
   return [
-    [action.fields(values).map(spec => field(spec, values)), error && notice('bad', error.message)],
+    [action.fields(values).map(spec => spec.view ?? field(spec, values)), error && notice('bad', error.message)],
     [button('Cancel', dismiss), h('button.primary', { type: 'submit' }, 'Review')],
   ];
 }
@@ -107,8 +112,9 @@ function reviewStep(state) {
     error && notice('bad', h('strong', step === 'refused' ? 'The dry run failed' : 'The request failed'),
       h('p.lines', sentence(error.message)),
       step === 'failed' && !(error.status < 500) && h('p', 'The change may have been applied. Check before you repeat it.')),
+    error?.details && h('div.stack', error.details),
     hasPassed && h('div.stack', notice('good', h('strong', 'Dry run passed.'), ' Nothing has changed yet.'), plan.review?.(result)),
-    h('div.field', h('span', 'The same on the command line'), command(plan.command)),
+    h('div.field', h('span', 'The same on the command line'), command(typeof plan.command === 'function' ? plan.command(result) : plan.command)),
     confirmation,
   ];
   const back = state.action.fields ? button('Back', () => update(state, { review: null })) : button('Cancel', dismiss);
@@ -117,7 +123,7 @@ function reviewStep(state) {
 }
 
 /** A field has a `name` and a `label`. Its `type` is text, `checkbox` or `lines`, or it has `options` to choose from. */
-function field({ name, label, hint, type, options, ...attributes }, values) {
+export function field({ name, label, hint, type, options, ...attributes }, values) {
   const oninput = ({ target }) => update(values, { [name]: type === 'checkbox' ? target.checked : target.value });
   const shared = { name, oninput, onchange: oninput, ...attributes };
   if (type === 'checkbox') {

@@ -6,9 +6,9 @@ import { notices } from '../ui/widgets.js';
 import { ACL_WARNING, mirrorsAcls } from './create.js';
 import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
 
-const linkCommand = (verb, at, ...flags) => commandLine('link', verb, at.name, '--cluster', at.cluster, flags);
+export const linkCommand = (verb, at, ...flags) => commandLine('link', verb, at.name, '--cluster', at.cluster, flags);
 
-function alter(at, data, query = '') {
+export function alter(at, data, query = '') {
   const send = isDryRun => request('PUT', `${at.kafka}/configs:alter?validate_only=${isDryRun}${query}`, { data });
   return { dryRun: () => send(true), review: result => notices('warn', result?.warnings), run: async () => void (await send(false)) };
 }

@@ -1,18 +1,20 @@
-// Pauses, resumes, promotes, fails over, fails back and deletes mirror topics.
+// Pauses, resumes, promotes, fails over, fails back and deletes chosen mirror topics.
+//
+// `at` holds the link's addresses, and the name of its `source`.
 
 import { path, poll, request } from '../api.js';
-import { forecast, pollDoctor } from '../pages/doctor.js';
+import { readiness } from '../pages/doctor.js';
 import { h } from '../ui/dom.js';
-import { commandLine, count, sum } from '../ui/format.js';
-import { badge, change, lossSentence, notice, notices, riskNotices, spinner } from '../ui/widgets.js';
-import { openDialog } from './dialog.js';
+import { commandLine, count } from '../ui/format.js';
+import { assessment, change, notice, notices } from '../ui/widgets.js';
+import { deletionConsent } from './deletions.js';
+import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
 import { progress, refusals } from './progress.js';
 
 /** The node takes 1,000 topics in one request. Fewer keep a request well within its time limit. */
 const TOPICS_PER_REQUEST = 500;
 /** If an action covers all topics of a link and they are more than this, the command line has a pattern. */
 const NAMED_MAX = 10;
-const ASSESS_EVERY_MS = 5_000;
 
 const describe = names => (names.length === 1 ? names[0] : count(names.length, 'topic'));
 const nameOf = row => row.mirror_topic_name;
@@ -30,6 +32,7 @@ export function mirrorButtons(at, mirrors) {
     offer('Resume', resume, /^(PAUSED|FAILED)$/),
     offer('Cancel promotion', cancelPromotion, /^PENDING_STOPPED$/),
     offer('Fail back', failBack, /^STOPPED$/, 'primary'),
+    offer('Reverse', reverse, running),
     offer('Promote', promote, running),
     offer('Fail over', failOver, /^(?!STOPPED)/, 'danger'),
   ];
@@ -55,29 +58,32 @@ async function send(target, names, extra) {
 }
 
 /** Plans an action on several topics. Only the topics that passed the dry run are changed. */
-function planFor(at, names, { verb, route = verb, query = '', flags, extra, review, isFinal, isAssessed, ...rest }) {
+function planFor(at, names, { verb, route = verb, query = '', flags, askConsent, review, isFinal, isAssessed, ...rest }) {
   const target = isDryRun => `${at.kafka}/mirrors:${route}?validate_only=${isDryRun}${query}`;
   const isPattern = names.length > NAMED_MAX && names.length === at.topicCount;
   // A dry run takes any number of topics, and only one request for all of them gives their total loss.
   const assess = () => request('POST', target(true), isPattern ? { mirror_topic_name_pattern: '.*' } : { mirror_topic_names: names });
   return {
     ...rest,
-    command: commandLine('mirror', verb, isPattern ? ['--pattern', '.*'] : names, at.flags, flags),
-    confirm: isFinal && (names.length === 1 && !rest.isWholeLink ? names[0] : at.name),
+    command: preview => commandLine('mirror', verb, isPattern ? ['--pattern', '.*'] : names, at.flags, flags,
+      preview?.consent?.isNeeded && !preview.consent.discards() && ['--export', `only-on-${at.source}.jsonl`]),
+    confirm: isFinal && (names.length === 1 ? names[0] : at.name),
     async dryRun() {
       const preview = isAssessed ? await assess() : { data: await send(target(true), names) };
       if (accepted(preview.data).length === 0) throw new Error(preview.data[0].error_message);
-      return preview;
+      return { ...preview, consent: askConsent?.(accepted(preview.data)) };
     },
+    isAllowed: ({ consent }) => consent?.isGiven(),
     review(preview) {
       // The assessment stays current while the dialog is open.
       const latest = isAssessed && poll(target(true), ASSESS_EVERY_MS, assess);
       const protection = latest && !latest.error && (latest.data ?? preview).protection;
       const warnings = notices('warn', [...new Set(preview.data.flatMap(row => row.warnings ?? []))]);
-      return [refusals(preview.data, 'Will be left out'), warnings, isAssessed && assessment(protection), review?.(accepted(preview.data), protection)];
+      return [refusals(preview.data, 'Will be left out'), warnings, isAssessed && assessment(protection), review?.(protection), preview.consent?.view()];
     },
-    async run({ data: preview }) {
-      const rows = await send(target(false), accepted(preview).map(nameOf), extra?.(accepted(preview)));
+    async run({ data: preview, consent }) {
+      const logEnds = some => consent && { source_log_ends: Object.fromEntries(some.map(name => [name, consent.logEnds[name]])) };
+      const rows = await send(target(false), accepted(preview).map(nameOf), logEnds);
       if (isFinal) return () => [refusals(rows, 'Refused'), progress(at, accepted(rows))];
       return accepted(rows).length < rows.length ? () => refusals(rows, 'Refused') : null;
     },
@@ -95,73 +101,53 @@ const cancelPromotion = (at, names) => open(at, names, {
   about: 'A promotion that is still catching up ends, and mirroring continues.',
 });
 
-export function promote(at, names, isWholeLink) {
+function promote(at, names) {
   open(at, names, {
-    verb: 'promote', button: 'Promote', isFinal: true, isAssessed: true, isWholeLink,
+    verb: 'promote', button: 'Promote', isFinal: true, isAssessed: true,
     about: `Each mirror catches up with its source, and then becomes an ordinary topic on ${at.cluster}. Stop the source's producers first.`,
   });
 }
 
-export function failOver(at, names, isWholeLink) {
+function failOver(at, names) {
   open(at, names, {
-    verb: 'failover', button: 'Fail over', isFinal: true, isAssessed: true, isWholeLink,
+    verb: 'failover', button: 'Fail over', isFinal: true, isAssessed: true,
     about: `Each mirror becomes an ordinary topic on ${at.cluster} at once, with the records that it has. The source need not be reachable. `
       + 'Stop the clients before you change their address, or they can skip or double records.',
-    review(_rows, protection) {
-      // The check can take long during an outage, so the failover does not wait for it.
-      const { data, error } = pollDoctor(`${at.own}/doctor${names.length === 1 ? path`?topic=${names[0]}` : ''}`);
-      if (data) return data.failover && forecast(data.failover, protection?.risks);
-      return error ? notice('warn', `The link could not be checked: ${error.message}`) : spinner('Checking the link. You need not wait for this.');
-    },
+    review: protection => readiness(`${at.own}/doctor${names.length === 1 ? path`?topic=${names[0]}` : ''}`, protection),
   });
 }
 
-const assessment = protection =>
-  [h('div.card.recovery', lossSentence(protection), protection && badge(protection.level)), protection && riskNotices(protection)];
-
-/** Returns the number of offsets that a source partition has before and after the part that was mirrored. */
-function onlyAtSource({ log_start_offset: start, log_end_offset: end, mirrored_start_offset, mirrored_end_offset }) {
-  const before = Math.min(Math.max(mirrored_start_offset, start), Math.max(end, start));
-  return before - start + Math.max(0, end - Math.max(mirrored_end_offset, before));
-}
-
-const REVERSE = {
+const reversal = ({ source, cluster }) => ({
   verb: 'reverse-and-start', route: 'reverse-and-start-mirror', button: 'Reverse',
-  about: 'Each former source topic becomes a mirror of the topic that replaced it. No record is copied again.',
-};
+  about: `Each topic on ${source} keeps its records, and becomes a mirror of the topic on ${cluster}. `
+    + `Stop its producers on ${source} first. Clients then write to ${cluster}.`,
+});
 
-const RESTORE = {
+const restore = (at, back) => ({
   verb: 'truncate-and-restore', button: 'Delete and restore',
-  about: 'Each former source topic is deleted, and then mirrored again from the topic that replaced it.',
-  review(rows) {
-    const lost = sum(rows.flatMap(row => row.source_partitions).map(onlyAtSource));
-    return notice(lost > 0 ? 'bad' : 'busy', h('strong', `This deletes ${count(lost, 'record')} that only the former source has.`),
-      lost > 0 && h('p', 'To save them first, run the command below with --export FILE.'));
-  },
-  // The node refuses a topic whose log has changed since the dry run.
-  extra(rows) {
-    const ends = new Map(rows.map(row => [nameOf(row), row.source_partitions.map(partition => partition.log_end_offset)]));
-    return names => ({ source_log_ends: Object.fromEntries(names.map(name => [name, ends.get(name)])) });
-  },
-};
+  about: `Each topic is deleted on ${at.source}, and then mirrored again from ${at.cluster}. Clients keep writing to ${at.cluster}.`,
+  askConsent: rows => deletionConsent(at, at.source, rows.map(row => ({ ...row, partitions: row.source_partitions })), back),
+});
 
-export function failBack(at, names) {
+function changeDirection(at, names, title, fields) {
   openDialog({
-    title: `Fail back ${describe(names)}`,
-    values: { method: REVERSE.verb },
-    fields: () => [
-      { name: 'method', label: 'Method', hint: 'A source that has records which were never mirrored cannot be reversed.',
-        options: [[REVERSE.verb, 'Reverse: keep the former source topic'], [RESTORE.verb, 'Restore: delete the former source topic and copy it again']] },
-      { name: 'back', label: 'Link in the opposite direction (optional)', hint: 'Such a link must exist. Name it if there are several.' },
-    ],
+    title: `${title} ${describe(names)}`,
+    fields: () => [...fields, { name: 'back', label: `Link from ${at.cluster} to ${at.source} (optional)`,
+      hint: 'Name it if there are several. It must exist, because only an operation on the whole link creates it.' }],
     plan: ({ method, back }) => planFor(at, names, {
-      ...(method === RESTORE.verb ? RESTORE : REVERSE),
+      ...(method === 'truncate-and-restore' ? restore(at, back) : reversal(at)),
       isFinal: true,
       query: back ? path`&back_link=${back}` : '',
       flags: back && ['--back-link', back],
     }),
   });
 }
+
+const reverse = (at, names) => changeDirection(at, names, 'Reverse', []);
+const failBack = (at, names) => changeDirection(at, names, 'Fail back', [{
+  name: 'method', label: 'Method', hint: 'A topic that has records which were never mirrored cannot be reversed.',
+  options: [['', `Reverse: keep the topic on ${at.source}`], ['truncate-and-restore', `Restore: delete the topic on ${at.source} and copy it again`]],
+}]);
 
 export function deleteMirror(at, name) {
   openDialog({

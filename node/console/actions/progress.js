@@ -1,4 +1,4 @@
-// Follows promotions, failovers and failbacks until they finish, and shows what each one waits for.
+// Follows promotions, failovers and failbacks of chosen topics until they finish, and shows what each one waits for.
 
 import { linkAt, path, poll } from '../api.js';
 import { h } from '../ui/dom.js';

@@ -8,12 +8,19 @@ import { badge, command, loaded, lossSentence, muted, notice, spinner } from '..
 const READINESS = { READY: 'A failover can run now.', UNCERTAIN: 'A failover may be delayed.', BLOCKED: 'A failover is blocked.' };
 
 /** A check makes every node contact the brokers, so it runs once and then only on request. */
-export const pollDoctor = target => poll(target, Infinity, getSlowly);
+const pollDoctor = target => poll(target, Infinity, getSlowly);
 
 /** Says whether a failover can run. `shown` holds the risks that the page lists already. */
-export function forecast({ readiness, obstacles, remarks }, shown = []) {
+function forecast({ readiness, obstacles, remarks }, shown = []) {
   const texts = [...obstacles, ...remarks.filter(text => !shown.some(risk => risk.message === text))];
   return notice(readiness === 'READY' ? 'plain' : tone(readiness), h('strong', READINESS[readiness]), texts.map(text => h('p', `${sentence(text)}.`)));
+}
+
+/** The forecast in the dialog of a failover. The check can take long during an outage, so the failover does not wait for it. */
+export function readiness(target, protection) {
+  const { data, error } = pollDoctor(target);
+  if (data) return data.failover && forecast(data.failover, protection?.risks);
+  return error ? notice('warn', `The link could not be checked: ${error.message}`) : spinner('Checking the link. You need not wait for this.');
 }
 
 /** With `check`, shows only the findings of that check. */

@@ -1,12 +1,14 @@
 // A link's tabs for its groups, ACLs, tasks, write limits and settings.
 
 import { changeSettings } from '../actions/links.js';
-import { getSlowly, poll } from '../api.js';
+import { getSlowly, poll, pollConfigs } from '../api.js';
+import { ACL_FILTERS, GROUP_FILTERS } from '../filters.js';
 import { h } from '../ui/dom.js';
 import { count, number, rate, sentence, words } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { badge, change, empty, facts, loaded, muted, notices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
+import { filterSection } from './link-filters.js';
 
 const TASKS = {
   ConsumerOffsetSync: 'Consumer offsets',
@@ -17,48 +19,43 @@ const TASKS = {
 };
 const LIMITS = { cap: "The link's limit", clients: "The destination's clients", quota: 'A quota at the destination' };
 
-const pollConfigs = at => poll(`${at.kafka}/configs`, 10_000);
 const findTask = (link, name) => link.tasks.find(task => task.task_name === name);
 
 /** Shows the link's settings whose names match. */
-function settings(at, pattern, ...first) {
+function settings(at, pattern) {
   const row = config => [config.name, config.value ? h('code', config.value) : muted('Not set')];
-  return loaded(pollConfigs(at), ({ data }) => facts([...first, ...data.filter(config => pattern.test(config.name)).map(row)]));
+  return loaded(pollConfigs(at), ({ data }) => facts(data.filter(config => pattern.test(config.name)).map(row)));
 }
 
-function taskState(at, task, pattern) {
-  return h('div.padded.stack', settings(at, pattern, ['State', badge(task.state)]),
-    notices('bad', task.errors.map(error => error.error_message)), notices('busy', task.remarks));
-}
-
-const turnOn = (at, title, text) =>
-  empty(title, text, change('operator', 'Change settings', () => changeSettings(at)));
+const taskState = task => h('div.padded.stack', task.state !== 'ACTIVE' && h('div.title', 'State of the sync', badge(task.state)),
+  notices('bad', task.errors.map(error => error.error_message)), notices('busy', task.remarks));
 
 export function groupsTab(at, link) {
   const task = findTask(link, 'ConsumerOffsetSync');
-  if (task.state === 'NOT_CONFIGURED') {
-    return turnOn(at, 'Consumer offsets are not synced',
-      'After a failover, consumers would start at their auto.offset.reset. Set consumer.offset.sync.enable and consumer.offset.group.filters.');
-  }
-  const differences = report => [
-    report.errors.length > 0 && h('div.padded.stack', notices('bad', report.errors)),
-    report.out_of_step.length > 0 ? offsetTable(report) : report.errors.length === 0
-      && empty('No offset differs', `Compared ${count(report.consumer_groups, 'group')} with offsets in this link's mirror topics.`),
+  const positions = report => [
+    h('div.padded.stack', notices('bad', report.errors), notices('plain', report.remarks?.filter(text => !task.remarks?.includes(text)))),
+    report.out_of_step.length > 0 || report.in_step ? offsetTable(at, report) : report.errors.length === 0
+      && empty('No committed offsets', 'No selected group has an offset in a topic that this link is mirroring.'),
   ];
-  return [taskState(at, task, /^consumer\./), loaded(poll(`${at.own}/consumer-offsets`, 10_000, getSlowly), differences)];
+  const groups = task.state === 'NOT_CONFIGURED'
+    ? empty('Consumer offsets are not synced', 'After a failover, consumers would start at their auto.offset.reset. Edit the filters to select groups.')
+    : [taskState(task), loaded(poll(`${at.own}/consumer-offsets?include_in_step=true`, 10_000, getSlowly), positions)];
+  return [groups, filterSection(at, link, GROUP_FILTERS)];
 }
 
-function offsetTable({ consumer_groups, out_of_step, more_out_of_step }) {
-  return table('offsets that differ', {
-    rows: out_of_step,
-    search: row => `${row.consumer_group_id} ${row.mirror_topic_name}`,
-    tools: muted(`Offsets that differ: ${number(out_of_step.length + more_out_of_step)}, among ${count(consumer_groups, 'synced group')}`),
+function offsetTable(at, { consumer_groups, out_of_step, more_out_of_step, in_step = [], more_in_step = 0 }) {
+  const more = more_out_of_step + more_in_step;
+  return table('committed offsets', {
+    rows: [...out_of_step, ...in_step.map(row => ({ ...row, source_offset: row.offset, destination_offset: row.offset, state: 'IN_STEP' }))],
+    search: row => `${row.consumer_group_id} ${row.mirror_topic_name} ${words(row.state)}`,
+    tools: muted(`${count(consumer_groups, 'synced group')}, ${count(out_of_step.length + more_out_of_step, 'offset')} out of step`
+      + (more > 0 ? `. The list leaves out ${count(more, 'offset')}.` : '')),
     columns: [
       { title: 'Group', style: 'main', cell: row => row.consumer_group_id, sort: row => row.consumer_group_id },
       { title: 'Topic', cell: row => row.mirror_topic_name, sort: row => row.mirror_topic_name },
       { title: 'Partition', style: 'number', cell: row => row.partition },
-      { title: 'At the source', style: 'number', cell: row => (row.source_offset < 0 ? muted('none') : number(row.source_offset)) },
-      { title: 'At the destination', style: 'number', cell: row => (row.destination_offset == null ? muted('none') : number(row.destination_offset)) },
+      { title: `On ${at.source}`, style: 'number', cell: row => (row.source_offset < 0 ? muted('none') : number(row.source_offset)) },
+      { title: `On ${at.cluster}`, style: 'number', cell: row => (row.destination_offset == null ? muted('none') : number(row.destination_offset)) },
       { title: 'State', cell: row => badge(row.state), sort: row => row.state },
     ],
   });
@@ -66,9 +63,10 @@ function offsetTable({ consumer_groups, out_of_step, more_out_of_step }) {
 
 export function aclsTab(at, link) {
   const task = findTask(link, 'AclSync');
-  return task.state === 'NOT_CONFIGURED'
-    ? turnOn(at, 'ACL sync is off', 'After a failover, clients need their own ACLs at the destination. Set acl.sync.enable and acl.filters to copy them.')
-    : [taskState(at, task, /^acl\./), doctorReport(`${at.own}/doctor`, 'acls')];
+  const state = task.state === 'NOT_CONFIGURED'
+    ? empty('ACL sync is off', 'After a failover, clients need their own ACLs at the destination. Edit the filters to copy them.')
+    : [taskState(task), doctorReport(`${at.own}/doctor`, 'acls')];
+  return [state, filterSection(at, link, ACL_FILTERS)];
 }
 
 export function tasksTab(at, link) {

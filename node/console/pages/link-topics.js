@@ -2,17 +2,22 @@
 
 import { createMirror } from '../actions/create.js';
 import { mirrorButtons } from '../actions/mirrors.js';
-import { getSlowly, path, poll } from '../api.js';
+import { getSlowly, linkAt, path, poll } from '../api.js';
+import { TOPIC_FILTERS } from '../filters.js';
 import { h } from '../ui/dom.js';
 import { count, duration, needsAttention, number, sentence, urgency } from '../ui/format.js';
 import { table } from '../ui/table.js';
 import { badge, change, empty, figure, loaded, muted } from '../ui/widgets.js';
+import { filterSection } from './link-filters.js';
 
 /** Shows the status, and the health too if it needs attention and says something else. */
 export const mirrorBadges = ({ mirror_status, health }) =>
   h('span.badges', badge(mirror_status), needsAttention(health) && health !== mirror_status && badge(health));
 
-export function topicsTab(at, link, topics) {
+export const topicsTab = (at, link, topics) => [mirrorTable(at, link, topics), filterSection(at, link, TOPIC_FILTERS)];
+export const unmirroredTab = (at, link) => [unmirroredTable(at), filterSection(at, link, TOPIC_FILTERS)];
+
+function mirrorTable(at, link, topics) {
   const alarm = topic => (needsAttention(topic.health) ? urgency(topic.health) : 0);
   // The page shows an outage once, above the table.
   const ownReason = topic => (topic.health === link.health && topic.health.endsWith('_UNAVAILABLE') ? null : topic.health_reason);
@@ -25,6 +30,10 @@ export function topicsTab(at, link, topics) {
     title, style: 'number', sort: topic => (topic.lag ? topic.lag[field] : -1),
     cell: topic => (topic.lag ? figure(format(topic.lag[field])) : muted('–')),
   });
+  if (link.successor) {
+    const { destination_cluster, link_name } = link.successor;
+    return empty('The direction is reversed', 'The reverse link has the mirror topics.', h('a', { href: linkAt(destination_cluster, link_name).page }, link_name));
+  }
   return loaded(topics, data => (data.topics.length === 0
     ? empty('No mirror topics yet', 'A mirror topic is an exact copy of a source topic, with the same offsets.',
       h('a', { href: `${at.page}/unmirrored` }, 'Choose from the topics of the source'))
@@ -43,7 +52,7 @@ export function topicsTab(at, link, topics) {
     })));
 }
 
-export function unmirroredTab(at) {
+function unmirroredTable(at) {
   return loaded(poll(`${at.own}/unmirrored-topics`, 30_000, getSlowly), ({ topics, more }) => (topics.length === 0
     ? empty('Every topic is mirrored', 'The source lists no other topic that Lockstep may see.')
     : table('topics without a mirror', {
@@ -53,7 +62,7 @@ export function unmirroredTab(at) {
       columns: [
         { title: 'Source topic', style: 'main', cell: topic => topic.source_topic_name },
         { title: 'Reason', style: 'text', cell: topic => muted(sentence(topic.reason)) },
-        { title: '', style: 'number', cell: topic => change('operator', 'Mirror', () => createMirror(at, topic.source_topic_name), 'small') },
+        { title: 'Action', style: 'number', cell: topic => change('operator', 'Mirror', () => createMirror(at, topic.source_topic_name), 'small') },
       ],
     })));
 }

@@ -1,18 +1,20 @@
-// A link: what a failover would lose, an hour of charts, and tabs for the details.
+// A link: what a failover would lose, its latest operation, an hour of charts, and tabs for the details.
 
 import { createMirror } from '../actions/create.js';
 import { deleteLink, setLinkPaused } from '../actions/links.js';
-import { failBack, failOver, promote } from '../actions/mirrors.js';
-import { poll } from '../api.js';
+import { linkAt, poll } from '../api.js';
+import { sourceOf, successorOf } from '../stage.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
 import { compact, count, duration, rate, tone } from '../ui/format.js';
-import { card, change, healthReason, loaded, lossSentence, notices, pageHeader, riskNotices } from '../ui/widgets.js';
+import { card, change, healthReason, loaded, notices, pageHeader, riskNotices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
+import { tabMarks } from './link-marks.js';
+import { operationButtons, operationCard } from './link-operation.js';
 import { aclsTab, groupsTab, settingsTab, tasksTab, throttlingTab } from './link-syncs.js';
 import { topicsTab, unmirroredTab } from './link-topics.js';
-import { direction, linkBadge } from './overview.js';
+import { direction, headline, linkBadge } from './overview.js';
 
 const HOUR_MS = 3_600_000;
 const TABS = [
@@ -31,12 +33,13 @@ const TABS = [
 export function linkPage(at, tab = 'topics') {
   const [link, topics, history] = [poll(`${at.kafka}?include_tasks=true`, 3_000), poll(`${at.own}/topics`), poll(`${at.own}/history`, 5_000)];
   const [current, , view] = TABS.find(([name]) => name === tab) ?? TABS[0];
-  const counted = { ...at, topicCount: topics.data?.topics.length };
+  const described = { ...at, source: link.data && sourceOf(link.data), topicCount: topics.data?.topics.length };
+  const successor = link.data && pollSuccessor(link.data);
   const isPaused = link.data?.link_state === 'PAUSED';
   const header = pageHeader({
     trail: [['Overview', '#/']],
     title: at.name,
-    status: link.fresh && linkBadge(link.fresh),
+    status: link.fresh && linkBadge({ ...link.fresh, successor }),
     subtitle: link.data && [direction(link.data), ` · ${count(link.data.topic_names.length, 'topic')}`],
     actions: link.data && [
       change('operator', isPaused ? 'Resume link' : 'Pause link', () => setLinkPaused(at, !isPaused)),
@@ -44,25 +47,19 @@ export function linkPage(at, tab = 'topics') {
       change('operator', 'Mirror a topic', () => createMirror(at), 'primary'),
     ],
   });
-  const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label);
+  const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label, tabMarks(name, link.data));
   return [header, loaded(link, row => [
-    recoveryPoint(counted, link.fresh?.protection, topics.data?.topics ?? []),
-    notices(tone(row.health), [healthReason(row)]),
-    riskNotices(row.protection),
+    h('section.card.recovery', headline({ ...row, successor }, link.fresh), h('div.buttons', operationButtons(row, successor))),
+    operationCard(row),
+    h('div.stack', notices(tone(row.health), [healthReason(row)]), riskNotices(row.protection)),
     loaded(history, charts),
-    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(counted, row, topics))]),
+    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),
   ])];
 }
 
-function recoveryPoint(at, protection, topics) {
-  const names = isStopped => topics.filter(topic => (topic.mirror_status === 'STOPPED') === isStopped).map(topic => topic.mirror_topic_name);
-  const [running, stopped] = [names(false), names(true)];
-  return h('section.card.recovery', lossSentence(protection), h('div.buttons',
-    stopped.length > 0 && change('operator', `Fail back ${count(stopped.length, 'topic')}`, () => failBack(at, stopped)),
-    running.length > 0 && [
-      change('operator', 'Promote all', () => promote(at, running, true)),
-      change('operator', 'Fail over all', () => failOver(at, running, true), 'danger'),
-    ]));
+function pollSuccessor(link) {
+  const back = link.operation?.state === 'DONE' && link.operation.back_link && poll(linkAt(sourceOf(link), link.operation.back_link).kafka, 3_000).data;
+  return successorOf(link, back ? [back] : []);
 }
 
 function charts({ samples, interval_ms }) {

@@ -2,6 +2,7 @@
 
 import { deleteMirror, mirrorButtons } from '../actions/mirrors.js';
 import { path, poll } from '../api.js';
+import { sourceOf } from '../stage.js';
 import { h } from '../ui/dom.js';
 import { clock, count, dateTime, duration, number, sentence, tone } from '../ui/format.js';
 import { table } from '../ui/table.js';
@@ -11,6 +12,7 @@ import { mirrorBadges } from './link-topics.js';
 
 export function topicPage(at, name) {
   const mirror = poll(at.kafka + path`/mirrors/${name}`);
+  const link = poll(at.kafka, 10_000).data;
   const { data, fresh } = mirror;
   const header = pageHeader({
     trail: [['Overview', '#/'], [at.name, at.page]],
@@ -18,7 +20,7 @@ export function topicPage(at, name) {
     status: fresh && [badge(fresh.protection.level), mirrorBadges(fresh)],
     subtitle: data && `Mirror of ${data.source_topic_name} on ${at.cluster} · ${count(data.num_partitions, 'partition')} · `
       + `in this status since ${dateTime(data.state_time_ms)}`,
-    actions: data && [change('operator', 'Delete', () => deleteMirror(at, name)), mirrorButtons(at, [data])],
+    actions: data && [change('operator', 'Delete', () => deleteMirror(at, name)), link && mirrorButtons({ ...at, source: sourceOf(link) }, [data])],
   });
   return [header, loaded(mirror, row => [
     row.mirror_status !== 'STOPPED' && [h('section.card.recovery', lossSentence(fresh?.protection)), riskNotices(row.protection)],

@@ -44,14 +44,17 @@ const HEALTH = ['OFF', 'OK', 'WAITING', 'DEGRADED', 'UNKNOWN', 'STALLED', 'PARKE
 export const urgency = health => HEALTH.indexOf(HEALTH.includes(health) ? health : 'UNKNOWN');
 export const needsAttention = health => urgency(health) >= urgency('DEGRADED');
 
+/** A link whose `successor` has taken over its topics has nothing to protect. */
+export const protectionState = link => (link.successor ? 'STANDBY' : link.protection.level);
+
 /** Returns the state that gives a link its colour: its health if that needs attention, and otherwise its protection. */
-export const leadingState = link => (needsAttention(link.health) ? link.health : link.protection.level);
+export const leadingState = link => (needsAttention(link.health) ? link.health : protectionState(link));
 
 const TONES = {
-  good: /^(OK|PROTECTED|ACTIVE|RUNNING|LIVE|CONNECTED|READY|CONFIRMED|OFFERED)$/,
-  bad: /FAILED|UNAVAILABLE|ERROR|^(AT_RISK|STALLED|PARKED|SILENT|DISCONNECTED|DELETED|BLOCKED)$/,
+  good: /^(OK|PROTECTED|ACTIVE|RUNNING|LIVE|CONNECTED|READY|CONFIRMED|OFFERED|DONE|IN_STEP|REVERSED|MIRRORED)$/,
+  bad: /FAILED|UNAVAILABLE|ERROR|^(AT_RISK|STALLED|PARKED|SILENT|DISCONNECTED|DELETED|BLOCKED|LOST|CONFLICT)$/,
   busy: /^(PENDING|WAITING|CHECKING|FILLING|QUIETING|STARTING)/,
-  plain: /^(OFF|STOPPED|NOT_CONFIGURED|NOT_CHECKED)$/,
+  plain: /^(OFF|STOPPED|NOT_CONFIGURED|NOT_CHECKED|STANDBY|UNCHANGED|CANCELLED)$/,
 };
 
 /** Returns the colour of a state. A state that this version does not know is a warning. */

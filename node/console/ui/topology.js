@@ -1,6 +1,7 @@
 // Draws clusters as boxes and links as arrows. Data flows from left to right, or downwards on a narrow screen.
 
 import { linkAt, path } from '../api.js';
+import { runningCount, sourceOf } from '../stage.js';
 import { h } from './dom.js';
 import { leadingState, tone, words } from './format.js';
 import { iconPath } from './widgets.js';
@@ -9,7 +10,6 @@ const BOX = { width: 168, height: 60 };
 const LABEL_HEIGHT = 24;
 const MARGIN = 14;
 const shorten = (text, length) => (text.length > length ? `${text.slice(0, length - 1)}…` : text);
-const sourceOf = link => link.source_cluster ?? link.source_cluster_id;
 
 /** Returns the names in layers. Each cluster comes after its sources, unless they form a cycle. */
 function layers(names, links) {
@@ -67,7 +67,7 @@ function arrow(link, d, head, [x, y]) {
   const label = shorten(link.link_name, 18);
   const width = label.length * 7 + 22;
   const href = linkAt(link.destination_cluster, link.link_name).page;
-  return h(`a.edge.${tone(leadingState(link))}`, { href },
+  return h(`a.edge.${tone(leadingState(link))}`, { href, class: runningCount(link) === 0 && 'idle' },
     h('title', `${link.link_name}: ${words(leadingState(link))}`),
     h('path.wire', { d }), h('path', { d: head }),
     h('rect', { x: x - width / 2, y: y - LABEL_HEIGHT / 2, width, height: LABEL_HEIGHT, rx: LABEL_HEIGHT / 2 }),

@@ -71,6 +71,9 @@ export function lossSentence(protection) {
 export const riskNotices = ({ risks }) => risks.map(risk =>
   notice({ NOTICE: 'plain', WARNING: 'warn' }[risk.severity] ?? 'bad', h('p', `${sentence(risk.message)}.`), h('p.muted', risk.fix)));
 
+export const assessment = protection =>
+  [h('div.card.recovery', lossSentence(protection), protection && badge(protection.level)), protection && riskNotices(protection)];
+
 /** Returns the reason for the health of a link or a topic, unless a risk says the same. */
 export const healthReason = ({ health_reason, protection }) =>
   !protection.risks.some(risk => risk.message === health_reason) && health_reason;

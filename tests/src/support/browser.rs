@@ -30,7 +30,7 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser with a temporary profile. The log of its driver goes to `directory`.
+    /// Starts a browser with a temporary profile. Its downloads and the log of its driver go to `directory`.
     pub fn start(directory: &Path) -> Result<Browser> {
         let port = PortLease::take()?;
         let mut command = Command::new("chromedriver");
@@ -58,6 +58,9 @@ impl Browser {
         let created = browser.send("", &json!({"capabilities": {"alwaysMatch": wanted}}))?;
         browser.session =
             format!("{url}/session/{}", created["sessionId"].as_str().context("no session id")?);
+        let params = json!({"behavior": "allow", "downloadPath": std::fs::canonicalize(directory)?});
+        browser
+            .send("/goog/cdp/execute", &json!({"cmd": "Browser.setDownloadBehavior", "params": params}))?;
         Ok(browser)
     }
 
@@ -103,13 +106,19 @@ impl Browser {
         self.act(&path, &[("click", json!({}))])
     }
 
-    /// Replaces the text of the field with this name by typing.
+    /// Replaces the text of the field with this name or id by typing.
     pub fn fill(&self, name: &str, text: &str) -> Result<()> {
-        self.act(&format!("//*[@name='{name}']"), &[("clear", json!({})), ("value", json!({"text": text}))])
+        self.act(
+            &format!("//*[@name='{name}' or @id='{name}']"),
+            &[("clear", json!({})), ("value", json!({"text": text}))],
+        )
     }
 
     pub fn select(&self, name: &str, value: &str) -> Result<()> {
-        self.act(&format!("//select[@name='{name}']/option[@value='{value}']"), &[("click", json!({}))])
+        self.act(
+            &format!("//select[@name='{name}' or @id='{name}']/option[@value='{value}']"),
+            &[("click", json!({}))],
+        )
     }
 
     /// Clicks the checkbox with this name or label.

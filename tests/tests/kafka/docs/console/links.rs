@@ -54,6 +54,7 @@ impl Desk {
         };
         self.east.cluster.with(|state| state.acls = Some([write].into()));
         self.go(&format!("{LINK_PAGE}/acls"), "ACL sync is off")?;
+        self.browser.click("Settings")?;
         self.browser.click("Change settings")?;
         self.browser.fill("configs", "acl.sync.ms=7000\nsasl.password=hunter2")?;
         self.browser.click("Review")?;
@@ -64,6 +65,7 @@ impl Desk {
         self.browser.click("Review")?;
         self.review("lockstep link update east-west")?;
         self.browser.click("Apply")?;
+        self.browser.click("ACLs")?;
         self.browser.wait_for(MARKUP_GROUP)?;
         ensure!(self.browser.run("return document.getElementById('planted')")?.is_null());
         Ok(())
@@ -79,7 +81,12 @@ impl Desk {
         self.confirm("payments", "Reverse")?;
         self.browser.wait_for("1 of 1 finished")?;
         self.browser.click("Close")?;
-        self.wait_for_status("west-east", "payments", "ACTIVE")
+        self.wait_for_status("west-east", "payments", "ACTIVE")?;
+        self.go(&format!("{BACK_PAGE}/topics/payments"), "Partitions")?;
+        self.browser.click("Reverse")?;
+        self.browser.click("Review")?;
+        self.review("Clients then write to east")?;
+        self.browser.press(&ESCAPE.to_string())
     }
 
     pub(super) fn delete_the_link_back(&self) -> Result<()> {

@@ -37,7 +37,13 @@ fn all_topics_of_a_large_link_fail_over_together() {
         let page = browser.wait_for("51–100 of 520")?;
         ensure!(page.matches("topic-").count() == 50 && page.contains("topic-099"), "{page}");
 
-        browser.click("Fail over all")?;
+        browser.click("Fail over link")?;
+        let plan = browser.wait_for("topic-007 and 512 more")?;
+        ensure!(plan.contains("520 topics: ") && !plan.contains("topic-519"), "{plan}");
+        browser.click("Cancel")?;
+
+        browser.tick("Select all matching rows")?;
+        browser.click("Fail over")?;
         browser.wait_for("Dry run passed")?;
         browser.wait_for("lockstep mirror failover --pattern '.*' --link east-west")?;
         ensure_all(&node, "ACTIVE").context("after the dry run")?;

@@ -2,8 +2,10 @@
 
 mod links;
 mod many_topics;
+mod round_trip;
 
 use std::net::Ipv4Addr;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, ensure};
@@ -27,39 +29,17 @@ struct Desk {
     west: TcpCluster,
     /// The file with the admin's key.
     key_file: String,
+    admin: String,
+    viewer: String,
+    _runtime: tokio::runtime::Runtime,
 }
 
 #[test]
 fn an_operator_signs_in_links_two_clusters_fails_over_and_fails_back() {
     Scenario::share("console", |scenario| {
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let embedded = |name: &str| {
-            let settings = |endpoints| Settings::new(name, endpoints, 1);
-            runtime.block_on(TcpCluster::listen(Ipv4Addr::LOCALHOST.into(), &[0], settings, system_clock()))
-        };
-        let (east, west) = (embedded("id-east")?, embedded("id-west")?);
-        for topic in ["orders", "payments"] {
-            east.cluster.with(|state| state.create_topic(topic, 2, 1, TopicConfigs::default()));
-            write_records(&east.bootstrap, topic, 0, 100, Batching::Large)?;
-        }
-        for cluster in [&east, &west] {
-            cluster.cluster.with(|state| state.acls = Some(Default::default()));
-        }
-        let path = |name: &str| scenario.directory().join(name).display().to_string();
-        let mut node = Node::prepare(find_binary()?, "node-1", scenario.directory())?;
-        let create_key = |name, role| {
-            let key = node.cli(&["api-key", "create", name, "--role", role, "--file", &path("keys")]);
-            key.map(|key| key.trim().to_owned())
-        };
-        let (admin, viewer) = (create_key("alice", "admin")?, create_key("victor", "viewer")?);
-        std::fs::write(path("alice.key"), &admin)?;
-        node.start(&["--bootstrap", "--node-name", "node-1", "--api-keys-file", &path("keys")])?;
-        let browser = Browser::start(scenario.directory())?;
-        let desk = Desk { browser, node, east, west, key_file: path("alice.key") };
-
-        desk.browser.open(&desk.node.url())?;
+        let desk = Desk::start(scenario.directory())?;
         desk.sign_in("alice:wrong", "the API key is not valid")?;
-        desk.sign_in(&admin, "Register your first cluster")?;
+        desk.sign_in(&desk.admin, "Register your first cluster")?;
         desk.create().context("create clusters, a link and mirrors")?;
         desk.use_the_keyboard().context("use the keyboard")?;
         desk.pause_and_resume_the_link().context("pause the link")?;
@@ -73,18 +53,47 @@ fn an_operator_signs_in_links_two_clusters_fails_over_and_fails_back() {
         desk.delete_the_link_back().context("delete a link")?;
         desk.choose_a_relay().context("choose a relay")?;
         desk.browser.click("Sign out")?;
-        desk.sign_in(&viewer, "victor")?;
+        desk.sign_in(&desk.viewer, "victor")?;
         desk.go(LINK_PAGE, "Throughput")?;
         let buttons = desk.browser.run("return document.querySelectorAll('[data-role]:enabled').length")?;
         ensure!(buttons == 0, "a viewer is offered {buttons} changes");
         desk.browser.click("Sign out")?;
-        desk.sign_in(&admin, "alice")?;
+        desk.sign_in(&desk.admin, "alice")?;
         desk.unregister().context("unregister a cluster")?;
         desk.check_the_policy()
     });
 }
 
 impl Desk {
+    /// Opens the console's sign-in page. East has the topics `orders` and `payments`.
+    fn start(directory: &Path) -> Result<Desk> {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let embedded = |name: &str| {
+            let settings = |endpoints| Settings::new(name, endpoints, 1);
+            runtime.block_on(TcpCluster::listen(Ipv4Addr::LOCALHOST.into(), &[0], settings, system_clock()))
+        };
+        let (east, west) = (embedded("id-east")?, embedded("id-west")?);
+        for topic in ["orders", "payments"] {
+            east.cluster.with(|state| state.create_topic(topic, 2, 1, TopicConfigs::default()));
+            write_records(&east.bootstrap, topic, 0, 100, Batching::Large)?;
+        }
+        for cluster in [&east, &west] {
+            cluster.cluster.with(|state| state.acls = Some(Default::default()));
+        }
+        let path = |name: &str| directory.join(name).display().to_string();
+        let mut node = Node::prepare(find_binary()?, "node-1", directory)?;
+        let create_key = |name, role| {
+            let key = node.cli(&["api-key", "create", name, "--role", role, "--file", &path("keys")]);
+            key.map(|key| key.trim().to_owned())
+        };
+        let (admin, viewer) = (create_key("alice", "admin")?, create_key("victor", "viewer")?);
+        std::fs::write(path("alice.key"), &admin)?;
+        node.start(&["--bootstrap", "--node-name", "node-1", "--api-keys-file", &path("keys")])?;
+        let browser = Browser::start(directory)?;
+        browser.open(&node.url())?;
+        Ok(Desk { browser, node, east, west, key_file: path("alice.key"), admin, viewer, _runtime: runtime })
+    }
+
     fn sign_in(&self, key: &str, expected: &str) -> Result<()> {
         self.browser.fill("key", key)?;
         self.browser.click("Sign in")?;
@@ -122,10 +131,15 @@ impl Desk {
         self.cli(&format!("{} --dry-run", command.replace('\'', ""))).map(drop)
     }
 
-    fn confirm(&self, typed: &str, button: &str) -> Result<()> {
-        self.browser.fill("confirmation", "something else")?;
+    fn ensure_locked(&self, typed: &str) -> Result<()> {
+        self.browser.fill("confirmation", typed)?;
         let is_locked = self.browser.run("return document.querySelector('dialog [type=submit]').disabled")?;
-        ensure!(is_locked == true, "{button} is possible without the right confirmation");
+        ensure!(is_locked == true, "typing {typed:?} is enough to apply the change");
+        Ok(())
+    }
+
+    fn confirm(&self, typed: &str, button: &str) -> Result<()> {
+        self.ensure_locked("something else")?;
         self.browser.fill("confirmation", typed)?;
         self.browser.click(button)
     }
@@ -150,7 +164,7 @@ impl Desk {
         browser.fill("name", "east-west")?;
         browser.fill("configs", "availability.check.ms=1000")?;
         browser.click("Review")?;
-        self.review("consumer.offset.sync.enable=true")?;
+        self.review("--groups '*'")?;
         browser.click("Create")?;
         browser.wait_for("No mirror topics yet")?;
         self.go(&format!("{LINK_PAGE}/unmirrored"), "does not create mirrors automatically")?;
@@ -211,7 +225,7 @@ impl Desk {
         let pages = [
             (LINK_PAGE.to_owned(), "less than an hour"),
             (tab("topics/orders"), "node-1"),
-            (tab("acls"), "acl.filters"),
+            (tab("acls"), "ACL filters"),
             (tab("tasks"), "Topic configs"),
             (tab("throttling"), "Not throttled"),
             (tab("events"), "alice"),
@@ -244,13 +258,12 @@ impl Desk {
             "A failover now loses an unknown number of records; the last known lag was 25 offsets",
         )?;
         self.go(LINK_PAGE, "Throughput")?;
-        self.browser.click("Fail over all")?;
+        self.browser.click("Fail over link")?;
         self.review("the last known lag was 25 offsets")?;
         self.confirm("east-west", "Fail over")?;
-        self.browser.wait_for("1 of 1 finished")?;
-        self.browser.click("Close")?;
+        self.browser.wait_for("Done")?;
         ensure!(self.status("east-west", "orders")? == "STOPPED");
-        self.browser.wait_for("Fail back 2 topics")?;
+        self.browser.wait_for("Fail back link")?;
         self.go("#/", "Mirroring has ended with a failover to 'west'")?;
         self.browser.wait_for("Unprotected")?;
         let written = write_records(&self.west.bootstrap, "orders", 0, 1, Batching::Large)?;
@@ -265,7 +278,9 @@ impl Desk {
         self.browser.click("Fail back")?;
         self.browser.select("method", "truncate-and-restore")?;
         self.browser.click("Review")?;
-        self.review("25 records")?;
+        self.review("25 records that only east has")?;
+        self.ensure_locked("orders")?;
+        self.browser.tick("discard")?;
         self.confirm("orders", "Delete and restore")?;
         self.browser.wait_for("1 of 1 finished")?;
         self.browser.click("Close")?;

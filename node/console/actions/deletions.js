@@ -1,0 +1,122 @@
+// @ts-check
+// Makes the user download or discard the records that only the former source holds, before a failback deletes them.
+
+/** @import { Deletion, DivergentPartition, LinkAddress } from '../types.js' */
+import { getSlowly, path } from '../api.js';
+import { h, update } from '../ui/dom.js';
+import { count, number, sentence, sum } from '../ui/format.js';
+import { nameList } from '../ui/operation.js';
+import { notice, spinner } from '../ui/widgets.js';
+
+/** The browser holds the whole file before it saves it. */
+const EXPORT_MEGABYTES_MAX = 256;
+/** The browser has this long to start saving the file. */
+const URL_LIFETIME_MS = 60_000;
+const USE_THE_CLI = 'Export the records with the command below instead.';
+
+/**
+ * Returns the offset ranges that a source partition has before and after the part that was mirrored.
+ * @param {DivergentPartition} partition
+ */
+function onlyAtSource({ partition, log_start_offset: start, log_end_offset: end, mirrored_start_offset, mirrored_end_offset }) {
+  const before = Math.min(Math.max(mirrored_start_offset, start), Math.max(end, start));
+  const ranges = [{ partition, start, end: before }, { partition, start: Math.max(mirrored_end_offset, before), end }];
+  return ranges.filter(range => range.start < range.end);
+}
+
+/** @type {(topic: Deletion) => number} */
+const offsetCount = topic => sum(topic.partitions.flatMap(onlyAtSource).map(({ start, end }) => end - start));
+
+/**
+ * Yields the lines of the command line's export format, one response at a time.
+ * @param {LinkAddress} at
+ * @param {Deletion[]} deletions
+ * @param {string} [backLink]
+ */
+async function* readLines(at, deletions, backLink) {
+  const ranges = deletions.flatMap(({ mirror_topic_name: topic, partitions }) => partitions.flatMap(onlyAtSource).map(range => ({ topic, ...range })));
+  for (const { topic, partition, start, end } of ranges) {
+    const target = at.own + path`/mirrors/${topic}/divergent-records?partition=${partition}` + (backLink ? path`&back_link=${backLink}` : '');
+    for (let next = start; next < end; ) {
+      /** @type {{ records: { offset: number, timestamp_ms: number }[], next_offset: number }} */
+      const page = await getSlowly(`${target}&offset=${next}`);
+      if (page.next_offset <= next) throw new Error(`Partition ${partition} of ${topic} now ends at offset ${next}. Go back, and review again.`);
+      const records = page.records.filter(record => record.offset < end);
+      if (!records.every(record => Number.isSafeInteger(record.timestamp_ms))) {
+        throw new Error(`A timestamp in ${topic} is too large for a browser. ${USE_THE_CLI}`);
+      }
+      yield records.map(record => `${JSON.stringify({ topic, ...record })}\n`);
+      next = page.next_offset;
+    }
+  }
+}
+
+/**
+ * @param {string} name
+ * @param {Blob[]} parts
+ */
+function save(name, parts) {
+  const href = URL.createObjectURL(new Blob(parts, { type: 'application/jsonl' }));
+  Object.assign(document.createElement('a'), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), URL_LIFETIME_MS);
+}
+
+/**
+ * Returns the user's consent to the deletions of one dry run. It covers only the records that this dry run has counted.
+ * @param {LinkAddress} at
+ * @param {string} cluster The former source.
+ * @param {Deletion[]} deletions
+ * @param {string} [backLink]
+ */
+export function deletionConsent(at, cluster, deletions, backLink) {
+  const total = sum(deletions.map(offsetCount));
+  const file = `${at.name}-only-on-${cluster}.jsonl`;
+  const state = { isReading: false, isDownloaded: false, isTicked: false, records: 0, error: '' };
+
+  /** @param {{ currentTarget: Element }} event */
+  async function download({ currentTarget }) {
+    const review = currentTarget.closest('.body');
+    update(state, { isReading: true, isDownloaded: false, isTicked: false, records: 0, error: '' });
+    try {
+      const parts = [];
+      let bytes = 0;
+      for await (const lines of readLines(at, deletions, backLink)) {
+        if (!review?.isConnected) return;
+        const part = new Blob(lines);
+        bytes += part.size;
+        if (bytes > EXPORT_MEGABYTES_MAX * 1e6) throw new Error(`The records exceed ${EXPORT_MEGABYTES_MAX} MB. ${USE_THE_CLI}`);
+        parts.push(part);
+        update(state, { records: state.records + lines.length });
+      }
+      save(file, parts);
+      update(state, { isReading: false, isDownloaded: true });
+    } catch (error) {
+      update(state, { isReading: false, error: error instanceof Error ? error.message : String(error) });
+    }
+  }
+
+  function choice() {
+    // A page cannot see whether the browser has saved a download, so the user confirms it.
+    const [name, label] = state.isDownloaded
+      ? ['saved', `I have checked that ${file} is saved. It holds ${count(state.records, 'record')}.`]
+      : ['discard', 'Discard these records without a copy'];
+    const onchange = () => update(state, { isTicked: !state.isTicked });
+    return [
+      h('button', { type: 'button', onclick: download }, 'Download the records'),
+      h('label.check', h('input', { type: 'checkbox', name, checked: state.isTicked, onchange }), label),
+    ];
+  }
+
+  return {
+    isNeeded: total > 0,
+    isGiven: () => total === 0 || state.isTicked,
+    discards: () => state.isTicked && !state.isDownloaded,
+    /** The node refuses the deletion if a log no longer ends here. */
+    logEnds: Object.fromEntries(deletions.map(topic => [topic.mirror_topic_name, topic.partitions.map(row => row.log_end_offset)])),
+    view: () => total > 0 && notice('bad',
+      h('strong', `This deletes up to ${count(total, 'record')} that only ${cluster} has.`),
+      nameList(deletions.map(topic => `${topic.source_topic_name ?? topic.mirror_topic_name} (${number(offsetCount(topic))})`)),
+      state.error && h('p', h('strong', 'Nothing was downloaded. '), sentence(state.error)),
+      state.isReading ? spinner(`Read ${count(state.records, 'record')}…`) : choice()),
+  };
+}

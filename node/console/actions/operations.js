@@ -1,0 +1,164 @@
+// @ts-check
+// Fails over, promotes and fails back a whole link. Each is one request, after which the link's page shows the progress.
+
+/** @import { Link, Operation } from '../types.js' */
+import { linkAt, poll, request } from '../api.js';
+import { readiness } from '../pages/doctor.js';
+import { sourceOf } from '../stage.js';
+import { count, sum } from '../ui/format.js';
+import { outcomes } from '../ui/operation.js';
+import { assessment, facts } from '../ui/widgets.js';
+import { deletionConsent } from './deletions.js';
+import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
+import { linkCommand } from './links.js';
+
+/** @typedef {{ blockWrites?: boolean, reverse?: boolean, back?: string }} Options */
+
+/** The node compares every topic for a failback, and gives up after nine minutes. */
+const PLAN_TIMEOUT_MS = 600_000;
+const BACK_LINK = { name: 'back', label: 'Name of the reverse link (optional)',
+  hint: 'By default, Lockstep uses the only link in the opposite direction, or creates one with the same syncs.' };
+
+/** @param {Link} link */
+export const addressOf = link => linkAt(link.destination_cluster, link.link_name);
+
+/**
+ * Returns the parts of a plan that all operations share.
+ * @param {Link} link
+ * @param {string} verb
+ * @param {object} [body]
+ */
+function requests(link, verb, body) {
+  const at = addressOf(link);
+  const target = `${at.own}/operation:${verb}`;
+  return {
+    async dryRun() {
+      /** @type {Operation} */
+      const row = await request('POST', `${target}?validate_only=true`, body, PLAN_TIMEOUT_MS);
+      if (row.operation.state !== 'REFUSED') return row;
+      throw Object.assign(new Error('Nothing has changed. Resolve the problems below first.'), { details: outcomes(row) });
+    },
+    async run() {
+      await request('POST', target, body, PLAN_TIMEOUT_MS);
+      location.hash = at.page;
+    },
+  };
+}
+
+/** @param {Operation} row */
+function afterwards({ operation, outcomes: groups, source_cluster: source, destination_cluster: destination }) {
+  const restored = sum(groups.filter(group => group.outcome === 'RESTORED').map(group => group.topics.length));
+  return facts([
+    ['Clients then write to', destination],
+    ['Mirrored afterwards', operation.back_link ? `From ${destination} to ${source}, by the link ${operation.back_link}` : 'Nothing, until you fail back'],
+    operation.kind === 'FAILBACK' && [`Deleted on ${source}`, restored > 0 ? `${count(restored, 'topic')}, to be copied again from ${destination}` : 'Nothing'],
+  ]);
+}
+
+/** @param {Link} link */
+export function failOverLink(link) {
+  const at = addressOf(link);
+  const { dryRun, run } = requests(link, 'failover');
+  openDialog({
+    title: `Fail over from ${sourceOf(link)} to ${at.cluster}`,
+    plan: () => ({
+      about: `Every mirror of ${at.name} becomes an ordinary topic on ${at.cluster} at once, with the records that it has. `
+        + 'Stop the clients before you change their address, or they can skip or double records.',
+      command: linkCommand('failover', at),
+      dryRun,
+      /** @param {Operation} row */
+      review(row) {
+        // The loss stays current while the dialog is open.
+        const { data: latest = row, error } = poll(`${at.own}/operation:failover`, ASSESS_EVERY_MS, dryRun);
+        const protection = error ? null : latest.protection;
+        return [assessment(protection), afterwards(latest), outcomes(latest), readiness(`${at.own}/doctor`, protection)];
+      },
+      confirm: at.name,
+      button: 'Fail over',
+      run,
+    }),
+  });
+}
+
+/**
+ * @param {Link} link
+ * @param {Options} [values] The initial values of the form.
+ */
+export function promoteLink(link, values) {
+  const [at, source] = [addressOf(link), sourceOf(link)];
+  openDialog({
+    title: `Move the clients from ${source} to ${at.cluster}`,
+    values,
+    /** @param {Options} options */
+    fields: ({ reverse }) => [
+      { name: 'blockWrites', type: 'checkbox', label: `Block writes on ${source} first`,
+        hint: `An ACL denies all writes to the topics, so ${source} needs an authorizer. Sends fail until the producers restart on ${at.cluster}.` },
+      { name: 'reverse', type: 'checkbox', label: `Then mirror from ${at.cluster} to ${source}`, hint: 'The topics stay protected, and no record is copied again.' },
+      ...(reverse ? [BACK_LINK] : []),
+    ],
+    /** @param {Options} options */
+    plan({ blockWrites, reverse, back }) {
+      const back_link = (reverse && back) || undefined;
+      const { dryRun, run } = requests(link, 'promote', { block_writes: blockWrites, reverse, back_link });
+      return {
+        about: `${blockWrites ? `Lockstep blocks writes on ${source}.` : `Stop the producers on ${source} first.`} When all mirrors of ${at.name} `
+          + `and the synced groups have caught up, the mirrors become ordinary topics on ${at.cluster}. You then restart the clients there.`,
+        command: linkCommand('promote', at, blockWrites && '--block-writes', reverse && '--reverse', back_link && ['--back-link', back_link]),
+        dryRun,
+        /** @param {Operation} row */
+        review: row => [assessment(row.protection), afterwards(row), outcomes(row)],
+        confirm: at.name,
+        button: 'Promote',
+        run,
+      };
+    },
+  });
+}
+
+/** @param {Link} link */
+export function cancelLinkPromotion(link) {
+  const { dryRun, run } = requests(link, 'promote', { cancel: true });
+  openDialog({
+    title: `Cancel the promotion of ${link.link_name}`,
+    plan: () => ({
+      about: `The mirrors that have not stopped continue, and their clients stay on ${sourceOf(link)}. Lockstep removes its write block from their source topics.`,
+      command: linkCommand('promote', addressOf(link), '--cancel'),
+      dryRun,
+      review: outcomes,
+      button: 'Cancel promotion',
+      run,
+    }),
+  });
+}
+
+/** @param {Link} link */
+export function failBackLink(link) {
+  const [at, source] = [addressOf(link), sourceOf(link)];
+  /** @typedef {{ row: Operation, consent: ReturnType<typeof deletionConsent> }} Preview */
+  openDialog({
+    title: `Fail back: make ${source} follow ${at.cluster}`,
+    fields: () => [BACK_LINK],
+    /** @param {Options} options */
+    plan({ back }) {
+      const back_link = back || undefined;
+      return {
+        about: `The topics on ${source} become mirrors of those on ${at.cluster}. Clients on ${at.cluster} are not interrupted.`,
+        /** @param {Preview} [preview] */
+        command: preview => linkCommand('failback', at, back && ['--back-link', back],
+          preview?.consent.isNeeded && (preview.consent.discards() ? '--discard' : ['--export', `only-on-${source}`])),
+        async dryRun() {
+          const row = await requests(link, 'failback', { back_link }).dryRun();
+          return { row, consent: deletionConsent(at, source, row.deletions, back_link) };
+        },
+        /** @param {Preview} preview */
+        review: ({ row, consent }) => [afterwards(row), outcomes(row), consent.view()],
+        /** @param {Preview} preview */
+        isAllowed: ({ consent }) => consent.isGiven(),
+        confirm: at.name,
+        button: 'Fail back',
+        /** @param {Preview} preview */
+        run: ({ consent }) => requests(link, 'failback', { back_link, source_log_ends: consent.logEnds }).run(),
+      };
+    },
+  });
+}

@@ -1,0 +1,100 @@
+// @ts-check
+// A link's latest operation, and the next step of its round trip. Both come from the node, so a reload loses nothing.
+
+/** @import { Link, Operation } from '../types.js' */
+import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink } from '../actions/operations.js';
+import { get, poll } from '../api.js';
+import { runningCount, sourceOf, stageOf, stoppedCount } from '../stage.js';
+import { h } from '../ui/dom.js';
+import { count, dateTime, words } from '../ui/format.js';
+import { nextSteps, outcomes, progressBar } from '../ui/operation.js';
+import { badge, change, loaded, muted, riskNotices } from '../ui/widgets.js';
+
+/** @param {Link} link */
+function pollOperation(link) {
+  const target = `${addressOf(link).own}/operation`;
+  // The number in the key keeps the result of one operation from being shown for the next.
+  return poll(`${target}#${link.operation?.number}`, link.operation?.state === 'RUNNING' ? 1_000 : 10_000, () => get(target));
+}
+
+/**
+ * Returns the buttons for the operations that fit the link now.
+ * @param {Link} link
+ * @param {Link} [successor]
+ */
+export function operationButtons(link, successor) {
+  const stage = stageOf(link, successor);
+  const kind = link.operation?.kind;
+  if (successor && (stage === 'failed-back' || stage === 'reversed')) {
+    const move = () => promoteLink(successor, { reverse: true, back: link.link_name });
+    return change('operator', `Move the clients to ${sourceOf(link)}`, move, stage === 'failed-back' ? 'primary' : '');
+  }
+  const isMirroring = runningCount(link) > 0;
+  const failOver = isMirroring && change('operator', 'Fail over link', () => failOverLink(link), 'danger');
+  // The source can be lost during a promotion, so the failover stays available.
+  if (stage === 'changing') return kind === 'PROMOTION' && isMirroring && [change('operator', 'Cancel link promotion', () => cancelLinkPromotion(link)), failOver];
+  const canFailBack = stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'FAILBACK');
+  return [
+    canFailBack && change('operator', 'Fail back link', () => failBackLink(link), isMirroring ? '' : 'primary'),
+    isMirroring && change('operator', 'Promote link', () => promoteLink(link)),
+    failOver,
+  ];
+}
+
+/**
+ * Returns the colour, the heading and the text for a link's stage, or nothing if the link needs no step.
+ * @param {Link} link
+ * @param {Link} [successor]
+ */
+function describeStage(link, successor) {
+  const { link_name: name, destination_cluster: destination, operation } = link;
+  const [source, kind] = [sourceOf(link), operation?.kind.toLowerCase()];
+  const stop = operation?.state === 'DONE' && { FAILOVER: 'has failed over', PROMOTION: 'was promoted' }[operation.kind];
+  switch (stageOf(link, successor)) {
+    case 'changing':
+      return ['busy', `The ${kind} of ${name} is running`, 'It continues if you close this page.'];
+    case 'unfinished':
+      return ['bad', `The ${kind} of ${name} has left topics undone`, 'The details name them. Resolve the cause, and repeat the operation.'];
+    case 'stopped':
+      return ['warn', `${name} ${stop || 'has stopped mirroring'} to ${destination}`,
+        `This link no longer protects ${count(stoppedCount(link), 'topic')} on ${destination}. When ${source} is available, fail back to mirror `
+        + `from ${destination} to ${source}. Clients stay on ${destination} meanwhile.`];
+    case 'failed-back':
+      return ['busy', `${source} now follows ${destination}`,
+        `Clients write to ${destination}, and ${successor?.link_name} mirrors their topics. To return, move the clients to ${source}. `
+        + `The link ${name} then protects the topics again.`];
+    default:
+      return undefined;
+  }
+}
+
+/**
+ * The overview's card for a link that is on its way to the other cluster or back.
+ * @param {Link} link
+ * @param {Link} [successor]
+ */
+export function stageCard(link, successor) {
+  const [tone, heading, text] = describeStage(link, successor) ?? [];
+  const { page } = addressOf(link);
+  return heading && h(`section.card.stage.${tone}`, { key: page },
+    h('div.recovery', h('div', h('h2', heading), h('p.muted', text)), h('div.buttons', h('a', { href: page }, 'Details'), operationButtons(link, successor))),
+    link.operation?.state === 'RUNNING' && h('div.padded', loaded(pollOperation(link), progressBar)));
+}
+
+/**
+ * The link page's card for the latest operation. A cancelled one is folded, because the link runs as before.
+ * @param {Link} link
+ */
+export function operationCard(link) {
+  /** @param {Operation} row */
+  const view = row => {
+    const { kind, state, started_at, ended_at } = row.operation;
+    const time = ended_at ? `Ended ${dateTime(ended_at)}` : started_at && `Started ${dateTime(started_at)}`;
+    // The page lists the link's own risks below. Those of a reversed mirror remain only in the operation's result.
+    const risks = row.protection?.risks.filter(risk => !link.protection.risks.some(shown => shown.message === risk.message)) ?? [];
+    return h('details.card.operation', { open: state !== 'CANCELLED' },
+      h('summary', h('h2', words(kind)), badge(state === 'RUNNING' ? 'PENDING' : state, words(state)), muted(time)),
+      h('div.padded.stack', progressBar(row), outcomes(row), riskNotices({ risks }), nextSteps(row)));
+  };
+  return link.operation && loaded(pollOperation(link), view);
+}

@@ -1,0 +1,64 @@
+// @ts-check
+// The parts of the API's bodies that the type-checked modules read. `crates/api-model` defines the bodies.
+
+/**
+ * @typedef {ReturnType<typeof import('./api.js').linkAt>} LinkAddress
+ * @typedef {{ name: string, value: string | null }} Config
+ * @typedef {{ kind: string, severity: string, message: string }} Risk
+ * @typedef {{ level: string, risks: Risk[] }} Protection
+ * @typedef {{ task_name: string, state: string, errors: { error_message: string }[], remarks?: string[] }} Task
+ * @typedef {{ outcome: string, message: string, topics: string[] }} OutcomeGroup
+ * @typedef {{ mirror_topic_name: string, source_topic_name?: string, partitions: DivergentPartition[] }} Deletion
+ */
+
+/**
+ * @typedef {object} Link
+ * @property {string} link_name
+ * @property {string | null} source_cluster
+ * @property {string} source_cluster_id
+ * @property {string} destination_cluster
+ * @property {string[]} topic_names
+ * @property {{ state_category: string, count: number }[]} category_counts
+ * @property {{ health: string, count: number }[]} health_counts
+ * @property {Protection} protection
+ * @property {Task[]} tasks
+ * @property {OperationSummary} [operation]
+ * @property {boolean} [auto_create_ended]
+ */
+
+/**
+ * @typedef {object} OperationSummary
+ * @property {number} number
+ * @property {string} kind
+ * @property {string} state
+ * @property {string | null} back_link
+ * @property {string | null} started_at
+ * @property {string | null} ended_at
+ */
+
+/**
+ * @typedef {object} Operation
+ * @property {OperationSummary} operation
+ * @property {string} source_cluster
+ * @property {string} destination_cluster
+ * @property {string | null} waiting_for
+ * @property {number} topics_total
+ * @property {number} topics_pending
+ * @property {OutcomeGroup[]} outcomes
+ * @property {Deletion[]} deletions
+ * @property {Protection | null} protection
+ * @property {string[]} warnings
+ * @property {string[]} next_steps
+ * @property {string} total
+ */
+
+/**
+ * @typedef {object} DivergentPartition
+ * @property {number} partition
+ * @property {number} log_start_offset
+ * @property {number} mirrored_start_offset
+ * @property {number} mirrored_end_offset
+ * @property {number} log_end_offset
+ */
+
+export {};
