@@ -137,7 +137,7 @@ fn demo_survives_a_node_loss_and_verifies_every_record() {
 fn demo_fails_over_returns_and_verifies_every_record() {
     Scenario::run("demo-failover", |scenario| {
         let mut demo =
-            Demo::start(scenario, "demo", &["--failover", "--for", "9s", "--records-per-second", "600"])?;
+            Demo::start(scenario, "demo", &["--failover", "--for", "9s", "--records-per-second", "800"])?;
         let status = demo.process.wait(2 * ENDS_WITHIN)?;
         let text = demo.text();
         ensure!(status.success(), "{status}: {text}");
