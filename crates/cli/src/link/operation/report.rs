@@ -95,6 +95,7 @@ pub fn total(
         }
         (OperationState::Planned | OperationState::Running, _) => Ok(total),
         (state, _) if state == goal => Ok(total),
+        (OperationState::Refused, _) => Err(Failure::new(total)),
         (state, _) => Err(Failure::new(format!("the operation is {state}. {total}"))),
     }
 }
