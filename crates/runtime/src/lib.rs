@@ -4,12 +4,14 @@
 //!   and its network.
 //! - [`critical`] runs the tasks that a node cannot run without.
 //! - [`backoff`] computes retry delays.
+//! - [`batch`] joins concurrent requests.
 //! - [`declared_metric`] declares metrics.
 
 // The simulation runs this crate, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
 
 pub mod backoff;
+pub mod batch;
 pub mod clock;
 pub mod critical;
 pub mod declared_metric;

@@ -4,18 +4,25 @@
 //! and the write are not atomic. A change that another client makes between them is lost.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use kafka_protocol::messages::{AlterConfigsRequest, IncrementalAlterConfigsRequest};
+use kafka_protocol::messages::{
+    AlterConfigsRequest, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    incremental_alter_configs_request,
+};
 use kafka_protocol::protocol::StrBytes;
+use runtime::batch::Batched;
 
-use super::topics::{TOPIC_RESOURCE, TopicAdminError, check_admin_result, describe_resource};
+use super::topics::{
+    CONTROLLER_RECORDS_MAX, TOPIC_RESOURCE, TopicAdminError, check_admin_result, describe_resource,
+};
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, I8, I16, I32, Str, Tags};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection, Gate};
+use crate::net::connection::{Api, Connection, Gate, SharedResult, all_open};
 
 const RESPONSE: &[Field] = &[I32, Array(&[I16, Str, I8, Str, Tags]), Tags];
 pub(crate) static INCREMENTAL_ALTER_CONFIGS: Api =
@@ -26,6 +33,9 @@ pub(crate) static ALTER_CONFIGS: Api =
 /// How often and how far apart the overrides are read after AlterConfigs, until the broker shows a change.
 const READ_BACKS_MAX: usize = 20;
 const READ_BACK_EVERY: Duration = Duration::from_millis(100);
+
+/// The response must fit into a control frame even if every topic is refused with a long message.
+const TOPICS_MAX: usize = 500;
 
 const INVALID_CONFIG: ErrorCode = ErrorCode(40);
 
@@ -93,13 +103,12 @@ impl Alteration<'_> {
             .with_resource_type(TOPIC_RESOURCE)
             .with_resource_name(text(self.topic))
             .with_configs(configs.collect());
-        let request = IncrementalAlterConfigsRequest::default()
-            .with_resources(vec![resource])
-            .with_validate_only(self.validate_only);
-        let response = connection.call_gated(&INCREMENTAL_ALTER_CONFIGS, &request, self.gate).await?;
+        let change = IncrementalChange { resource, gate: self.gate, validate_only: self.validate_only };
+        let response = connection.batched_write(change, send_batch).await?;
         let result = response
             .responses
-            .first()
+            .iter()
+            .find(|result| result.resource_name.as_str() == self.topic)
             .ok_or_else(|| missing_topic(connection, &INCREMENTAL_ALTER_CONFIGS))?;
         check_admin_result(result.error_code, result.error_message.as_ref())
     }
@@ -126,6 +135,41 @@ impl Alteration<'_> {
         }
         Ok(())
     }
+}
+
+#[derive(Clone)]
+struct IncrementalChange {
+    resource: incremental_alter_configs_request::AlterConfigsResource,
+    gate: Option<Gate>,
+    validate_only: bool,
+}
+
+impl Batched for IncrementalChange {
+    type Response = SharedResult<IncrementalAlterConfigsResponse>;
+    const WEIGHT_MAX: usize = CONTROLLER_RECORDS_MAX;
+
+    fn weight(&self) -> usize {
+        self.resource.configs.len().max(CONTROLLER_RECORDS_MAX / TOPICS_MAX)
+    }
+
+    fn queue(&self) -> i64 {
+        self.validate_only.into()
+    }
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.resource.resource_name == other.resource.resource_name
+    }
+}
+
+async fn send_batch(
+    connection: Connection,
+    batch: Vec<IncrementalChange>,
+) -> SharedResult<IncrementalAlterConfigsResponse> {
+    let gate = all_open(batch.iter().filter_map(|change| change.gate.clone()));
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_validate_only(batch[0].validate_only)
+        .with_resources(batch.into_iter().map(|change| change.resource).collect());
+    connection.call_gated(&INCREMENTAL_ALTER_CONFIGS, &request, Some(gate)).await.map(Arc::new)
 }
 
 /// The configs that are set on a topic itself. `None` is a value that the broker hides.

@@ -3,21 +3,23 @@
 //! a connection one at a time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
-use tokio::sync::oneshot;
+use runtime::batch::Batched;
 use uuid::Uuid;
 
-use crate::api::topics::{self, TopicAdminError, check_admin_result};
+use crate::api::topics::{self, CONTROLLER_RECORDS_MAX, TopicAdminError, check_admin_result};
 use crate::client::dedicated::{CREATE_DEADLINE, CREATE_TIMEOUT};
-use crate::client::topic_queue::{PendingTopic, take_next_batch};
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, KnownTags, Since, Str, Tags};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection};
+use crate::net::connection::{Api, Connection, SharedResult, shared_response};
 
 pub(crate) static CREATE_TOPICS: Api = api!(
     CreateTopics,
@@ -35,6 +37,8 @@ const TOPIC: &[Field] = &[
     KnownTags(&[(0, &[I16])]),
 ];
 
+/// The response lists all configs of each topic, and must fit into a control frame.
+const TOPICS_MAX: usize = 250;
 /// The value that selects the broker's default replication factor (KIP-464).
 const BROKER_DEFAULT: i16 = -1;
 /// The first version that accepts [`BROKER_DEFAULT`].
@@ -106,25 +110,47 @@ pub async fn create(
     submit(client, topic, validate_only).await
 }
 
+struct Creation {
+    topic: CreatableTopic,
+    validate_only: bool,
+}
+
+type CreationResults = BTreeMap<String, CreatableTopicResult>;
+
+impl Batched for Creation {
+    type Response = SharedResult<CreationResults>;
+    const WEIGHT_MAX: usize = CONTROLLER_RECORDS_MAX;
+    /// A client sends one mutation at a time, so an earlier start would gain nothing.
+    const WAIT_MAX: Duration = Duration::MAX;
+
+    fn weight(&self) -> usize {
+        let records = 1 + self.topic.num_partitions.max(0) as usize + self.topic.configs.len();
+        records.max(CONTROLLER_RECORDS_MAX / TOPICS_MAX)
+    }
+
+    fn queue(&self) -> i64 {
+        self.validate_only.into()
+    }
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.topic.name == other.topic.name
+    }
+}
+
 async fn submit(
     client: &Client,
     topic: CreatableTopic,
     validate_only: bool,
 ) -> Result<CreatedTopic, TopicAdminError> {
-    let (result_sender, receiver) = oneshot::channel();
-    client.create_topics_queue().pending.lock().push(PendingTopic { topic, validate_only, result_sender });
-    // A separate task sends the request, because this caller may be cancelled while other callers wait for
-    // the same request.
-    let task = tokio::spawn(send_queued(client.clone()));
-    let result = tokio::select! {
-        biased;
-        reply = receiver => reply.ok(),
-        // A task that panics may leave the topic in the queue, where it would never get a result.
-        Err(_) = task => None,
-    };
-    let topic_result = result.unwrap_or_else(|| {
-        let reason = "the CreateTopics request was aborted".to_owned();
-        Err(Error::Closed { address: client.bootstrap(), reason })
+    // A dial can take a long time. It comes first, so that the topic is not sent if its caller cancels meanwhile.
+    client.mutation_connection().await?;
+    let (name, sender) = (topic.name.to_string(), client.clone());
+    let reply =
+        client.batcher().join(Creation { topic, validate_only }, move |batch| send(sender, batch)).await;
+    let results = shared_response(reply, || client.bootstrap())?;
+    let topic_result = results.get(&name).ok_or_else(|| Error::Protocol {
+        address: client.bootstrap(),
+        reason: format!("CreateTopics response without topic '{name}'"),
     })?;
     let code = effective_code(topic_result.error_code, validate_only);
     check_admin_result(code, topic_result.error_message.as_ref())?;
@@ -135,27 +161,15 @@ async fn submit(
     Ok(CreatedTopic { topic_id: topic_result.topic_id, configs: configs.collect(), replication_factor })
 }
 
-/// Waits until no request is in flight, and then sends one request for the topics that are queued.
-async fn send_queued(client: Client) {
-    let creations = client.create_topics_queue();
-    let _in_flight = creations.in_flight.lock().await;
-    creations.pending.lock().retain(PendingTopic::is_awaited);
-    if creations.pending.lock().is_empty() {
-        return;
-    }
-    // A dial can take a long time. It comes first, so that topics whose callers cancel in the meantime are
-    // not sent.
-    let default_factor = default_replication_factor(&client).await;
-    let pending = take_next_batch(&mut creations.pending.lock());
-    let Some(first) = pending.first() else { return };
-    let validate_only = first.validate_only;
-    let with_factor =
-        |PendingTopic { topic, .. }: &PendingTopic| match (topic.replication_factor, &default_factor) {
-            (BROKER_DEFAULT, Ok(factor)) => topic.clone().with_replication_factor(*factor),
-            _ => topic.clone(),
-        };
+async fn send(client: Client, batch: Vec<Creation>) -> SharedResult<CreationResults> {
+    let (default_factor, validate_only) =
+        (default_replication_factor(&client).await?, batch[0].validate_only);
+    let with_factor = |Creation { topic, .. }| match topic.replication_factor {
+        BROKER_DEFAULT => topic.with_replication_factor(default_factor),
+        _ => topic,
+    };
     let request = CreateTopicsRequest::default()
-        .with_topics(pending.iter().map(with_factor).collect())
+        .with_topics(batch.into_iter().map(with_factor).collect())
         .with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32)
         .with_validate_only(validate_only);
     let request = &request;
@@ -167,20 +181,8 @@ async fn send_queued(client: Client) {
         let codes = response.topics.iter().map(|result| effective_code(result.error_code, validate_only));
         codes.reduce(|one, other| if one == other { one } else { 0 }).unwrap_or(0)
     };
-    let response = match default_factor {
-        Ok(_) => client.send_to_controller(create, code).await,
-        Err(error) => Err(error),
-    };
-    for PendingTopic { topic, result_sender: reply, .. } in pending {
-        let outcome = response.as_ref().map_err(Error::clone).and_then(|response| {
-            let topic_result = response.topics.iter().find(|topic_result| topic_result.name == topic.name);
-            topic_result.cloned().ok_or_else(|| Error::Protocol {
-                address: client.bootstrap(),
-                reason: format!("CreateTopics response without topic '{}'", topic.name.as_str()),
-            })
-        });
-        let _ = reply.send(outcome);
-    }
+    let response = client.send_to_controller(create, code).await?;
+    Ok(Arc::new(response.topics.into_iter().map(|result| (result.name.to_string(), result)).collect()))
 }
 
 /// A controller applies the mutation quota after all other checks (`ReplicationControlManager.createTopic`), so a
@@ -189,7 +191,7 @@ fn effective_code(code: i16, validate_only: bool) -> i16 {
     if validate_only && code == ErrorCode::THROTTLING_QUOTA_EXCEEDED.0 { 0 } else { code }
 }
 
-/// Dials the connection for mutations, and returns the replication factor to send for a topic that sets none.
+/// Returns the replication factor to send for a topic that sets none.
 async fn default_replication_factor(client: &Client) -> Result<i16, Error> {
     if client.mutation_connection().await?.version(&CREATE_TOPICS)?.0 >= BROKER_DEFAULT_VERSION {
         return Ok(BROKER_DEFAULT);

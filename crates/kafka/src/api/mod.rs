@@ -7,6 +7,7 @@ pub mod authorized;
 pub mod create_topics;
 pub mod fetch;
 pub mod groups;
+mod list_offsets;
 pub mod log_dirs;
 pub mod offsets;
 pub mod produce;

@@ -1,20 +1,16 @@
 //! Reads offsets from partition leaders, such as the log start offset, the high watermark and the log end
 //! offset. Also moves the log start offset with DeleteRecords.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
-use kafka_protocol::messages::{
-    BrokerId, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
-};
+use kafka_protocol::messages::{BrokerId, DeleteRecordsRequest, OffsetForLeaderEpochRequest};
 
 use crate::api::fetch::TopicPartition;
+use crate::api::list_offsets;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, I64, Since, Str, Tags};
@@ -50,10 +46,10 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(20);
 const DELETE_DEADLINE: Duration = Duration::from_secs(25);
 
 pub(crate) const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const EARLIEST: i64 = -2;
 /// The replica ids for ListOffsets. A consumer gets the high watermark, and `DEBUGGING_REPLICA_ID` gets the
 /// log end offset (`ReplicaManager.fetchOffset`, verified on Kafka 3.9 to 4.4).
-const CONSUMER: BrokerId = BrokerId(-1);
+pub(super) const CONSUMER: BrokerId = BrokerId(-1);
 pub(crate) const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// The replica id and isolation level of a consumer with `isolation.level=read_committed`.
 const COMMITTED: (BrokerId, i8) = (CONSUMER, 1);
@@ -87,17 +83,7 @@ pub async fn log_ends(
     partition: i32,
     leader_epoch: i32,
 ) -> Result<LogEnds, Error> {
-    let query = |replica, timestamp| {
-        list_offset(connection, (topic, partition, leader_epoch), (replica, 0), timestamp)
-    };
-    // The broker handles the requests in this order. If the high watermark equals the log end offset that was
-    // read before it, the whole log up to that offset is replicated.
-    let (start_offset, end_offset, high_watermark) = tokio::try_join!(
-        query(CONSUMER, EARLIEST),
-        query(DEBUGGING_REPLICA, LATEST),
-        query(CONSUMER, LATEST)
-    )?;
-    Ok(LogEnds { start_offset, high_watermark, end_offset })
+    list_offsets::log_ends(connection, TopicPartition { topic: topic.into(), partition }, leader_epoch).await
 }
 
 /// Returns the last stable offset, which is the end of the log for a `read_committed` consumer.
@@ -133,26 +119,13 @@ pub async fn offset_at(
 pub(crate) async fn list_offset(
     connection: &Connection,
     (topic, partition, leader_epoch): (&str, i32, i32),
-    (replica, isolation): (BrokerId, i8),
+    reader: (BrokerId, i8),
     timestamp: i64,
 ) -> Result<i64, Error> {
-    let wanted = ListOffsetsPartition::default()
-        .with_partition_index(partition)
-        .with_current_leader_epoch(leader_epoch)
-        .with_timestamp(timestamp);
-    let topics = vec![ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![wanted])];
-    let request = ListOffsetsRequest::default()
-        .with_replica_id(replica)
-        .with_isolation_level(isolation)
-        .with_topics(topics);
-    let (response, _) = connection.call(&LIST_OFFSETS, &request).await?;
-    let result = response.topics.first().and_then(|t| t.partitions.first());
-    let reply = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
-        address: connection.address().to_owned(),
-        reason: format!("ListOffsets response without {topic}[{partition}]"),
-    })?;
-    ErrorCode::check(reply.error_code, format!("ListOffsets of {topic}[{partition}]"))?;
-    Ok(reply.offset)
+    let at = TopicPartition { topic: topic.into(), partition };
+    list_offsets::list(connection, &[(at.clone(), leader_epoch)], reader, timestamp)
+        .await?
+        .offset(connection, &at)
 }
 
 /// The end of the records that were written up to a given leader epoch.
@@ -199,7 +172,7 @@ pub async fn epoch_end(
     Ok((end_offset >= 0).then_some(EpochEnd { leader_epoch, end_offset }))
 }
 
-/// Returns the log end offsets of many partitions on one leader, read with one request. Each partition is
+/// Returns the log end offsets of many partitions on one leader. Each partition is
 /// given with its leader epoch. A partition with any error, such as a changed leader or epoch, is omitted.
 ///
 /// # Errors
@@ -239,31 +212,11 @@ async fn list_all(
     partitions: &[(TopicPartition, i32)],
     (replica, timestamp): (BrokerId, i64),
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
-    let mut by_topic: BTreeMap<Arc<str>, Vec<ListOffsetsPartition>> = BTreeMap::new();
-    for (partition, leader_epoch) in partitions {
-        let wanted = ListOffsetsPartition::default()
-            .with_partition_index(partition.partition)
-            .with_current_leader_epoch(*leader_epoch)
-            .with_timestamp(timestamp);
-        by_topic.entry(partition.topic.clone()).or_default().push(wanted);
-    }
-    let topics = by_topic
-        .iter_mut()
-        .map(|(name, wanted)| {
-            ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(std::mem::take(wanted))
-        })
-        .collect();
-    let request = ListOffsetsRequest::default().with_replica_id(replica).with_topics(topics);
-    let (response, _) = connection.call(&LIST_OFFSETS, &request).await?;
-    let mut ends = Vec::with_capacity(partitions.len());
-    for topic in response.topics {
-        let Some((name, _)) = by_topic.get_key_value(topic.name.as_str()) else { continue };
-        let found = topic.partitions.iter().filter(|p| ErrorCode::of(p.error_code).is_none());
-        ends.extend(
-            found.map(|p| (TopicPartition { topic: name.clone(), partition: p.partition_index }, p.offset)),
-        );
-    }
-    Ok(ends)
+    let listed = list_offsets::list(connection, partitions, (replica, 0), timestamp).await?;
+    Ok(partitions
+        .iter()
+        .filter_map(|(at, _)| Some((at.clone(), listed.offset(connection, at).ok()?)))
+        .collect())
 }
 
 /// Advances the log start offset (KIP-107). A broker that is killed within a minute may lose the change,

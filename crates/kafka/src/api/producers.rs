@@ -48,7 +48,7 @@ pub async fn init_producer_id(
     transactional_id: &str,
     gate: Option<Gate>,
 ) -> Result<(i64, i16), Error> {
-    let connection = coordinator::connect_for_transactional_id(client, transactional_id).await?;
+    let (connection, _permit) = coordinator::connect_for_transactional_id(client, transactional_id).await?;
     let id = TransactionalId(StrBytes::from_string(transactional_id.to_owned()));
     let mut request = InitProducerIdRequest::default()
         .with_transactional_id(Some(id))

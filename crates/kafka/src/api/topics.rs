@@ -1,6 +1,7 @@
 //! Adds partitions to topics, deletes topics, and reads and alters configs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -13,6 +14,7 @@ use kafka_protocol::messages::{
     DescribeConfigsRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use runtime::batch::Batched;
 use uuid::Uuid;
 
 pub use super::alter_configs::{alter_topic_configs, validate_topic_configs};
@@ -21,7 +23,9 @@ use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, Since, Str, Tags};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection, Gate};
+use crate::net::connection::{
+    Api, CONTROL_FRAME_BYTES_MAX, Connection, Gate, METADATA_FRAME_BYTES_MAX, SharedResult,
+};
 
 pub(crate) static DESCRIBE_CONFIGS: Api = api!(
     DescribeConfigs,
@@ -31,6 +35,10 @@ pub(crate) static DESCRIBE_CONFIGS: Api = api!(
 );
 const CONFIG: &[Field] =
     &[Str, Str, Bool, I8, Bool, Array(&[Str, Str, I8, Tags]), Since(3, &[I8, Str]), Tags];
+
+/// The limit for the metadata records of one request, which counts topics, partitions and configs. A
+/// controller accepts 10,000 records and rejects all topics of a larger request (`MAX_RECORDS_PER_USER_OP`).
+pub(super) const CONTROLLER_RECORDS_MAX: usize = 5_000;
 
 pub(super) const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
@@ -200,9 +208,19 @@ pub async fn topics_configs(
             .with_resource_name(text(topic))
             .with_configuration_keys(Some(keys.iter().map(|key| text(key)).collect()))
     };
-    let request = DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
-    let (response, _) = client.any_broker().await?.call(&DESCRIBE_CONFIGS, &request).await?;
-    let results = response.results.into_iter().map(|result| {
+    let connection = client.any_broker().await?;
+    let results = match topics {
+        [topic] => {
+            let results = connection.batched(ConfigQuery(resource(topic)), describe_batch).await?;
+            results.iter().filter(|result| result.resource_name.as_str() == *topic).cloned().collect()
+        }
+        _ => {
+            let request =
+                DescribeConfigsRequest::default().with_resources(topics.iter().map(resource).collect());
+            connection.call(&DESCRIBE_CONFIGS, &request).await?.0.results
+        }
+    };
+    let results = results.into_iter().map(|result| {
         let configs = match ErrorCode::of(result.error_code) {
             None => Ok(result.configs.into_iter().filter_map(config_value).collect()),
             Some(code) => Err(code),
@@ -250,12 +268,40 @@ pub(super) async fn describe_resource(
         .with_resource_type(resource_type)
         .with_resource_name(StrBytes::from_string(name.to_owned()))
         .with_configuration_keys(keys);
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let (response, _) = connection.call(&DESCRIBE_CONFIGS, &request).await?;
-    response.results.into_iter().next().ok_or_else(|| Error::Protocol {
-        address: connection.address().to_owned(),
-        reason: "DescribeConfigs response without the resource".into(),
+    let results = connection.batched(ConfigQuery(resource), describe_batch).await?;
+    results.iter().find(|result| result.resource_name.as_str() == name).cloned().ok_or_else(|| {
+        Error::Protocol {
+            address: connection.address().to_owned(),
+            reason: "DescribeConfigs response without the resource".into(),
+        }
     })
+}
+
+struct ConfigQuery(DescribeConfigsResource);
+
+impl Batched for ConfigQuery {
+    type Response = SharedResult<Vec<DescribeConfigsResult>>;
+    const WEIGHT_MAX: usize = 200;
+
+    fn queue(&self) -> i64 {
+        self.0.resource_type.into()
+    }
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.0.resource_name == other.0.resource_name
+    }
+}
+
+async fn describe_batch(
+    connection: Connection,
+    batch: Vec<ConfigQuery>,
+) -> SharedResult<Vec<DescribeConfigsResult>> {
+    let bytes_max = METADATA_FRAME_BYTES_MAX.min(batch.len() * CONTROL_FRAME_BYTES_MAX);
+    let request =
+        DescribeConfigsRequest::default().with_resources(batch.into_iter().map(|query| query.0).collect());
+    let response =
+        connection.call_bounded(&DESCRIBE_CONFIGS, &request, connection.request_timeout(), bytes_max).await?;
+    Ok(Arc::new(response.results))
 }
 
 /// Converts one config entry. Returns `None` if the entry has no value, as is the case for sensitive configs.

@@ -74,7 +74,7 @@ pub async fn add_partitions(
         .with_v3_and_below_producer_id(ProducerId(producer.producer_id))
         .with_v3_and_below_producer_epoch(producer.producer_epoch)
         .with_v3_and_below_topics(topics);
-    let connection = coordinator::connect_for_transactional_id(client, &producer.id).await?;
+    let (connection, _permit) = coordinator::connect_for_transactional_id(client, &producer.id).await?;
     let response = connection.call_gated(&ADD_PARTITIONS_TO_TXN, &request, gate).await?;
     let rows = response.results_by_topic_v3_and_below.iter().flat_map(|t| &t.results_by_partition);
     let codes: BTreeMap<i32, i16> = rows.map(|p| (p.partition_index, p.partition_error_code)).collect();
@@ -104,10 +104,8 @@ pub async fn commit(
         .with_producer_id(ProducerId(producer.producer_id))
         .with_producer_epoch(producer.producer_epoch)
         .with_committed(true);
-    let response = coordinator::connect_for_transactional_id(client, &producer.id)
-        .await?
-        .call_gated(&END_TXN, &request, gate)
-        .await?;
+    let (connection, _permit) = coordinator::connect_for_transactional_id(client, &producer.id).await?;
+    let response = connection.call_gated(&END_TXN, &request, gate).await?;
     ErrorCode::check(response.error_code, format!("EndTxn of {}", producer.id))
 }
 

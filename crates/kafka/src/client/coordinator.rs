@@ -1,15 +1,18 @@
 //! Finds the broker that coordinates a consumer group or a transactional id.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::protocol::StrBytes;
+use runtime::batch::Batched;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, Since, Str, Tags, Until};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection};
+use crate::net::connection::{Api, Connection, SharedResult};
 
 pub(crate) static FIND_COORDINATOR: Api = api!(
     FindCoordinator,
@@ -49,13 +52,39 @@ pub(crate) async fn find_for_groups_at(
     find(&client.control(broker).await?, groups, GROUP_KEY_TYPE).await
 }
 
-/// Returns a control connection to the coordinator of a transactional id.
-pub(crate) async fn connect_for_transactional_id(client: &Client, id: &str) -> Result<Connection, Error> {
+struct TransactionalIdQuery(String);
+
+impl Batched for TransactionalIdQuery {
+    type Response = SharedResult<CoordinatorsByKey>;
+    const WEIGHT_MAX: usize = 500;
+
+    fn conflicts_with(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+async fn find_batch(
+    connection: Connection,
+    batch: Vec<TransactionalIdQuery>,
+) -> SharedResult<CoordinatorsByKey> {
+    let ids: Vec<&str> = batch.iter().map(|query| query.0.as_str()).collect();
+    find(&connection, &ids, TRANSACTION_KEY_TYPE).await.map(Arc::new)
+}
+
+/// Returns a connection to the coordinator of a transactional id, and a permit to hold during the request.
+pub(crate) async fn connect_for_transactional_id(
+    client: &Client,
+    id: &str,
+) -> Result<(Connection, Option<OwnedSemaphorePermit>), Error> {
     let what = format!("FindCoordinator of transactional id {id}");
-    let found = find(&client.any_broker().await?, &[id], TRANSACTION_KEY_TYPE).await?.remove(id);
+    let (connection, query) = (client.any_broker().await?, TransactionalIdQuery(id.to_owned()));
+    let found = match connection.version(&FIND_COORDINATOR)?.0 >= BATCHED_LOOKUP_VERSION {
+        true => connection.batched(query, find_batch).await?,
+        false => find_batch(connection, vec![query]).await?,
+    };
     // A response that omits the id is treated as if the coordinator were not available yet.
-    match found.unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)) {
-        Ok(broker) => client.control(broker).await,
+    match found.get(id).copied().unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)) {
+        Ok(broker) => client.transaction_connection(broker).await,
         Err(code) => Err(Error::Broker { what, code }),
     }
 }

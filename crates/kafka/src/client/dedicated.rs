@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::{Client, ConnectionSlot};
@@ -23,11 +24,20 @@ pub(crate) const CREATE_DEADLINE: Duration = Duration::from_secs(25);
 /// The longest time that a mutation waits for its quota. Its caller reports a longer wait and retries.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// The number of further connections to a transaction coordinator while many requests wait for it.
+const TRANSACTION_CONNECTIONS: usize = 4;
+const TRANSACTION_REQUESTS_PER_CONNECTION: usize = 8;
+const TRANSACTION_REQUESTS_MAX: usize = TRANSACTION_CONNECTIONS * TRANSACTION_REQUESTS_PER_CONNECTION;
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Purpose {
     TopicList,
     Acls {
         broker: i32,
+    },
+    Transactions {
+        broker: i32,
+        index: usize,
     },
     Mutations,
     /// Mutations that a broker of a ZooKeeper cluster has refused because it is not the controller.
@@ -37,6 +47,8 @@ pub(super) enum Purpose {
 #[derive(Default)]
 pub(super) struct Dedicated {
     slots: Mutex<BTreeMap<Purpose, ConnectionSlot>>,
+    /// For each transaction coordinator, the permits and the index of the connection that was chosen last.
+    coordinators: Mutex<BTreeMap<i32, (Arc<Semaphore>, usize)>>,
     /// The end of the latest throttle time. The lock is held while a mutation is in flight.
     throttled_until: tokio::sync::Mutex<Option<Instant>>,
 }
@@ -51,6 +63,33 @@ impl Client {
         self.dedicated(Purpose::Acls { broker }, address).await
     }
 
+    /// Returns a connection to a transaction coordinator, and a permit to hold during the request.
+    ///
+    /// A request names only one transactional id, and the broker replicates its result before it reads the next request
+    /// of that connection. Many concurrent requests therefore leave the control connection and use several others.
+    pub(super) async fn transaction_connection(
+        &self,
+        broker: i32,
+    ) -> Result<(Connection, Option<OwnedSemaphorePermit>), Error> {
+        let (permits, index) = {
+            let mut coordinators = self.inner.dedicated.coordinators.lock();
+            let (permits, index) = coordinators
+                .entry(broker)
+                .or_insert_with(|| (Arc::new(Semaphore::new(TRANSACTION_REQUESTS_MAX)), 0));
+            *index = (*index + 1) % TRANSACTION_CONNECTIONS;
+            (permits.clone(), *index)
+        };
+        let is_busy =
+            TRANSACTION_REQUESTS_MAX - permits.available_permits() >= TRANSACTION_REQUESTS_PER_CONNECTION;
+        let permit = permits.acquire_owned().await.ok();
+        let address = self.inner.brokers.lock().get(&broker).filter(|_| is_busy).cloned();
+        let connection = match address {
+            Some(address) => self.dedicated(Purpose::Transactions { broker, index }, address).await?,
+            None => self.control(broker).await?,
+        };
+        Ok((connection, permit))
+    }
+
     /// Opens the connections that the first CreateTopics request needs.
     ///
     /// # Errors
@@ -58,6 +97,11 @@ impl Client {
     pub async fn prepare_mutations(&self) -> Result<(), Error> {
         self.metadata(Some(&[])).await?;
         self.mutation_connection().await.map(drop)
+    }
+
+    /// Returns true if the response to this client's last mutation had a throttle time.
+    pub async fn are_mutations_throttled(&self) -> bool {
+        self.inner.dedicated.throttled_until.lock().await.is_some()
     }
 
     pub(crate) async fn mutation_connection(&self) -> Result<Connection, Error> {

@@ -9,11 +9,11 @@ pub mod coordinator;
 pub(crate) mod dedicated;
 mod dialer;
 pub mod metadata;
+mod metadata_batch;
 mod metadata_poll;
 mod poll_set;
 mod session;
 pub(crate) mod tls_export;
-pub(crate) mod topic_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,13 +23,13 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
+use runtime::batch::Batcher;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::client::dialer::Dialer;
 use crate::client::metadata::{HighestEpochs, METADATA, Metadata};
-use crate::client::topic_queue::CreateTopicsQueue;
 use crate::config::ClientConfig;
 use crate::config::limits::ClusterLimits;
 use crate::error::Error;
@@ -77,7 +77,7 @@ struct Inner {
     failed_dials: Mutex<BTreeMap<Arc<str>, (Instant, Error)>>,
     permits: Mutex<BTreeMap<i32, Arc<Semaphore>>>,
     dedicated: dedicated::Dedicated,
-    create_topics_queue: CreateTopicsQueue,
+    batcher: Batcher,
     config_replacements: tokio::sync::Mutex<()>,
 }
 
@@ -131,7 +131,7 @@ impl Client {
             failed_dials: Mutex::default(),
             permits: Mutex::default(),
             dedicated: dedicated::Dedicated::default(),
-            create_topics_queue: CreateTopicsQueue::default(),
+            batcher: Batcher::default(),
             config_replacements: tokio::sync::Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -151,8 +151,8 @@ impl Client {
         permits.acquire_owned().await.ok()
     }
 
-    pub(crate) fn create_topics_queue(&self) -> &CreateTopicsQueue {
-        &self.inner.create_topics_queue
+    pub(crate) fn batcher(&self) -> &Batcher {
+        &self.inner.batcher
     }
 
     /// Returns the lock that keeps two AlterConfigs requests of this client from undoing each other.
@@ -202,14 +202,18 @@ impl Client {
     /// # Errors
     /// Returns the last error if no known broker and no bootstrap address responds.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
-        let mut metadata = self.poll_metadata(topics).await.inspect_err(|_| self.clear_poll_set())?;
+        let polled = match topics {
+            Some(topics @ ([] | [_])) => self.batched_metadata(None, topics.first().copied()).await,
+            _ => Box::pin(self.poll_metadata(topics)).await,
+        };
+        let mut metadata = polled.inspect_err(|_| self.clear_poll_set())?;
         self.inner.epochs.lock().apply(&mut metadata);
         Ok(metadata)
     }
 
     /// Returns one broker's own metadata of a topic, even if it is stale.
     pub(crate) async fn metadata_from(&self, broker: i32, topic: &str) -> Result<Metadata, Error> {
-        self.request_metadata(&self.control(broker).await?, &metadata_request(Some(&[topic]))).await
+        self.batched_metadata(Some(broker), Some(topic)).await
     }
 
     /// Returns the ids of the brokers in the last metadata.
@@ -267,7 +271,8 @@ impl Client {
         let address = match address {
             Some(address) => address,
             None => {
-                let brokers = self.metadata(Some(&[])).await?.brokers;
+                let polled = Box::pin(self.poll_metadata(Some(&[]))).await;
+                let brokers = polled.inspect_err(|_| self.clear_poll_set())?.brokers;
                 brokers.get(&broker).cloned().ok_or(Error::UnknownBroker(broker))?
             }
         };
@@ -363,7 +368,8 @@ impl Client {
         {
             return Err(error);
         }
-        let opened = self.inner.dialer.open(address.clone()).await;
+        // The state of a login is large, and would otherwise be part of every future that may dial.
+        let opened = Box::pin(self.inner.dialer.open(address.clone())).await;
         let mut failed_dials = self.inner.failed_dials.lock();
         match &opened {
             Err(error @ (Error::Resolve { .. } | Error::Connect { .. } | Error::Deadline { .. })) => {

@@ -9,6 +9,7 @@
 //!
 //! A connection never retries, and never reconnects after a failure. The caller decides whether to do so.
 
+mod batch;
 mod changeover;
 mod idle;
 mod lists;
@@ -36,6 +37,8 @@ use crate::error::Error;
 use crate::net::bounds_check::{self, Field, Version};
 use crate::net::frame::FramePool;
 
+pub use batch::all_open;
+pub(crate) use batch::{SharedResult, shared_response};
 pub(crate) use changeover::{Changeover, ReplaceableStream};
 use mute::{RequestKind, WriteTiming};
 pub use pending_response::PendingResponse;
@@ -121,6 +124,7 @@ impl Connection {
             ended: tokio::sync::watch::Sender::new(false),
             versions: OnceLock::new(),
             relay: OnceLock::new(),
+            batcher: Default::default(),
         });
         let reader = panic_guard::spawn(&shared, run_reader(shared.clone(), read, options.frames.clone()));
         let writer = panic_guard::spawn(&shared, run_writer(shared.clone(), writer, to_write));

@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
+use runtime::batch::Batcher;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -45,6 +46,7 @@ pub(super) struct Shared {
     pub versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
     /// The relay through which the connection leads.
     pub relay: OnceLock<Arc<str>>,
+    pub batcher: Batcher,
 }
 
 #[derive(Default)]
