@@ -65,7 +65,7 @@ pub enum OpenError {
 }
 
 /// An error from submitting a command or from a linearizable read.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubmitError {
     /// The command was rejected and changed nothing.

@@ -35,8 +35,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const RESPONSE_MARGIN: Duration = Duration::from_millis(50);
 
 impl Inner {
-    pub(crate) async fn submit(&self, action: Action) -> Result<Outcome, SubmitError> {
-        let deadline = Instant::now() + self.submit_timeout;
+    /// Submits the action as a Raft entry of its own.
+    pub(crate) async fn submit_entry(
+        &self,
+        action: Action,
+        deadline: Instant,
+    ) -> Result<Outcome, SubmitError> {
         loop {
             let leader = self.wait_for_leader(deadline).await?;
             let submitted = if leader == self.identity.node_id {

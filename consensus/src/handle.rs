@@ -14,6 +14,7 @@ use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use redb::{Database, StorageBackend};
+use runtime::batch::Batcher;
 use runtime::clock::WallClock;
 use runtime::critical::CriticalTasks;
 use runtime::entropy::Entropy;
@@ -72,6 +73,7 @@ pub(crate) struct Inner {
     /// How long a candidate has to collect its votes.
     pub(crate) vote_timeout: Duration,
     pub(crate) submits: Semaphore,
+    pub(crate) batcher: Batcher,
     /// Allows one membership change at a time.
     pub(crate) membership_changes: Semaphore,
     pub(crate) rpc: Rpc,
@@ -206,6 +208,7 @@ impl Consensus {
                 entropy: options.entropy,
                 submit_timeout: options.submit_timeout,
                 submits: Semaphore::new(SUBMITS_IN_FLIGHT_MAX),
+                batcher: Batcher::default(),
                 membership_changes: Semaphore::new(1),
                 rpc: calls,
                 append_assembler: Mutex::default(),
@@ -276,7 +279,7 @@ impl Consensus {
 
     /// Proposes a change through the Raft leader, and waits until this node has applied it.
     ///
-    /// Dropping the future does not withdraw the proposal.
+    /// The change may be applied even if the future is dropped.
     pub async fn submit(&self, action: Action) -> Result<Outcome, SubmitError> {
         self.inner.submit(action).await
     }

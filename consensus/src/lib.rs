@@ -26,6 +26,7 @@
 #![warn(clippy::disallowed_methods)]
 
 mod address_book;
+mod batch;
 mod data_dir;
 mod election;
 mod error;

@@ -2,6 +2,7 @@
 //! compiled only once.
 
 mod address_book;
+mod batches;
 mod broken_disk;
 mod commands;
 mod directory;

@@ -57,6 +57,8 @@ pub enum Feature {
     Writers,
     /// Every node knows the field `exactName` of an ACL filter.
     AclExactName,
+    /// Several actions can share a Raft entry.
+    Batches,
     /// A link still knows the ACLs that it wrote for a stopped and deleted mirror.
     AclOwnershipKept,
     /// A whole link can be failed over, promoted and failed back.
@@ -100,7 +102,8 @@ impl Feature {
             | Self::SavedPositions
             | Self::StoredSecrets
             | Self::Writers => 18,
-            Self::AclExactName
+            Self::Batches
+            | Self::AclExactName
             | Self::AclOwnershipKept
             | Self::LinkOperations
             | Self::OffsetSyncOptions

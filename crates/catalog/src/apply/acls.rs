@@ -1,6 +1,7 @@
 //! Applies changes to a link's ACL record, which includes the mirrors that were deleted after they had
 //! stopped.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ApplyResult;
@@ -34,15 +35,25 @@ impl Catalog {
             ));
         }
         let before = self.acls.get(link);
-        let mut record = before.map(|record| AclRecord::clone(record)).unwrap_or_default();
+        let stored = |acl: &_| before.and_then(|record| record.acls.get(acl).copied());
+        let mut states = BTreeMap::new();
         for AclChange { acl, expected, state } in changes {
-            let found = record.acls.get(&acl).copied();
+            let found = states.get(&acl).copied().unwrap_or_else(|| stored(&acl));
             // The proposer's copy of the catalog did not show the block yet.
             let copies_block = found.is_none() && state.is_some() && self.is_write_block(syncing, &acl);
             // The ACL may already have the new state if this command is a retry after a lost response.
             if copies_block || (found != expected && found != state) {
                 return Err(CommandError::Stale(format!("the ACL record of link '{name}'")));
             }
+            states.insert(acl, state);
+        }
+        states.retain(|acl, state| stored(acl) != *state);
+        // Only a record that may overflow is copied, because every stopping mirror changes a few of its ACLs.
+        let is_certain =
+            !states.is_empty() && before.map_or(0, |record| record.acls.len()) + states.len() <= ACLS_MAX;
+        let record = if is_certain { self.acls.remove(link) } else { before.cloned() };
+        let mut record = record.map(Arc::unwrap_or_clone).unwrap_or_default();
+        for (acl, state) in states {
             match state {
                 Some(state) => drop(record.acls.insert(acl, state)),
                 None => drop(record.acls.remove(&acl)),
@@ -55,7 +66,7 @@ impl Catalog {
             return invalid(format!("a link can sync at most {ACLS_MAX} ACLs: narrow acl.filters"));
         }
         record.as_of_ms = as_of_ms.unwrap_or(record.as_of_ms);
-        if before.is_some_and(|before| **before == record) || (before.is_none() && record.is_empty()) {
+        if !is_certain && self.acls.get(link).map_or(record.is_empty(), |before| **before == record) {
             return Ok(Outcome::Unchanged);
         }
         self.set_acls(link, record);

@@ -239,6 +239,10 @@ impl Catalog {
                 true => Ok(Arc::make_mut(&mut self.relays).set_address(node, address)),
                 false => Err(CommandError::not_found("node", &node.to_string())),
             },
+            Action::Batch { actions } => {
+                let apply = |action| Ok(self.apply(Command { at_ms, action })? != Outcome::Unchanged);
+                Ok(Outcome::Batch(actions.into_iter().map(apply).collect()))
+            }
             Action::RecordChange(_) => Ok(Outcome::Done),
             Action::RecordRefusals { node, refusals } => self.record_refusals(node, refusals, at_ms),
             // `apply` has already unwrapped the outer request, so this one is nested.

@@ -441,6 +441,11 @@ pub enum Action {
         cluster_id: Arc<str>,
         changes: Vec<crate::write_blocks::BlockChange>,
     },
+    /// Applies independent actions in order. Each has its own result in [`crate::Outcome::Batch`].
+    Batch {
+        #[serde(deserialize_with = "super::batch::unnested")]
+        actions: Vec<Action>,
+    },
 }
 
 impl Action {

@@ -89,6 +89,9 @@ impl Action {
             | Self::RecordEarlyDeletions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
             Self::SetFillers { .. } | Self::RecordReplacedConfigs { .. } => Feature::Fillers.level(),
+            Self::Batch { actions } => {
+                actions.iter().map(Self::level).fold(Feature::Batches.level(), u32::max)
+            }
             Self::RecordCapabilities { .. } => Feature::Capabilities.level(),
             Self::CreateRelay { .. } | Self::DeleteRelay { .. } | Self::SetRelayAddress { .. } => {
                 Feature::Relays.level()

@@ -5,6 +5,7 @@
 
 mod action;
 mod arguments;
+mod batch;
 mod client_level;
 mod level;
 mod outcome;

@@ -8,6 +8,8 @@ pub enum Outcome {
     Done,
     /// The catalog was already in the requested state.
     Unchanged,
+    /// The result of each action of a batch. `Ok(true)` stands for `Done`, and `Ok(false)` for `Unchanged`.
+    Batch(Vec<Result<bool, CommandError>>),
 }
 
 /// The reason why a command was rejected. The message names the object and, where possible, the next step.

@@ -411,7 +411,7 @@ proptest! {
             prop_assert_eq!(&codec::decode::<Command>(&codec::encode(&command)).expect("own bytes"), &command);
             let before = catalog.clone();
             match catalog.apply(command) {
-                Ok(Outcome::Done) => {}
+                Ok(Outcome::Done | Outcome::Batch(_)) => {}
                 Ok(Outcome::Unchanged) | Err(_) => prop_assert_eq!(&catalog, &before),
             }
             if place {

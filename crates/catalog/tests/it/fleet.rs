@@ -20,7 +20,7 @@ fn apply(catalog: &mut Catalog, at_ms: i64, action: Action) -> Result<Outcome, C
     let before = catalog.clone();
     let applied = catalog.apply(Command { at_ms, action });
     match &applied {
-        Ok(Outcome::Done) => assert_ne!(*catalog, before, "done, but nothing changed"),
+        Ok(Outcome::Done | Outcome::Batch(_)) => assert_ne!(*catalog, before, "done, but nothing changed"),
         Ok(Outcome::Unchanged) | Err(_) => assert_eq!(*catalog, before, "{applied:?}, but something changed"),
     }
     applied

@@ -285,6 +285,7 @@ fn one_of_each_kind() -> Vec<Action> {
 Action::RequestOperation { link: mirror().link, request: link_operation::OperationRequest::FailBack { back: link_operation::ReverseLink::Existing(mirror().link), topics: [("t".into(), link_operation::TopicFailback::Restore { ends: vec![3], lost: 2 })].into() } },
 Action::AdvanceOperation { link: mirror().link, number: 2, step: link_operation::OperationStep::End { unmirrored: Some(["t"].into_iter().collect()) } },
 Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::BlockChange { topic: "t".into(), from: write_blocks::BlockState::Lifting, to: Some(write_blocks::BlockState::Lifted) }] },
+        Action::Batch { actions: vec![Action::DeleteCluster { name: "c".into() }] },
     ]
 }
 

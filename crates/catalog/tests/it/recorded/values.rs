@@ -56,6 +56,7 @@ pub fn results() -> Vec<Result<Outcome, CommandError>> {
         Err(CommandError::Stale("h".into())),
         Err(CommandError::Illegal("i".into())),
         Err(CommandError::Invalid { field: "j".into(), message: "k".into() }),
+        Ok(Outcome::Batch(vec![Ok(true), Err(CommandError::Illegal("i".into()))])),
     ]
 }
 
