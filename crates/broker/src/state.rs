@@ -91,6 +91,7 @@ pub struct State {
     pub settings: Settings,
     pub(crate) now_ms: i64,
     pub(crate) topics: BTreeMap<String, Topic>,
+    topic_names: BTreeMap<Uuid, String>,
     pub(crate) sessions: BTreeMap<i32, Sessions>,
     pub transactions: Transactions,
     pub(crate) coordinator_timers: CoordinatorTimers,
@@ -129,6 +130,7 @@ impl State {
             settings,
             now_ms,
             topics: BTreeMap::new(),
+            topic_names: BTreeMap::new(),
             sessions: BTreeMap::new(),
             transactions: Transactions::default(),
             coordinator_timers: CoordinatorTimers::new(now_ms),
@@ -146,7 +148,7 @@ impl State {
         let until_ms = self.now_ms.max(now_ms);
         self.run_timers();
         while self.now_ms < until_ms {
-            self.now_ms = self.next_timer_ms().clamp(self.now_ms + 1, until_ms);
+            self.now_ms = self.next_timer_ms(until_ms).max(self.now_ms + 1);
             self.run_timers();
         }
     }
@@ -176,11 +178,15 @@ impl State {
         self.run_coordinators();
     }
 
-    /// Returns the deadline of the next timer.
-    pub(crate) fn next_timer_ms(&self) -> i64 {
+    /// Returns the deadline of the next timer, or `until_ms` if that is earlier.
+    pub(crate) fn next_timer_ms(&self, until_ms: i64) -> i64 {
         let Timers { retention_ms, compaction_ms, log_start_ms, producers_ms } = self.timers;
         let is_compacted = |topic: &Topic| topic.configs.is_compacted();
-        let compaction_ms = if self.topics.values().any(is_compacted) { compaction_ms } else { i64::MAX };
+        let compaction_ms = if compaction_ms < until_ms && self.topics.values().any(is_compacted) {
+            compaction_ms
+        } else {
+            until_ms
+        };
         let coordinators_ms = self.next_coordinator_timer_ms().min(self.groups.next_due_ms());
         retention_ms.min(compaction_ms).min(log_start_ms).min(producers_ms).min(coordinators_ms)
     }
@@ -274,7 +280,7 @@ impl State {
     }
 
     pub(crate) fn name_of(&self, id: Uuid) -> Option<&str> {
-        self.topics.iter().find(|(_, topic)| topic.id == id).map(|(name, _)| name.as_str())
+        self.topic_names.get(&id).map(String::as_str)
     }
 
     /// Returns the partition if `broker` leads it and the caller's leader epoch is current or -1.
@@ -366,7 +372,10 @@ impl State {
     pub fn create_assigned(&mut self, name: &str, assignment: Vec<Vec<i32>>, configs: TopicConfigs) -> Uuid {
         let id = self.random_id();
         let partitions = assignment.into_iter().map(|replicas| self.new_partition(replicas)).collect();
-        self.topics.insert(name.to_owned(), Topic { id, configs, partitions });
+        if let Some(replaced) = self.topics.insert(name.to_owned(), Topic { id, configs, partitions }) {
+            self.topic_names.remove(&replaced.id);
+        }
+        self.topic_names.insert(id, name.to_owned());
         self.changed();
         id
     }
@@ -380,7 +389,7 @@ impl State {
     pub fn delete_topic(&mut self, name: &str) -> Option<Topic> {
         self.groups.forget_topic(name);
         self.changed();
-        self.topics.remove(name)
+        self.topics.remove(name).inspect(|topic| drop(self.topic_names.remove(&topic.id)))
     }
 
     /// # Errors
@@ -418,6 +427,7 @@ impl State {
     pub(crate) fn freeze(&mut self, broker: i32) -> Self {
         Self {
             topics: self.topics.clone(),
+            topic_names: self.topic_names.clone(),
             sessions: self.sessions.remove_entry(&broker).into_iter().collect(),
             groups: self.groups.without_members(),
             acls: self.acls.clone(),

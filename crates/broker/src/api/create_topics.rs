@@ -123,6 +123,9 @@ fn check_name(state: &State, name: &str) -> Result<(), ApiError> {
         return Err(ApiError::new(Code::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
     // Metric names do not distinguish dots from underscores, so topic names must differ in more than that.
+    if !name.contains(['.', '_']) {
+        return Ok(());
+    }
     let unified = |name: &str| name.replace('.', "_");
     match state.topics().find(|(other, _)| unified(other) == unified(name)) {
         None => Ok(()),

@@ -281,8 +281,7 @@ async fn wait_for<R>(cluster: &Cluster, mut wait: Wait<R>) -> R {
     let mut changes = cluster.changes();
     loop {
         changes.mark_unchanged();
-        let (now_ms, wake_ms) =
-            cluster.with(|state| (state.now_ms, state.next_timer_ms().min(wait.until_ms)));
+        let (now_ms, wake_ms) = cluster.with(|state| (state.now_ms, state.next_timer_ms(wait.until_ms)));
         let expired = now_ms >= wait.until_ms;
         if let Some(response) = cluster.with(|state| (wait.poll)(state, expired)) {
             return response;
