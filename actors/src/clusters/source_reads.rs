@@ -2,24 +2,36 @@
 
 use std::time::Duration;
 
+use catalog::MirrorTopic;
+use catalog::stop::StopKind;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::link_clusters::LinkClusters;
 
 /// The maximum number of stops that read the source at the same time.
 const SOURCE_READS_MAX: usize = 64;
 /// The longest wait for a turn. A stop reads twice, so a slow source can delay it by twice this time.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
+/// The pause after a probe has timed out. For this long, the client would only repeat the error of its dial.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Limits the concurrent reads from the source, so that they do not time out behind each other.
 pub struct SourceReads {
     permits: Semaphore,
     /// Signals each read that has timed out.
     timeouts: watch::Sender<()>,
+    /// The start of the probe that is in flight.
+    probed_at: watch::Sender<Option<Instant>>,
 }
 
 impl Default for SourceReads {
     fn default() -> Self {
-        Self { permits: Semaphore::new(SOURCE_READS_MAX), timeouts: watch::Sender::default() }
+        Self {
+            permits: Semaphore::new(SOURCE_READS_MAX),
+            timeouts: watch::Sender::default(),
+            probed_at: watch::Sender::default(),
+        }
     }
 }
 
@@ -35,6 +47,48 @@ impl SourceReads {
             () = sleep(QUEUE_TIME_MAX) => None,
         };
         timeout(limit, read).await.inspect_err(|_| self.timeouts.send_replace(())).ok().flatten()
+    }
+}
+
+impl LinkClusters {
+    /// Asks the source for its brokers in the background, unless such a request is in flight.
+    pub(crate) fn probe_source(&self) {
+        let probed_at = &self.source_reads.probed_at;
+        if probed_at.send_if_modified(|at| at.is_none() && at.replace(Instant::now()).is_none()) {
+            let (source, probed_at) = (self.source().clone(), probed_at.clone());
+            tokio::spawn(async move {
+                // A timeout does not end the silence. A refused connection does, because reads then fail at once.
+                let started = Instant::now();
+                while started.elapsed() < QUEUE_TIME_MAX {
+                    let sent_at = Instant::now();
+                    if source.metadata(Some(&[])).await.is_ok() || sent_at.elapsed() < PROBE_PAUSE {
+                        break;
+                    }
+                    sleep(PROBE_PAUSE).await;
+                }
+                probed_at.send_replace(None);
+            });
+        }
+    }
+
+    /// Runs `read` in the queue. A failover gives up once the whole source has been silent for `limit`, so all reads of all
+    /// its mirrors wait for a lost source only once. A read that only its own partition leader delays affects no other.
+    pub(crate) async fn read_source_at_stop<T>(
+        &self,
+        mirror: &MirrorTopic,
+        limit: Duration,
+        read: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        if mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::FailOver) {
+            let mut probe = self.source_reads.probed_at.subscribe();
+            let probed_at = *probe.borrow_and_update();
+            if let Some(at) = probed_at
+                && timeout_at(at + limit, probe.changed()).await.is_err()
+            {
+                return None;
+            }
+        }
+        self.source_reads.run(limit, read).await
     }
 }
 

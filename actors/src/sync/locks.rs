@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
+use runtime::batch::Batcher;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
 use crate::sync::group_offsets::at_stop::SourceConsumers;
@@ -11,6 +12,12 @@ use crate::sync::group_offsets::survey::Survey;
 
 /// The maximum number of stopping mirrors of a link that run their final group offset sync concurrently.
 const CONCURRENT_FINAL_SYNCS: usize = 8;
+/// The maximum number of stops in a step that has a time limit. The others wait before their time begins.
+const CONCURRENT_TIMED_STEPS: usize = 512;
+/// The maximum number of stops that read ACLs for their own topic, after the shared attempt has failed.
+const CONCURRENT_ACL_RETRIES: usize = 4;
+/// The maximum number of promotions that ask for the producers of a source partition.
+const CONCURRENT_PRODUCER_READS: usize = 8;
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
 pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
@@ -23,6 +30,11 @@ pub struct SyncLocks {
     adoption_checks: Semaphore,
     group_sync_error: watch::Sender<Option<String>>,
     commit_ledger: Mutex<Ledger>,
+    /// Joins the steps that mirrors have in common when they stop together.
+    pub(crate) batcher: Batcher,
+    pub(crate) timed_steps: Semaphore,
+    pub(crate) acl_retries: Semaphore,
+    pub(crate) producer_reads: Semaphore,
     pub(crate) source_groups: Survey,
     pub(crate) destination_groups: Survey,
     pub(crate) source_consumers: SourceConsumers,
@@ -39,6 +51,10 @@ impl SyncLocks {
             adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
             group_sync_error: watch::Sender::default(),
             commit_ledger: Mutex::default(),
+            batcher: Batcher::default(),
+            timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
+            acl_retries: Semaphore::new(CONCURRENT_ACL_RETRIES),
+            producer_reads: Semaphore::new(CONCURRENT_PRODUCER_READS),
             source_groups: Survey::default(),
             destination_groups: Survey::default(),
             source_consumers: SourceConsumers::default(),
@@ -47,7 +63,7 @@ impl SyncLocks {
     }
 
     /// Returns the lock on sync writes. Syncs hold it shared while they write to the destination, and a stop
-    /// holds it exclusively.
+    /// takes it exclusively for a moment, in order to wait for those writes.
     pub fn sync_writes(&self) -> &RwLock<()> {
         &self.sync_writes
     }

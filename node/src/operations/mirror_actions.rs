@@ -8,9 +8,9 @@ use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, find_link};
 
-/// The maximum number of actions that a request proposes at once. Raft applies them in batches, which saves time
-/// because a node scans all of the link's topics after each batch.
-const CONCURRENT_PROPOSALS_MAX: usize = 128;
+/// The maximum number of actions that a request proposes at once. They share Raft entries, which saves time
+/// because a node scans all of the link's topics after each entry.
+const CONCURRENT_PROPOSALS_MAX: usize = 1_024;
 
 /// A change to a mirror that takes one catalog command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub async fn apply(
 ) -> ApiResult<TopicOutcomes> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
-    let topics = select_topics(link, selection, validate_only)?;
+    let topics = select_topics(link, selection, true)?;
     let mut rows = TopicResults::new(api, &applied.catalog, link, validate_only, topics.len());
     let mut actions = topics.into_iter().map(|topic| {
         let action = match link.mirrors.contains_key(topic.as_str()) {

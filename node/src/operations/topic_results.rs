@@ -17,8 +17,7 @@ use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, views};
 use crate::protection::Facts;
 
-/// The maximum number of topics in one request. Each topic needs one durable write, which takes a fraction of
-/// a millisecond.
+/// The maximum number of topics in a request that checks each topic against the clusters before it responds.
 const TOPICS_MAX: usize = 1_000;
 /// The maximum compiled size of a name pattern. Patterns for Kafka topic names need far less.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
@@ -182,16 +181,16 @@ fn mirrors_of<'a>(link: &'a Link, outcomes: &TopicOutcomes) -> Vec<&'a MirrorTop
 }
 
 /// Returns the topics that the request selects. The limit on their number does not apply with
-/// `validate_only`.
-pub fn select_topics(link: &Link, body: &AlterMirrors, validate_only: bool) -> ApiResult<BTreeSet<String>> {
-    select_names(link.mirrors.keys().map(|name| &**name), body, validate_only)
+/// `is_unlimited`.
+pub fn select_topics(link: &Link, body: &AlterMirrors, is_unlimited: bool) -> ApiResult<BTreeSet<String>> {
+    select_names(link.mirrors.keys().map(|name| &**name), body, is_unlimited)
 }
 
 /// Works like [`select_topics`]. A pattern selects among `candidates`.
 pub fn select_names<'a>(
     candidates: impl Iterator<Item = &'a str>,
     body: &AlterMirrors,
-    validate_only: bool,
+    is_unlimited: bool,
 ) -> ApiResult<BTreeSet<String>> {
     let topics: BTreeSet<String> = match (&body.mirror_topic_names, &body.mirror_topic_name_pattern) {
         (Some(names), None) if names.is_empty() => {
@@ -213,7 +212,7 @@ pub fn select_names<'a>(
             return Err(ApiError::invalid("mirror_topic_names", message));
         }
     };
-    if topics.len() > TOPICS_MAX && !validate_only {
+    if topics.len() > TOPICS_MAX && !is_unlimited {
         let message = format!(
             "the request selects {} topics, but the limit is {TOPICS_MAX}; list the topics by name in \
              several requests",

@@ -30,7 +30,6 @@ impl Log {
         let partition = topic.partitions.get(&at.partition)?;
         let leader = partition.leader?;
         let connection = client.control(leader).await.ok()?;
-        let _permit = client.request_permit(leader).await;
         let ends =
             offsets::log_ends(&connection, &at.topic, at.partition, partition.leader_epoch).await.ok()?;
         Some(Self { connection, at, topic_id: topic.topic_id, ends })

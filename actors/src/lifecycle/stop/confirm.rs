@@ -70,8 +70,7 @@ impl StopJob {
         if let CatchUpProgress::Waiting { message, .. } = self.check_group_sync() {
             return Err(message);
         }
-        let _permit = self.locks.final_syncs().acquire().await;
-        let confirmed = coordinators::confirm_all(source, &settings.filters).await;
+        let confirmed = coordinators::confirm_all(&self.locks.batcher, source, &settings.filters).await;
         confirmed
             .map_err(|why| format!("the source's group coordinators to be confirmed: {why}. {NEXT_STEP}"))
     }

@@ -117,7 +117,8 @@ impl StopJob {
             let progress = match self.read_log_ends(&mirror).await {
                 Ok(reading) => match state.update(reading.requested_at, Instant::now(), &reading.ends) {
                     CatchUpProgress::Waiting { message, partition } => {
-                        let writers = source_producers.describe(&self.clusters, &mirror, partition).await;
+                        let writers =
+                            source_producers.describe(&self.clusters, &self.locks, &mirror, partition).await;
                         let is_compacted = crate::config::topic::is_compacted(&mirror.configs);
                         let advice = state.stall_advice(Instant::now(), is_compacted);
                         CatchUpProgress::Waiting { message: message + writers + &advice, partition }
@@ -183,6 +184,8 @@ impl StopJob {
     /// Completes a final stop, with fence markers if they are needed. Runs until the mirror is STOPPED or
     /// this node is no longer responsible for the stop.
     pub async fn fence(self) {
+        // The wait for a silent source overlaps with the fence.
+        self.clusters.probe_source();
         self.reports.wait_until_idle().await;
         self.await_fence_decision().await;
         let mut back_off = RETRY.first;
@@ -262,7 +265,8 @@ impl StopJob {
                 let mut ended =
                     fence::end_mirror(self.clusters.destination(), &self.key, mirror, gate, retry_state)
                         .await?;
-                let ends = self.clusters.source_reads.run(SOURCE_LIMIT, self.source_ends(mirror)).await;
+                let ends =
+                    self.clusters.read_source_at_stop(mirror, SOURCE_LIMIT, self.source_ends(mirror)).await;
                 let ends = ends.unwrap_or_default();
                 for (partition, end) in (0..).zip(&mut ended.ends) {
                     end.source_end = ends.get(&partition).copied();
@@ -288,7 +292,7 @@ impl StopJob {
                 }
                 let mut acls = None;
                 if is_promotion && !ended.is_gone {
-                    let (left, found) = self.final_sync(mirror, gate).await;
+                    let (left, found) = Box::pin(self.final_sync(mirror, gate)).await;
                     ended.remarks.extend(left);
                     acls = found;
                 }
@@ -308,10 +312,13 @@ impl StopJob {
                 TopicChecker { clusters: &self.clusters, catalog: &*self.catalog, link: &self.key.link };
             let source = checker.check_at_stop(mirror, SOURCE_LIMIT).await?;
             self.set_waiting("its ACLs and topic configs to be written".into());
-            let _writes = self.locks.sync_writes().write().await;
-            let Self { clusters, catalog, key, .. } = self;
+            // Syncs start no write for a fenced mirror, so the lock need not be kept.
+            drop(self.locks.sync_writes().write().await);
+            let Self { clusters, locks, catalog, key, .. } = self;
             remarks.extend(
-                StopAclWriter { clusters, catalog, key, gate, at_source: acls.as_ref() }.write().await?,
+                StopAclWriter { clusters, locks, catalog, key, gate, at_source: acls.as_ref() }
+                    .write()
+                    .await?,
             );
             let destination = clusters.destination();
             remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
@@ -349,7 +356,9 @@ impl StopJob {
             &include,
             gate,
         );
+        let permit = self.locks.timed_steps.acquire().await;
         let configs = tokio::time::timeout(LAST_CONFIGS_MAX, configs).await;
+        drop(permit);
         let configs = configs.unwrap_or_else(|_| vec!["it timed out".into()]);
         let mut remarks: Vec<String> =
             configs.into_iter().map(|why| format!("the last sync of topic configs: {why}")).collect();
@@ -369,7 +378,8 @@ impl StopJob {
             remarks.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
         }
         self.set_waiting("the final read of the source's ACLs".into());
-        let (acls, remark) = at_stop::final_source_read(&self.clusters, &*self.catalog, &self.key).await;
+        let (acls, remark) =
+            at_stop::final_source_read(&self.clusters, &self.locks, &*self.catalog, &self.key).await;
         remarks.extend(remark);
         (remarks, acls)
     }

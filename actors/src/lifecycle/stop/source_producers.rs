@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::catch_up::QUIET;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::sync::locks::SyncLocks;
 
 /// The interval between DescribeProducers requests. They use separate connections, because a partition may
 /// have state for tens of thousands of producers.
@@ -22,9 +23,18 @@ const NAMED_MAX: usize = 3;
 pub struct SourceProducers(Option<(Instant, String)>);
 
 impl SourceProducers {
-    /// Returns a description of the active producers to append to a message, or an empty string.
-    pub async fn describe(&mut self, clusters: &LinkClusters, mirror: &MirrorTopic, partition: u32) -> &str {
-        if self.0.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFRESH_INTERVAL) {
+    /// Returns a description of the active producers to append to a message, or an empty string. While many
+    /// promotions ask, the description is refreshed at a later call.
+    pub async fn describe(
+        &mut self,
+        clusters: &LinkClusters,
+        locks: &SyncLocks,
+        mirror: &MirrorTopic,
+        partition: u32,
+    ) -> &str {
+        if self.0.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFRESH_INTERVAL)
+            && let Ok(_permit) = locks.producer_reads.try_acquire()
+        {
             let description = at_source(clusters, mirror, partition).await.unwrap_or_default();
             self.0 = Some((Instant::now(), description));
         }

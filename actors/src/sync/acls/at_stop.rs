@@ -20,16 +20,16 @@ use tokio::time::Instant;
 use super::denied_writes::{BlanketDenies, has_risk, is_blanket_deny};
 use super::mirrors::{grants_write, narrowed};
 use super::plan::RecordedAcls;
-use super::read::{acls_from_destination, is_former_source, own_principals, read};
-use super::scope::Scope;
+use super::read::{is_former_source, own_principals, topic_acls_from_destination};
 use super::settings::AclSettings;
 use super::stop_plan::StopPlanInput;
+use super::stop_read::Attempts;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::locks::SyncLocks;
 
-/// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
-const LIMIT: Duration = Duration::from_secs(10);
 /// The time to wait for one broker before trying the next.
 const BROKER_LIMIT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -44,6 +44,7 @@ const NON_RETRIABLE: [i16; 4] = [31, 42, 44, 54];
 /// The ACL step of one mirror's stop.
 pub struct StopAclWriter<'a> {
     pub clusters: &'a Arc<LinkClusters>,
+    pub locks: &'a SyncLocks,
     pub catalog: &'a Arc<dyn CatalogPort>,
     pub key: &'a MirrorKey,
     pub gate: &'a Gate,
@@ -61,36 +62,38 @@ fn link_and_settings(catalog: &Catalog, key: &MirrorKey) -> Option<(Arc<Link>, A
 /// if the link does not sync them or if the read fails. A failed read also returns a remark for the operator.
 pub async fn final_source_read(
     clusters: &LinkClusters,
+    locks: &SyncLocks,
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
 ) -> (Option<BTreeSet<Acl>>, Option<String>) {
     let Some((_, settings)) = link_and_settings(&catalog.applied().catalog, key) else { return (None, None) };
-    let (mut why, mut first) = (timeout_message(), None::<BTreeSet<Acl>>);
-    let scope = settings.prefix.topic_at_source(&key.topic).map_or(Scope::All, Scope::of_topic);
-    let attempts = async {
-        for broker in 0.. {
-            match tokio::time::timeout(BROKER_LIMIT, read(clusters.source(), &scope, broker)).await {
-                Ok(Ok(response)) => {
-                    let acls = settings.prefix.at_destination(&response.described.acls);
-                    // This broker's view may be stale, so read from a second broker and merge the results.
-                    if first.is_none() && response.brokers > 1 && lacks_withheld(catalog, key, &acls) {
-                        first = Some(acls);
-                        continue;
-                    }
-                    return Some(&first.take().unwrap_or_default() | &acls);
+    let (mut why, mut found) = (timeout_message(), None::<BTreeSet<Acl>>);
+    let (source, topic) = ((Side::Source, clusters.source()), settings.prefix.topic_at_source(&key.topic));
+    let mut attempts = Attempts::begin(locks).await;
+    while Instant::now() < attempts.deadline {
+        let deadline = attempts.deadline.min(Instant::now() + BROKER_LIMIT);
+        match tokio::time::timeout_at(deadline, attempts.read(source, topic)).await {
+            Ok(Ok(response)) => {
+                let acls = settings.prefix.at_destination(&response.described.acls);
+                // This broker's view may be stale, so read from a second broker and merge the results.
+                let needs_second =
+                    found.is_none() && response.brokers > 1 && lacks_withheld(catalog, key, &acls);
+                found.get_or_insert_default().extend(acls);
+                if !needs_second {
+                    break;
                 }
-                Ok(Err(error)) if is_non_retriable(error.code()) || error.is_beyond_limits() => {
-                    why = error.to_string();
-                    return None;
-                }
-                Ok(Err(error)) => why = error.to_string(),
-                Err(_) => why = timeout_message(),
             }
-            tokio::time::sleep(RETRY_DELAY).await;
+            Ok(Err(error)) => {
+                why = error.to_string();
+                if is_non_retriable(error.code()) || error.is_beyond_limits() {
+                    break;
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            Err(_) => why = timeout_message(),
         }
-        None
-    };
-    let found = tokio::time::timeout(LIMIT, attempts).await.ok().flatten().or(first);
+        attempts.advance().await;
+    }
     let remark = found.is_none().then(|| {
         let age = age(&catalog.applied().catalog, key);
         format!(
@@ -102,10 +105,9 @@ pub async fn final_source_read(
 
 /// Returns true if `list` lacks a withheld ACL that can affect the topic.
 fn lacks_withheld(catalog: &dyn CatalogPort, key: &MirrorKey, list: &BTreeSet<Acl>) -> bool {
-    let recorded = record::recorded(&catalog.applied().catalog, &key.link);
+    let recorded = record::recorded_for(&catalog.applied().catalog, &key.link, &key.topic);
     let mut waiting = recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
-    let scope = Scope::of_topic(&key.topic);
-    waiting.any(|(acl, _)| scope.includes(acl) && !list.contains(acl))
+    waiting.any(|(acl, _)| !list.contains(acl))
 }
 
 /// Returns a clause that describes the age of the recorded ACLs.
@@ -167,30 +169,30 @@ impl StopAclWriter<'_> {
             }
             return Ok(self.left_withheld(&catalog.catalog).into_iter().collect());
         }
-        let (started, mut in_doubt) = (Instant::now(), false);
-        for broker in 0.. {
-            let failure = match tokio::time::timeout(BROKER_LIMIT, self.attempt(broker, &mut in_doubt)).await
-            {
-                Ok(Ok(mut left)) => {
-                    left.extend(self.failover_age());
-                    return Ok(left);
-                }
-                Ok(Err(again)) => again,
-                Err(_) => AttemptError::Retriable(timeout_message()),
-            };
+        let (mut attempts, mut in_doubt) = (Attempts::begin(self.locks).await, false);
+        loop {
+            let failure =
+                match tokio::time::timeout(BROKER_LIMIT, self.attempt(&attempts, &mut in_doubt)).await {
+                    Ok(Ok(mut left)) => {
+                        left.extend(self.failover_age());
+                        return Ok(left);
+                    }
+                    Ok(Err(again)) => again,
+                    Err(_) => AttemptError::Retriable(timeout_message()),
+                };
             match failure {
                 AttemptError::NotSent => {
                     return Err("this node to be allowed to write the mirror's ACLs".into());
                 }
-                AttemptError::Retriable(_) if started.elapsed() < LIMIT => {
-                    tokio::time::sleep(RETRY_DELAY).await
+                AttemptError::Retriable(_) if Instant::now() < attempts.deadline => {
+                    tokio::time::sleep(RETRY_DELAY).await;
+                    attempts.advance().await;
                 }
                 AttemptError::Retriable(why) | AttemptError::Permanent(why) => {
                     return Ok(self.manual_action_remark(&why, in_doubt).into_iter().collect());
                 }
             }
         }
-        Ok(Vec::new())
     }
 
     /// Returns true if a round has found or written a DENY that refuses all writes to the topic.
@@ -215,7 +217,7 @@ impl StopAclWriter<'_> {
     /// Returns a remark that lists the topic's withheld ACLs, which are not written because the sync has been
     /// disabled.
     fn left_withheld(&self, catalog: &Catalog) -> Option<String> {
-        let recorded = record::recorded(catalog, &self.key.link);
+        let recorded = record::recorded_for(catalog, &self.key.link, &self.key.topic);
         let withheld = recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
         let for_topic: BTreeSet<Acl> =
             withheld.filter_map(|(acl, _)| narrowed(acl, &self.key.topic)).collect();
@@ -238,7 +240,11 @@ impl StopAclWriter<'_> {
         })
     }
 
-    async fn attempt(&self, broker: usize, in_doubt: &mut bool) -> Result<Vec<String>, AttemptError> {
+    async fn attempt(
+        &self,
+        attempts: &Attempts<'_>,
+        in_doubt: &mut bool,
+    ) -> Result<Vec<String>, AttemptError> {
         let applied = self.catalog.applied();
         let Some((link, settings)) = link_and_settings(&applied.catalog, self.key) else {
             return Ok(Vec::new());
@@ -249,14 +255,14 @@ impl StopAclWriter<'_> {
             true => AttemptError::Permanent(error.message),
             false => AttemptError::Retriable(error.message),
         })?;
-        let recorded = record::recorded(&applied.catalog, &self.key.link);
+        let recorded = record::recorded_for(&applied.catalog, &self.key.link, &self.key.topic);
         let facts = StopPlanInput {
             topic: &self.key.topic,
             at_source: self.at_source,
             recorded: &recorded,
             settings: &settings,
             own_principals: &own,
-            from_destination: &acls_from_destination(&applied.catalog, &link),
+            from_destination: &topic_acls_from_destination(&applied.catalog, &link, &self.key.topic),
             is_former_source: is_former_source(&applied.catalog, &link, &self.key.topic),
         };
         if facts.wanted(&BTreeSet::new()).is_empty()
@@ -265,8 +271,8 @@ impl StopAclWriter<'_> {
         {
             return Ok(Vec::new());
         }
-        let scope = Scope::of_topic(&self.key.topic);
-        let response = read(destination, &scope, broker).await.map_err(|error| attempt_error(&error))?;
+        let response = attempts.read((Side::Destination, destination), Some(&self.key.topic)).await;
+        let response = response.map_err(|error| attempt_error(&error))?;
         let mut at_destination = response.described.acls;
         let wanted = facts.wanted(&at_destination);
         let mut writes =
@@ -320,10 +326,10 @@ impl StopAclWriter<'_> {
         let facts = StopPlanInput {
             topic: &self.key.topic,
             at_source: self.at_source,
-            recorded: &record::recorded(&applied.catalog, &self.key.link),
+            recorded: &record::recorded_for(&applied.catalog, &self.key.link, &self.key.topic),
             settings: &settings,
             own_principals: &settings.own_principals,
-            from_destination: &acls_from_destination(&applied.catalog, &link),
+            from_destination: &topic_acls_from_destination(&applied.catalog, &link, &self.key.topic),
             is_former_source: false,
         };
         let wanted = facts.wanted(&BTreeSet::new());

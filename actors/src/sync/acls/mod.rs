@@ -21,7 +21,7 @@
 //! - `scope`: decides which ACLs to request from the brokers.
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
 //! - `record`: reads and updates the ACL record in the catalog.
-//! - `at_stop`, `stop_plan`: write the withheld ACLs when a mirror stops.
+//! - `at_stop`, `stop_plan`, `stop_read`: write the withheld ACLs when a mirror stops.
 //! - [`prerequisites`]: checks whether the sync could run on a new link.
 //! - [`preview`]: describes what the sync would do.
 
@@ -43,6 +43,7 @@ mod round;
 mod scope;
 pub mod settings;
 mod stop_plan;
+mod stop_read;
 #[cfg(test)]
 mod tests;
 pub mod write_block;

@@ -115,6 +115,20 @@ pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::
     ResourcePrefixes::of(&link.configs).at_destination(&known)
 }
 
+/// Works like [`acls_from_destination`], but may leave out the ACLs that do not apply to the topic.
+pub fn topic_acls_from_destination(
+    catalog: &Catalog,
+    link: &Link,
+    topic: &str,
+) -> BTreeSet<kafka::api::acls::Acl> {
+    let prefixes = ResourcePrefixes::of(&link.configs);
+    let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
+    let known = reverse_links(catalog, link)
+        .flat_map(|other| record::recorded_for(catalog, &other.id, topic).into_keys())
+        .chain(super::write_block::own_deny(catalog, &link.source_cluster_id, topic));
+    prefixes.at_destination(&known.collect())
+}
+
 /// Returns true if the mirror's source topic was once mirrored from this destination.
 pub fn is_former_source(catalog: &Catalog, link: &Link, topic: &str) -> bool {
     let mut records = reverse_links(catalog, link).filter_map(|other| catalog.acls.get(&other.id));

@@ -15,6 +15,48 @@ pub fn recorded(catalog: &Catalog, link: &LinkId) -> RecordedAcls {
     acls.filter_map(|(acl, state)| Some((from_binding(acl)?, *state))).collect()
 }
 
+/// Returns the recorded ACLs that apply to one topic, without a pass over all others.
+pub fn recorded_for(catalog: &Catalog, link: &LinkId, topic: &str) -> RecordedAcls {
+    let Some(record) = catalog.acls.get(link) else { return RecordedAcls::new() };
+    let mut found = RecordedAcls::new();
+    for first in range_starts(topic) {
+        let rest = record
+            .acls
+            .range(binding(&first)..)
+            .filter_map(|(acl, state)| Some((from_binding(acl)?, *state)));
+        found.extend(rest.take_while(|(acl, _)| has_same_resource(acl, &first)));
+    }
+    found
+}
+
+/// Returns the ACLs of a list that apply to one topic.
+pub fn applying_to(acls: &BTreeSet<Acl>, topic: &str) -> BTreeSet<Acl> {
+    let of_resource =
+        |first: Acl| acls.range(first.clone()..).take_while(move |acl| has_same_resource(acl, &first));
+    range_starts(topic).flat_map(of_resource).cloned().collect()
+}
+
+/// Returns the lowest possible ACL of each resource pattern that matches the topic.
+fn range_starts(topic: &str) -> impl Iterator<Item = Acl> {
+    let prefixes = (0..=topic.len()).filter_map(|length| Some((PatternType::Prefixed, topic.get(..length)?)));
+    prefixes.chain([(PatternType::Literal, topic), (PatternType::Literal, "*")]).map(
+        |(pattern_type, name)| Acl {
+            resource_type: ResourceType::Topic,
+            pattern_type,
+            resource_name: name.into(),
+            principal: Default::default(),
+            host: Default::default(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        },
+    )
+}
+
+fn has_same_resource(one: &Acl, other: &Acl) -> bool {
+    (one.resource_type, one.pattern_type, &one.resource_name)
+        == (other.resource_type, other.pattern_type, &other.resource_name)
+}
+
 /// Returns the ACLs that a link has written or may have written.
 pub fn written(catalog: &Catalog, link: &LinkId) -> BTreeSet<Acl> {
     let acls = catalog.acls.get(link).into_iter().flat_map(|record| record.written());

@@ -45,8 +45,16 @@ impl Scopes {
 impl Scope {
     /// Returns the ACLs that the stop of one topic needs.
     pub fn of_topic(topic: &str) -> Self {
-        let (resource_type, covering) = (Some(ResourceType::Topic), Some(topic.into()));
-        Self::DeniesAnd([AclQuery { resource_type, covering, ..AclQuery::default() }].into())
+        Self::of_topics([topic])
+    }
+
+    pub fn of_topics<'a>(topics: impl IntoIterator<Item = &'a str>) -> Self {
+        let query = |topic: &str| AclQuery {
+            resource_type: Some(ResourceType::Topic),
+            covering: Some(topic.into()),
+            ..AclQuery::default()
+        };
+        Self::of(topics.into_iter().map(query).collect(), Vec::new())
     }
 
     fn of(selected: Vec<AclQuery>, recorded: Vec<AclQuery>) -> Self {
@@ -54,7 +62,8 @@ impl Scope {
         if queries.contains(&AclQuery::default()) { Self::All } else { Self::DeniesAnd(queries) }
     }
 
-    pub fn includes(&self, acl: &Acl) -> bool {
+    #[cfg(test)]
+    fn includes(&self, acl: &Acl) -> bool {
         match self {
             Self::All => true,
             Self::DeniesAnd(queries) => {

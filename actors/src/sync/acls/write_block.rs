@@ -33,6 +33,12 @@ pub(super) fn own_denies<'a>(catalog: &'a Catalog, cluster_id: &'a str) -> impl 
         .filter_map(|(topic, _)| deny(topic))
 }
 
+/// Works like [`own_denies`] for one topic.
+pub(super) fn own_deny(catalog: &Catalog, cluster_id: &str, topic: &str) -> Option<Acl> {
+    catalog.block_state(cluster_id, topic).filter(|state| *state != BlockState::Requested)?;
+    deny(&topic.into())
+}
+
 /// Checks that Lockstep can block writes at the source. Returns the topics that no ACL covers. With
 /// `allow.everyone.if.no.acl.found`, their first ACL would lock out their readers and Lockstep.
 ///

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::obsolete::ObsoleteOffsets;
 use super::plan::{KeptOffset, Targets};
+use super::quiet::QuietRound;
 use super::scan::{GroupScan, Topics};
 
 /// A group that is in sync is not read from the destination again for this long, unless its source offsets
@@ -29,6 +30,7 @@ pub struct GroupCache {
     pub coordinators: BTreeMap<String, i32>,
     pub scan: GroupScan,
     pub obsolete: ObsoleteOffsets,
+    pub quiet: Option<QuietRound>,
 }
 
 #[derive(Default)]
@@ -51,6 +53,7 @@ pub struct CachedGroup {
 
 impl GroupCache {
     pub fn invalidate(&mut self) {
+        self.quiet = None;
         self.groups.values_mut().for_each(|group| group.in_sync = None);
     }
 

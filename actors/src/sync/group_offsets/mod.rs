@@ -16,6 +16,7 @@
 //! - `read`: reads groups and log end offsets in bulk.
 //! - `coordinators`: finds the broker to read each group from.
 //! - `scan`, `survey`: limit what rounds and final syncs read from a cluster with many groups.
+//! - `quiet`: shortens the rounds of a large link while no group commits.
 //! - `share_groups`: the remark about groups that cannot be synced.
 //! - `cache`: the state of groups between rounds.
 //! - `ledger`: tracks who committed a position.
@@ -26,6 +27,7 @@
 //! - `opposite`: finds positions on an opposite link's mirrors that do not reach the original.
 //! - `findings`: the remarks and risks of a round.
 //! - [`at_stop`]: the groups that a stop affects.
+//! - `final_batch`: one final sync for mirrors that stop together.
 //! - `maintenance`: the work between rounds.
 //! - `legacy_marks`: replaces the commit metadata of earlier versions.
 //! - [`report`]: compares the offsets of both clusters on request.
@@ -36,6 +38,7 @@ mod back;
 mod cache;
 mod commit;
 pub(crate) mod coordinators;
+mod final_batch;
 mod findings;
 pub mod kept;
 pub(crate) mod ledger;
@@ -45,6 +48,7 @@ pub mod moved;
 mod obsolete;
 mod opposite;
 pub(crate) mod plan;
+mod quiet;
 pub(in crate::sync) mod read;
 pub mod report;
 pub mod reset;
@@ -229,7 +233,7 @@ impl OffsetSync {
             }
             last = Some((Instant::now(), settings.clone()));
             let begun = Instant::now();
-            let RoundOutcome { found: Findings { report: mut found, states, risks }, blocker } = self
+            let RoundOutcome { found: Findings { report: mut found, states, risks, .. }, blocker } = self
                 .both_directions(&context, (&link, &settings), &mut cache, &mut reverse, keeps_marks)
                 .await;
             for (group, cause) in &upkeep.remaining_marks {
@@ -319,8 +323,6 @@ pub async fn final_sync(
     settings: &OffsetSettings,
     gate: &Gate,
 ) -> (Vec<String>, Vec<RiskChange>) {
-    let since = Instant::now();
-    let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, locks.final_syncs().acquire()).await;
     let writer = SyncWriter::Stop(gate.clone());
     let context = OffsetSyncContext {
         clusters: clusters.clone(),
@@ -329,9 +331,21 @@ pub async fn final_sync(
         link: link.clone(),
         applied: catalog.applied(),
     };
+    final_batch::join(context, mirror, settings, gate).await
+}
+
+/// Runs the final sync of one mirror, with retries. `risks` has the findings of an earlier attempt.
+async fn final_sync_alone(
+    context: OffsetSyncContext,
+    mirror: &Arc<MirrorTopic>,
+    settings: &OffsetSettings,
+    since: Instant,
+    mut risks: Vec<RiskChange>,
+) -> (Vec<String>, Vec<RiskChange>) {
+    let locks = &context.locks;
+    let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, locks.final_syncs().acquire()).await;
     let mirrors = std::slice::from_ref(mirror);
     let was_surveyed = locks.source_groups.is_needed();
-    let mut risks = Vec::new();
     let mut left = final_rounds(&context, mirrors, settings, since, &mut risks).await;
     // A node that has just taken over learns the size of the cluster only from this attempt.
     if !left.is_empty() && !was_surveyed && locks.source_groups.is_needed() {

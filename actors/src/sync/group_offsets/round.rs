@@ -12,6 +12,7 @@ use super::cache::GroupCache;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork};
 use super::findings::Findings;
 use super::plan::{self, Author, OffsetSyncPolicy, Rules, Targets};
+use super::quiet::QuietRound;
 use super::read::{self, Side};
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, share_groups};
@@ -74,18 +75,29 @@ async fn all_groups(
         *cache = GroupCache::default();
         return found;
     }
-    let read = async {
-        let source = clusters.group_source();
-        let brokers =
-            source.metadata(Some(&[])).await.map_err(|error| read::cluster_error(Side::Source, &error))?;
-        let topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
-        let is_selected = |group: &str| settings.filters.includes(group);
-        let groups = cache.scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
-        // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
-        // belong to the new topic.
-        Ok((groups, read::verify_topics(source, clusters.group_destination(), mirrors).await?))
+    let (source, last_quiet) = (clusters.group_source(), cache.quiet.take());
+    let brokers = match source.metadata(Some(&[])).await {
+        Ok(brokers) => brokers,
+        Err(error) => {
+            found.report.errors.insert("".into(), read::cluster_error(Side::Source, &error));
+            return found;
+        }
     };
-    let (at_source, (_, destination, mirrors, errors)) = match read.await {
+    let topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
+    let is_selected = |group: &str| settings.filters.includes(group);
+    let at_source = cache.scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
+    let is_source_read = at_source.is_complete && at_source.errors.is_empty();
+    if is_source_read
+        && let Some(found) = last_quiet.as_ref().and_then(|last| last.repeat(mirrors, &at_source.positions))
+    {
+        cache.quiet = last_quiet;
+        return found;
+    }
+    let quiet = QuietRound::begin(mirrors, &at_source.positions);
+    // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
+    // belong to the new topic.
+    let verified = read::verify_topics(source, clusters.group_destination(), mirrors).await;
+    let (_, destination, mirrors, errors) = match verified {
         Ok(read) => read,
         Err(error) => {
             found.report.errors.insert("".into(), error);
@@ -95,7 +107,6 @@ async fn all_groups(
     // A fenced broker may still respond as the coordinator.
     cache.coordinators.retain(|_, broker| destination.brokers.contains_key(broker));
     topic_errors.add(errors);
-    let is_source_read = at_source.is_complete && at_source.errors.is_empty();
     found.report.add(at_source.errors);
     let mut positions = at_source.positions;
     read::keep_mirrored(&mut positions, &mirrors);
@@ -135,14 +146,32 @@ async fn all_groups(
             groups.insert(group.clone(), (targets, rules));
         }
     }
+    // An offset beyond the mirror's end is committed again when the mirror grows.
+    let is_in_sync = groups.is_empty()
+        && positions.values().flatten().all(|(at, position)| {
+            ends.get(at)
+                .into_iter()
+                .flatten()
+                .all(|range| range.log_end >= Some(position.offset.max(range.start_offset)))
+        });
     let round = Round { context, settings, now };
     round.sync_groups(groups, cache, &mut found.report).await;
     let checked: Vec<_> =
         mirrors.iter().copied().filter(|m| !topic_errors.errors.contains_key(&m.name)).collect();
     found.add_groups(cache.groups.iter().filter(|(group, _)| positions.contains_key(*group)), &checked);
+    if is_source_read && matches!(context.writer, SyncWriter::Stop(_)) {
+        let by_topic = found.source_groups.insert(BTreeMap::new());
+        for (group, offsets) in &positions {
+            for at in offsets.keys() {
+                by_topic.entry(at.topic.clone()).or_default().insert(group.clone());
+            }
+        }
+    }
     if is_source_read {
         cache.obsolete.update(context, settings, &mirrors, &positions).await;
         found.add_obsolete(&cache.obsolete, &mirrors);
+        let has_errors = !(found.report.errors.is_empty() && topic_errors.errors.is_empty());
+        cache.quiet = quiet.filter(|_| is_in_sync && !has_errors).map(|quiet| quiet.finish(&found));
     }
     found
 }

@@ -189,7 +189,7 @@ impl TopicChecker<'_> {
             &mirror.source_topic,
         );
         let source = async { self.read_sources(&mirrors, &keys).await.ok()?.pop()?.ok() };
-        let source = self.clusters.source_reads.run(source_limit, source).await;
+        let source = self.clusters.read_source_at_stop(mirror, source_limit, source).await;
         let source = source.filter(|_| !mirror.may_have_recreated_source());
         // The release of the held configs reports a topic that cannot be described.
         if let Some(Ok(destination)) = self.read_mirrors(&mirrors, &keys).await?.first() {

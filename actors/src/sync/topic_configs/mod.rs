@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use consensus::Applied;
+use futures_util::future::join_all;
 use kafka::Error;
 use kafka::api::topics::ConfigValue;
 use kafka::net::connection::Gate;
@@ -251,6 +252,7 @@ impl ConfigSyncRound<'_> {
                 let unknown =
                     one.and_then(|found| unknown_keys_error(self.include, &found.source, &found.destination));
                 errors.extend(unknown.map(|error| ("".into(), error)));
+                let mut changes = Vec::new();
                 for (mirror, found) in found {
                     let more = found.as_ref().ok().and_then(|found| extra_partitions_error(found.partitions));
                     errors.extend(more.map(|error| (mirror.name.clone(), error)));
@@ -258,13 +260,16 @@ impl ConfigSyncRound<'_> {
                         source: source_configs, destination: destination_configs, ..
                     }) = &found
                     {
-                        self.record_held_at_source(mirror, source_configs).await;
                         by_default.insert(
                             mirror.name.to_string(),
                             self.left_to_defaults(mirror, source_configs, destination_configs),
                         );
                     }
-                    match self.apply_differences(mirror, found).await {
+                    changes.push(async move { (mirror, self.apply_differences(mirror, found).await) });
+                }
+                // Concurrent changes share their requests.
+                for (mirror, result) in join_all(changes).await {
+                    match result {
                         Ok(done) => altered.extend(done.map(|done| (mirror.name.to_string(), done))),
                         Err(error) => drop(errors.insert(mirror.name.clone(), error)),
                     }
@@ -318,6 +323,7 @@ impl ConfigSyncRound<'_> {
         found: Result<ConfigPair, TaskError>,
     ) -> Result<Option<Altered>, TaskError> {
         let ConfigPair { source: mut source_configs, destination: destination_configs, .. } = found?;
+        self.record_held_at_source(mirror, &source_configs).await;
         overrides::apply(&mirror.configs, &mut source_configs);
         let mut changes = changes(self.synced(), &source_configs, &destination_configs);
         let is_sync = matches!(self.writer, SyncWriter::Sync { .. });

@@ -28,3 +28,11 @@ async fn each_topic_gets_its_own_result_in_order_and_a_dry_run_changes_nothing()
         assert_eq!(mirrors.filter(|mirror| mirror.status == MirrorStatus::Paused).count(), paused);
     }
 }
+
+#[tokio::test]
+async fn a_failover_takes_any_number_of_topics() {
+    let node = TestNode::with_mirror().await;
+    let names: Vec<String> = (0..2_500).map(|number| format!("topic-{number}")).collect();
+    let reply = node.post(&format!("{MIRRORS}:failover"), json!({ "mirror_topic_names": names })).await;
+    assert_eq!(reply.body["data"].as_array().map(Vec::len), Some(names.len()));
+}

@@ -162,10 +162,7 @@ pub(super) async fn replicated_log_ends(
     let started = Instant::now();
     let connection = destination.control(target.leader).await.map_err(|e| e.to_string())?;
     loop {
-        let ends = {
-            let _permit = destination.request_permit(target.leader).await;
-            offsets::log_ends(&connection, &at.topic, at.partition, target.leader_epoch).await
-        };
+        let ends = offsets::log_ends(&connection, &at.topic, at.partition, target.leader_epoch).await;
         let ends = ends.map_err(|e| e.to_string())?;
         if ends.known_end().is_some() {
             return Ok(ends);

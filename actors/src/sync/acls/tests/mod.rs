@@ -165,6 +165,8 @@ impl World {
     async fn stop(&self, at_source: Option<&[&str]>, gate: &Gate) -> Result<Vec<String>, String> {
         let at_source = at_source.map(acls);
         let (clusters, catalog, key) = (&self.sync.clusters, &self.catalog, &self.key);
-        StopAclWriter { clusters, catalog, key, gate, at_source: at_source.as_ref() }.write().await
+        StopAclWriter { clusters, locks: &self.sync.locks, catalog, key, gate, at_source: at_source.as_ref() }
+            .write()
+            .await
     }
 }

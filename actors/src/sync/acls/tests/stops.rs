@@ -117,7 +117,8 @@ async fn a_promotion_tries_every_source_broker_and_falls_back_to_the_record() {
     world.begin_stop(StopKind::Promote);
     world.source.set(&[READ]);
     world.source.inject(1, ApiKey::DescribeAcls, Fault::Close, 1);
-    let read_source = || final_source_read(&world.sync.clusters, &*world.catalog, &world.key);
+    let read_source =
+        || final_source_read(&world.sync.clusters, &world.sync.locks, &*world.catalog, &world.key);
     assert_eq!(read_source().await, (Some(acls(&[READ])), None));
     for broker in [1, 2] {
         world.source.inject(broker, ApiKey::DescribeAcls, Fault::Close, 99);

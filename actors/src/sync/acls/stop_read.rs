@@ -1,0 +1,87 @@
+//! Reads the ACLs of a stopping mirror's topic. The first attempts of concurrent stops share one read.
+
+use std::time::Duration;
+
+use kafka::api::acls::DescribedAcls;
+use kafka::{Client, Error};
+use runtime::batch::Batched;
+use tokio::sync::SemaphorePermit;
+use tokio::time::Instant;
+
+use super::read::{BrokerAcls, read};
+use super::record;
+use super::scope::Scope;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::locks::SyncLocks;
+
+/// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
+const LIMIT: Duration = Duration::from_secs(10);
+
+struct TopicQuery {
+    side: Side,
+    topic: String,
+}
+
+impl Batched for TopicQuery {
+    type Response = Result<BrokerAcls, Error>;
+    const WEIGHT_MAX: usize = 1_000;
+    const WAIT_MAX: Duration = Duration::from_millis(500);
+
+    fn queue(&self) -> i64 {
+        self.side as i64
+    }
+}
+
+/// The attempts of one stop at one cluster. Each attempt asks another broker.
+pub(super) struct Attempts<'a> {
+    locks: &'a SyncLocks,
+    broker: usize,
+    /// A wait for other stops moves the deadline, so that no stop gives up only because there are many.
+    pub deadline: Instant,
+    permit: Option<SemaphorePermit<'a>>,
+}
+
+impl<'a> Attempts<'a> {
+    pub async fn begin(locks: &'a SyncLocks) -> Self {
+        let permit = locks.timed_steps.acquire().await.ok();
+        Self { locks, broker: 0, deadline: Instant::now() + LIMIT, permit }
+    }
+
+    pub async fn advance(&mut self) {
+        self.broker += 1;
+        if self.broker == 1 {
+            drop(self.permit.take());
+            let started = Instant::now();
+            self.permit = self.locks.acl_retries.acquire().await.ok();
+            self.deadline += started.elapsed();
+        }
+    }
+
+    /// Returns the ACLs that apply to the topic, and possibly others. Without a topic it returns all ACLs.
+    pub async fn read(
+        &self,
+        (side, client): (Side, &Client),
+        topic: Option<&str>,
+    ) -> Result<BrokerAcls, Error> {
+        if let Some(topic) = topic.filter(|_| self.broker == 0) {
+            let (query, client) = (TopicQuery { side, topic: topic.to_owned() }, client.clone());
+            let reply = self.locks.batcher.join(query, move |batch| read_batch(client, batch)).await;
+            match reply.as_ref().map(|(result, _)| &**result) {
+                Some(Ok(BrokerAcls { described, connection, brokers })) => {
+                    let described =
+                        DescribedAcls { acls: record::applying_to(&described.acls, topic), ..*described };
+                    return Ok(BrokerAcls { described, connection: connection.clone(), brokers: *brokers });
+                }
+                // The list for this topic alone may be short enough.
+                None | Some(Err(Error::ListTooLarge { .. })) => {}
+                Some(Err(error)) => return Err(error.clone()),
+            }
+        }
+        Box::pin(read(client, &topic.map_or(Scope::All, Scope::of_topic), self.broker)).await
+    }
+}
+
+async fn read_batch(client: Client, batch: Vec<TopicQuery>) -> Result<BrokerAcls, Error> {
+    let scope = Scope::of_topics(batch.iter().map(|query| query.topic.as_str()));
+    read(&client, &scope, 0).await
+}
