@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, SizeUnit};
-use super::watch_list::{WatchList, Watched};
+use super::watch_list::{MANY_PARTITIONS, WatchList, Watched};
 use super::{GovernorShared, capacity};
 use crate::status::flow::{Budget, ClientActivity};
 
@@ -28,6 +28,8 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PARTITIONS_PER_INTERVAL: usize = 5_000;
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
+/// A node that has sent less than this since its last poll counts as idle.
+const IDLE_BYTES_MAX: u64 = 1024 * 1024;
 /// The interval at which the list of topics is refreshed while log sizes are unavailable.
 const TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before log sizes are requested again after a rejection. The permission may have been granted in
@@ -88,6 +90,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         let shares = node_share(links(), shared.catalog.node());
         {
             let mut state = shared.state.lock();
+            state.has_sent_markers = false;
             let sent = std::mem::take(&mut state.sent_since_poll);
             let share = shares.of_capacity(sent, mirrored);
             state.share = share.max(shares.even);
@@ -102,8 +105,22 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         let every = if is_unlimited { POLL_INTERVAL } else { POLL_INTERVAL_LIMITED };
         let every = every * ((partitions / PARTITIONS_PER_INTERVAL) as u32 + 1);
         let pause = if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) };
+        let polled_at = Instant::now();
         tokio::time::sleep(pause.max(pause_min)).await;
+        // The budget limits nothing while this node sends next to nothing, so a large poll can wait.
+        while count > 1
+            && partitions > MANY_PARTITIONS
+            && polled_at.elapsed() < POLL_INTERVAL_MAX
+            && is_idle(shared)
+        {
+            tokio::time::sleep(FIRST_POLL_INTERVAL).await;
+        }
     }
+}
+
+fn is_idle(shared: &GovernorShared) -> bool {
+    let state = shared.state.lock();
+    state.sent_since_poll < IDLE_BYTES_MAX && !state.has_sent_markers
 }
 
 impl TrafficPoller {

@@ -87,6 +87,8 @@ struct GovernorState {
     /// The bytes of records sent since the last poll. `sent_bytes` counts since the last control step and
     /// includes markers.
     sent_since_poll: u64,
+    /// True if markers were sent since the last poll.
+    has_sent_markers: bool,
     /// This node's fraction of the fleet's mirror traffic to the cluster.
     share: f64,
     /// The number of appenders for each broker.
@@ -207,6 +209,7 @@ impl Governor {
         let mut state = self.shared.state.lock();
         state.bucket.consume(bytes, now);
         state.sent_bytes += bytes as u64;
+        state.has_sent_markers = true;
     }
 
     /// Records the latency of a marker request.
@@ -280,6 +283,7 @@ impl GovernorState {
             throttled: false,
             sent_bytes: 0,
             sent_since_poll: 0,
+            has_sent_markers: false,
             share: 1.0,
             brokers: BTreeMap::new(),
             registrations: BTreeMap::new(),
