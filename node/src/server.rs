@@ -133,7 +133,7 @@ async fn node(
     let dial = fleet.relays.dial(Arc::new(NodeDial(LoginContext::new(secrets.access()))));
     let api = Api {
         consensus: consensus.clone(),
-        preflight: Arc::new(LivePreflight(dial.clone())),
+        preflight: Arc::new(LivePreflight::new(dial.clone())),
         metrics: metrics.clone(),
         partition_metrics: settings.partition_metrics,
         fleet: fleet.clone(),

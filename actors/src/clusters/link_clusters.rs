@@ -21,6 +21,9 @@ use crate::status::link_metrics::LinkMetrics;
 /// The minimum interval between metadata requests, however many partitions ask for a refresh.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
+/// The further pause for each topic while mirrors are being added, because every refresh reads all topics.
+const GROWTH_PAUSE_PER_TOPIC: Duration = Duration::from_micros(250);
+const GROWTH_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// How often the broker limits are read again. Broker configs can change at runtime.
 const LIMITS_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -49,6 +52,12 @@ impl LinkMetadata {
 pub struct LinkTopics {
     pub source: BTreeSet<Arc<str>>,
     pub destination: BTreeSet<Arc<str>>,
+}
+
+impl LinkTopics {
+    fn count(&self) -> usize {
+        self.source.len() + self.destination.len()
+    }
 }
 
 /// The timeout of a request to a group coordinator. A stop has to wait for commits in flight.
@@ -245,6 +254,10 @@ impl LinkClusters {
                 self.refresh_limits(&brokers, &mut broker_configs).await;
             }
             tokio::time::sleep(REFRESH_INTERVAL_MIN).await;
+            if self.topics.borrow().count() > topics.count() {
+                tokio::time::sleep(GROWTH_PAUSE_MAX.min(GROWTH_PAUSE_PER_TOPIC * topics.source.len() as u32))
+                    .await;
+            }
             // Refresh early, so that anything new is already being mirrored when the maximum age is reached.
             let age = (self.settings.metadata_max_age * 3 / 4).saturating_sub(REFRESH_INTERVAL_MIN);
             let _ = tokio::time::timeout(age, self.refresh.notified()).await;

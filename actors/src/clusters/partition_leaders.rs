@@ -17,6 +17,11 @@ pub const CONCURRENT_REQUESTS_MAX: usize = 64;
 /// How long requests for a new topic are retried. Brokers learn of a topic shortly after the CreateTopics
 /// response, and become its partition leaders shortly after that.
 const NEW_TOPIC_TIMEOUT: Duration = Duration::from_secs(2);
+pub const NOT_KNOWN_YET: [ErrorCode; 3] = [
+    ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode::LEADER_NOT_AVAILABLE,
+    ErrorCode::NOT_LEADER_OR_FOLLOWER,
+];
 const RETRY_WAIT: Duration = Duration::from_millis(200);
 
 /// Calls `request` for each partition with a connection to its leader, its index and its leader epoch.
@@ -76,21 +81,23 @@ pub async fn retry_until_known<T, F>(request: impl Fn() -> F) -> Result<T, Error
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let deadline = Instant::now() + NEW_TOPIC_TIMEOUT;
+    retry_on(&NOT_KNOWN_YET, NEW_TOPIC_TIMEOUT, request).await
+}
+
+/// Repeats a request while it fails with one of `codes`, for at most `limit`.
+pub async fn retry_on<T, F>(codes: &[ErrorCode], limit: Duration, request: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let started = Instant::now();
     loop {
         let response = request().await;
-        let is_unknown = response.as_ref().err().and_then(Error::code).is_some_and(|code| {
-            [
-                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                ErrorCode::LEADER_NOT_AVAILABLE,
-                ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            ]
-            .contains(&code)
-        });
-        if !is_unknown || Instant::now() >= deadline {
+        let may_pass =
+            response.as_ref().err().and_then(Error::code).is_some_and(|code| codes.contains(&code));
+        if !may_pass || started.elapsed() >= limit {
             return response;
         }
-        tokio::time::sleep(RETRY_WAIT).await;
+        tokio::time::sleep(RETRY_WAIT.max(started.elapsed() / 10)).await;
     }
 }
 

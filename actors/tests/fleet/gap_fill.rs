@@ -144,7 +144,9 @@ async fn a_dry_run_estimates_transaction_gaps_from_a_sample() {
         adopt: false,
         estimates_gaps: true,
     };
-    let plan = preflight::plan_mirror(world.dial(), &catalog, &catalog.links[&mirror().link], &request).await;
+    let plan = preflight::MirrorPlanner::new(world.dial())
+        .plan(&catalog, &catalog.links[&mirror().link], &request)
+        .await;
     let estimate = plan.expect("a plan").gaps.expect("an estimate");
     assert!((11_500..12_500).contains(&estimate.gaps), "{estimate:?}");
 }

@@ -30,7 +30,10 @@ async fn planning_a_mirror_takes_less_than_two_seconds() {
         estimates_gaps: false,
     };
     let begun = Instant::now();
-    let plan = preflight::plan_mirror(world.dial(), &catalog, link, &request).await.expect("a valid plan");
+    let plan = preflight::MirrorPlanner::new(world.dial())
+        .plan(&catalog, link, &request)
+        .await
+        .expect("a valid plan");
     assert_eq!(plan.source_logs.len(), PARTITIONS as usize);
     assert!(begun.elapsed() < 2 * SECOND, "{:?}", begun.elapsed());
 }

@@ -9,6 +9,7 @@ mod gap_fill;
 mod high_latency;
 mod ignored_configs;
 mod large_clusters;
+mod many_topics;
 mod panics;
 mod prefix_readers;
 mod redpanda_configs;

@@ -45,7 +45,9 @@ async fn assert_gets_all_configs(world: &TestFleet) {
         adopt: false,
         estimates_gaps: false,
     };
-    let plan = preflight::plan_mirror(world.dial(), &catalog, &catalog.links[&mirror().link], &request).await;
+    let plan = preflight::MirrorPlanner::new(world.dial())
+        .plan(&catalog, &catalog.links[&mirror().link], &request)
+        .await;
     assert_eq!(plan.expect("a valid plan").left_out, []);
 }
 

@@ -152,7 +152,13 @@ pub trait Preflight: Send + Sync {
 }
 
 /// The [`Preflight`] implementation that connects to real clusters through the given dialer.
-pub struct LivePreflight(pub Arc<dyn Dial>);
+pub struct LivePreflight(Arc<dyn Dial>, preflight::MirrorPlanner);
+
+impl LivePreflight {
+    pub fn new(dial: Arc<dyn Dial>) -> Self {
+        Self(dial.clone(), preflight::MirrorPlanner::new(dial))
+    }
+}
 
 impl Preflight for LivePreflight {
     fn dial(&self) -> Arc<dyn Dial> {
@@ -188,10 +194,7 @@ impl Preflight for LivePreflight {
         request: &'a MirrorRequest,
     ) -> PreflightFuture<'a, MirrorPlan> {
         let clusters = format!("source or destination of link '{}'", link.name);
-        Box::pin(with_default_timeout(
-            clusters,
-            preflight::plan_mirror(self.0.clone(), catalog, link, request),
-        ))
+        Box::pin(with_default_timeout(clusters, self.1.plan(catalog, link, request)))
     }
 
     fn fail_back<'a>(

@@ -49,8 +49,10 @@ pub async fn create(
     let link = find_link(&applied.catalog, cluster, link)?;
     let request = read_request(link, body, validate_only)?;
     // Check the catalog first. Its errors are more specific than the preflight error that the topic already
-    // exists.
-    api.dry_run(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
+    // exists. The check copies the link's list of mirrors, so an unused name skips it.
+    if applied.catalog.links.values().any(|link| link.mirrors.contains_key(request.mirror_topic.as_str())) {
+        api.dry_run(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
+    }
     api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
     let plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
     if validate_only {

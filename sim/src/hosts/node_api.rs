@@ -65,7 +65,7 @@ pub fn api_state(
     let (clock, rng) = (clock.clone(), rng.clone());
     Api {
         consensus: consensus.clone(),
-        preflight: Arc::new(LivePreflight(dial)),
+        preflight: Arc::new(LivePreflight::new(dial)),
         metrics: PrometheusBuilder::new().build_recorder().handle(),
         partition_metrics: true,
         fleet: fleet.clone(),

@@ -11,8 +11,11 @@ use tokio::time::{Instant, timeout_at};
 use super::loop_check::{COMPARED_AT_ONCE, LoopCheck};
 use super::plan::select_topics;
 use super::topic_list::{CandidateList, TopicList};
-use super::unmirrored::{NOT_CREATED_YET, Obstacle, TOPICS_PER_ROUND, risk_of};
+use super::unmirrored::{NOT_CREATED_YET, Obstacle, risk_of};
 use crate::support::concurrency::join_unordered;
+
+/// The maximum number of topics that are checked for a loop.
+const CHECKED_MAX: usize = 400;
 
 /// Returns the link's risk if the source has selected topics without a mirror that the recorded risk lacks. It changes
 /// nothing at the clusters, and returns by `deadline`.
@@ -50,7 +53,7 @@ pub async fn unseen_topics(
     };
     let (mut unseen, mut checks) = (Vec::new(), Vec::new());
     for (number, topic) in others.iter().enumerate() {
-        if number < TOPICS_PER_ROUND {
+        if number < CHECKED_MAX {
             checks.push(async move {
                 let checked = timeout_at(deadline, check.check(topic, false)).await;
                 matches!(checked, Ok(Ok(()) | Err(Obstacle::Error(_)))).then_some(topic)
@@ -59,7 +62,7 @@ pub async fn unseen_topics(
             unseen.push(topic);
         }
     }
-    unseen.extend(join_unordered(TOPICS_PER_ROUND, checks).await.into_iter().flatten());
+    unseen.extend(join_unordered(CHECKED_MAX, checks).await.into_iter().flatten());
     if unseen.is_empty() {
         return None;
     }
@@ -122,7 +125,7 @@ pub(crate) async fn new_topics(
         };
         (topic, found)
     };
-    let found = join_unordered(TOPICS_PER_ROUND, plan.topics.into_iter().map(classify).collect()).await;
+    let found = join_unordered(CHECKED_MAX, plan.topics.into_iter().map(classify).collect()).await;
     Ok(plan
         .remarks
         .into_iter()

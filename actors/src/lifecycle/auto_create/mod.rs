@@ -60,7 +60,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The time limit for all requests about one topic.
 const PLAN_MAX: Duration = Duration::from_secs(30);
 /// The number of topics that are checked concurrently.
-const AT_ONCE: usize = 100;
+const AT_ONCE: usize = 250;
 /// The maximum number of errors and of remarks that are reported. The rest are only counted.
 const REPORTED_MAX: usize = 200;
 /// Kafka's limit on the length of a topic name.
@@ -171,6 +171,9 @@ impl AutoCreate {
             .attempts
             .retain(|topic, attempt| topics.binary_search(topic).is_ok() && attempt.topic_id == id_of(topic));
         let (due, later) = unmirrored::due(topics, &state.attempts, Instant::now());
+        if later.iter().any(|topic| !state.attempts.contains_key(topic)) {
+            state.interval = CHECK_INTERVAL;
+        }
         if !later.is_empty() {
             report.add_general_remark(format!(
                 "{} more topics will be checked in the next rounds",
@@ -289,7 +292,7 @@ pub(super) fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<Nod
 }
 
 /// Returns the interval between two listings of a source with this many partitions. The rest of
-/// `metadata.max.age.ms` is left for creating the mirrors, which takes about three seconds per hundred.
+/// `metadata.max.age.ms` is left for creating the mirrors.
 fn period(max_age: Duration, partitions: usize) -> Duration {
     Duration::from_secs_f64(partitions as f64 / LISTED_PARTITIONS_PER_SECOND).clamp(max_age / 5, max_age / 2)
 }

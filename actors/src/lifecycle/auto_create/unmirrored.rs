@@ -17,7 +17,7 @@ const RETRY: ExponentialBackoff =
 /// A copy stays a copy until its original is deleted or their shared records expire.
 const LOOP_RECHECK: Duration = Duration::from_secs(300);
 /// The number of topics that one round checks. The rest wait for the next round.
-pub const TOPICS_PER_ROUND: usize = 400;
+pub const TOPICS_PER_ROUND: usize = 2_000;
 
 pub const NOT_CREATED_YET: &str = "auto-create has not created the mirror yet";
 

@@ -38,6 +38,10 @@ const RETRY: ExponentialBackoff =
 /// mirror waits for.
 const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a step waits for brokers that are creating thousands of logs. A new attempt would repeat all steps.
+const BROKER_WAIT: Duration = Duration::from_secs(10);
+const COORDINATOR_STARTING: [ErrorCode; 2] =
+    [ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
 const INVALID_TOPIC: ErrorCode = ErrorCode(17);
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
 
@@ -246,7 +250,11 @@ async fn prepare(
     let (producer_id, producer_epoch) = match catalog.destination_capabilities(key).unguarded_because() {
         // No stop will fence this producer, so it needs no transactional id.
         Some(_) => (producers::fresh_producer_id(&destination.any_broker().await?, None).await?, 0),
-        None => producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?,
+        None => {
+            let id = transactional_id(key, mirror);
+            let init = || producers::init_producer_id(destination, &id, None);
+            partition_leaders::retry_on(&COORDINATOR_STARTING, BROKER_WAIT, init).await?
+        }
     };
     Ok((TopicId(*topic.topic_id.as_bytes()), ProducerIdentity { producer_id, producer_epoch }))
 }
@@ -297,12 +305,13 @@ async fn create_empty_topic(
         Err(TopicAdminError::Refused { code, message }) => on_create_refused(code, &message, &mirror.name)?,
         Err(TopicAdminError::Failed(error)) => return Err(error.into()),
     }
-    let (topic, logs) = partition_leaders::retry_until_known(|| async {
-        let topic = partition_leaders::topic(destination, &mirror.name).await?;
-        let logs = partition_leaders::log_ends(destination, &mirror.name, &topic.partitions).await?;
-        Ok((topic, logs))
-    })
-    .await?;
+    let (topic, logs) =
+        partition_leaders::retry_on(&partition_leaders::NOT_KNOWN_YET, BROKER_WAIT, || async {
+            let topic = partition_leaders::topic(destination, &mirror.name).await?;
+            let logs = partition_leaders::log_ends(destination, &mirror.name, &topic.partitions).await?;
+            Ok((topic, logs))
+        })
+        .await?;
     if mirror
         .former_source
         .as_ref()

@@ -15,6 +15,7 @@ pub mod fail_back;
 mod gap_fill;
 mod gap_sample;
 mod plan;
+mod planner;
 mod readers;
 mod replicas;
 mod schemas;
@@ -38,12 +39,13 @@ use crate::clusters::{partition_leaders, temporary_cleanup_policy};
 use crate::config::client::client_configs;
 use crate::config::link;
 use crate::config::topic::left_out::LeftOut;
-use crate::config::topic::{HELD, durability, is_compacted, overrides, retention, values};
+use crate::config::topic::{HELD, durability, overrides, retention, values};
 use crate::lifecycle::{create, start_offset};
 pub use capabilities::check_link;
 pub use existing::{Adoption, ExistingTopic};
 pub use plan::MirrorPlan;
 use plan::draft;
+pub use planner::MirrorPlanner;
 
 const INVALID_REPLICATION_FACTOR: ErrorCode = ErrorCode(38);
 
@@ -102,30 +104,7 @@ pub fn destination_client(
     Ok(Client::for_cluster(destination, dial, link.destination_cluster_id.clone()))
 }
 
-/// Plans one mirror topic on a link. It checks the source and the destination and changes neither.
-///
-/// # Errors
-/// Returns a [`PreflightError`] that says why the mirror cannot be created.
-pub async fn plan_mirror(
-    dial: Arc<dyn Dial>,
-    catalog: &Catalog,
-    link: &Link,
-    request: &MirrorRequest,
-) -> Result<MirrorPlan, PreflightError> {
-    let (source, destination) = client_configs(catalog, link)?;
-    let client =
-        |config, cluster_id: &Arc<str>| Client::for_cluster(config, dial.clone(), cluster_id.clone());
-    let source = client(source, &link.source_cluster_id);
-    let destination = client(destination, &link.destination_cluster_id);
-    let mut plan = plan_mirror_with_clients(&source, &destination, (catalog, link), request).await?;
-    if plan.gaps.is_none() && (request.estimates_gaps || is_compacted(&plan.topic_configs)) {
-        plan.gaps = gap_sample::estimate(&source, &destination, &plan).await;
-    }
-    readers::forecast(&destination, catalog, link, &mut plan).await;
-    Ok(plan)
-}
-
-/// Plans one mirror topic like [`plan_mirror`], using existing clients of the link's two clusters. It estimates
+/// Plans one mirror topic like [`MirrorPlanner::plan`], using existing clients of the link's two clusters. It estimates
 /// gaps only if the destination cannot fill them with markers.
 ///
 /// # Errors

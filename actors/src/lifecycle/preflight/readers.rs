@@ -6,18 +6,24 @@ use kafka::record::filler::GAP_KEY;
 use settings::link_keys::GAP_FILL_PREFIX;
 
 use super::MirrorPlan;
-use crate::clusters::readers::GroupSurvey;
+use crate::clusters::readers::SharedSurvey;
 use crate::config::link::GapFill;
 use crate::config::topic;
 use crate::partition::readers::decide::{Choice, ReadPrefix, hold_reason, name_groups};
 
 /// Looks for the topic's readers and adds the warnings, if the plan has a prefix that needs filler records.
-pub(super) async fn forecast(destination: &Client, catalog: &Catalog, link: &Link, plan: &mut MirrorPlan) {
+pub(super) async fn forecast(
+    destination: &Client,
+    survey: &SharedSurvey,
+    catalog: &Catalog,
+    link: &Link,
+    plan: &mut MirrorPlan,
+) {
     let offsets = plan.offsets_to_fill().max().unwrap_or(0);
     if offsets == 0 || (!topic::can_trim(&plan.topic_configs) && offsets <= plan.markers_max) {
         return;
     }
-    let survey = GroupSurvey::take(destination, &GroupSurvey::default()).await;
+    let survey = survey.fresh(destination).await;
     let readers = survey.readers(&plan.mirror_topic);
     let facts = ReadPrefix {
         link_configs: &link.configs,
