@@ -17,7 +17,7 @@ use super::proxy::Proxy;
 
 /// The brokers' JVM options. As in production, they keep the full JIT compiler and the default collector. Two heaps of
 /// 1 GiB leave most of 8 GiB to the page cache and the mirrors.
-const BROKER_JVM: [&str; 2] = ["-Xms1g", "-Xmx1g"];
+pub const BROKER_JVM: [&str; 2] = ["-Xms1g", "-Xmx1g"];
 /// A short delay frees the space of deleted topics before the next run needs it.
 const DELETE_DELAY: (&str, &str) = ("log.segment.delete.delay.ms", "500");
 

@@ -20,6 +20,7 @@ mod proc;
 mod profile;
 mod proxy;
 mod quick;
+mod region;
 mod relay;
 mod report;
 mod runner;
@@ -134,6 +135,8 @@ enum Benchmark {
     Networks(timing_tests::Arguments),
     /// Measure how long the planner takes to place 50,000 partitions on ten nodes
     Placement,
+    /// Measure how long a link of thousands of topics takes to start, fail over and promote, and its idle cost
+    Region(region::Arguments),
     /// Compare a link through a relay with a direct link, at a round trip of 80 ms
     Relay(relay::Arguments),
     /// Measure the resource use of thousands of mirror partitions, and how soon they recover after node
@@ -157,6 +160,7 @@ fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Groups(arguments)) => return timing_tests::run(&timing_tests::GROUPS, arguments),
         Some(Benchmark::Impact(arguments)) => return impact::run(arguments),
         Some(Benchmark::Placement) => return placement::run(),
+        Some(Benchmark::Region(arguments)) => return region::run(arguments),
         Some(Benchmark::Relay(arguments)) => return relay::run(arguments),
         Some(Benchmark::Scale(arguments)) => return scale::run(arguments),
         Some(Benchmark::Topics(arguments)) => return timing_tests::run(&timing_tests::TOPICS, arguments),

@@ -7,7 +7,7 @@
 //! - `stop`: stops a node under load.
 //! - `report`: formats the figures, goals and profiles.
 
-mod cluster;
+pub mod cluster;
 mod report;
 mod stop;
 mod testbed;

@@ -1,0 +1,212 @@
+//! `cargo xtask bench region` protects, fails over and promotes a cluster of many topics with three nodes. Every
+//! measurement starts with new clusters and a new fleet.
+
+mod cluster;
+mod testbed;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use xtask::checkouts::describe_head;
+use xtask::reports::utc;
+
+use self::cluster::RegionCluster;
+use self::testbed::RegionTestbed;
+use crate::options::CommonOptions;
+use crate::scale::build_serve;
+use crate::scale::cluster::ClusterProcess;
+use crate::{BenchDirectory, load_average, machine_line, save_and_print_report};
+
+const STEP_LIMIT: Duration = Duration::from_secs(600);
+const POLL: Duration = Duration::from_millis(200);
+/// Growth is measured against a run with this fraction of the topics.
+const GROWTH: u32 = 10;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Arguments {
+    /// Measure only these rows
+    #[arg(long, value_enum, value_delimiter = ',')]
+    row: Vec<Row>,
+    /// Number of topics on Apache Kafka
+    #[arg(long, value_name = "N", default_value_t = 2_000, value_parser = clap::value_parser!(u32).range(30..=10_000))]
+    topics: u32,
+    /// Number of topics on the embedded clusters
+    #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(30..=100_000))]
+    embedded_topics: u32,
+    /// Seconds for which the idle processes are measured, with and without the fleet
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(5..=3_600))]
+    rest: u64,
+    /// Run the embedded clusters with this binary of the `serve` example instead of building one
+    #[arg(long, value_name = "FILE")]
+    serve: Option<PathBuf>,
+    #[command(flatten)]
+    common: CommonOptions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Row {
+    /// Auto-create, and a failover with the source frozen and the Raft leader killed
+    Failover,
+    /// `lockstep apply` with a list of mirrors, and a promotion
+    Promotion,
+    /// The CPU use of the brokers and nodes while no client writes
+    Idle,
+    /// Auto-create and a failover on embedded clusters
+    Embedded,
+}
+
+struct RegionBench<'a> {
+    arguments: &'a Arguments,
+    lockstep: PathBuf,
+    table: String,
+}
+
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let load = load_average()?;
+    let rows = if arguments.row.is_empty() { Row::value_variants() } else { &arguments.row };
+    let serve =
+        || arguments.serve.as_ref().map_or_else(build_serve, |path| path.canonicalize().context("--serve"));
+    let serve = rows.contains(&Row::Embedded).then(serve).transpose()?;
+    let mut bench = RegionBench { arguments, lockstep: arguments.common.lockstep()?, table: String::new() };
+    let _machine = arguments.common.lock_machine()?;
+    let started = utc("%FT%TZ")?;
+    let outcome = rows.iter().try_for_each(|row| match row {
+        Row::Failover => bench.failover(),
+        Row::Promotion => bench.promotion(),
+        Row::Idle => bench.idle(),
+        Row::Embedded => bench.embedded(serve.as_deref()),
+    });
+    let report = format!(
+        "# A whole cluster\n\nCommit {}, started {started}. {}, load {load}. Apache Kafka {}.\n\n\
+         | Measurement | Topics | Result | Goal |\n|---|---|---|---|\n{}",
+        describe_head()?,
+        machine_line()?,
+        arguments.common.kafka,
+        bench.table
+    );
+    save_and_print_report("region", &started, &report)?;
+    outcome
+}
+
+impl RegionBench<'_> {
+    fn add(&mut self, what: &str, topics: u32, value: f64, goal: Option<f64>) {
+        let goal = goal.map(|max| format!("≤ {max}, {}", if value <= max { "met" } else { "missed" }));
+        let line = format!("| {what} | {topics} | {value:.1} | {} |\n", goal.unwrap_or_default());
+        eprint!("{line}");
+        self.table += &line;
+    }
+
+    /// Runs `measure` on embedded clusters if `serve` is given, and otherwise on Apache Kafka.
+    fn on_testbed<T>(
+        &mut self,
+        topics: u32,
+        serve: Option<&Path>,
+        measure: impl FnOnce(&mut Self, &mut RegionTestbed) -> Result<T>,
+    ) -> Result<T> {
+        let directory = BenchDirectory::make()?;
+        let start = |name| match serve {
+            Some(serve) => ClusterProcess::start(name, serve, &directory.path).map(RegionCluster::Embedded),
+            None => RegionCluster::start_kafka(name, &self.arguments.common.kafka, &directory.path),
+        };
+        let mut testbed =
+            RegionTestbed::start(&self.lockstep, [start("east")?, start("west")?], topics, &directory.path)?;
+        measure(self, &mut testbed)
+            .with_context(|| format!("the nodes' logs end with\n{}", testbed.log_tails()))
+    }
+
+    fn protect(&mut self, testbed: &RegionTestbed, topics: u32, lists_mirrors: bool) -> Result<()> {
+        let how = if lists_mirrors { "Listed mirrors" } else { "Auto-create" };
+        let (created, [active, copied]) = (testbed.fill_source()?, testbed.protect(lists_mirrors)?);
+        self.add("The source creates the topics (s)", topics, created, None);
+        self.add(&format!("{how}: from link to all ACTIVE (s)"), topics, active, None);
+        let goal = (topics == self.arguments.topics).then_some(2.0);
+        self.add(&format!("{how}: as a multiple of the source's time"), topics, active / created, goal);
+        self.add(&format!("{how}: from link to all records copied (s)"), topics, copied, None);
+        Ok(())
+    }
+
+    fn failover(&mut self) -> Result<()> {
+        let topics = self.arguments.topics;
+        let mut measure = |topics| {
+            self.on_testbed(topics, None, |bench, testbed| {
+                bench.protect(testbed, topics, false)?;
+                let seconds = testbed.fail_over()?;
+                bench.add("Failover, source frozen and Raft leader killed (s)", topics, seconds, Some(10.0));
+                Ok(seconds)
+            })
+        };
+        let (few, many) = (measure(topics / GROWTH)?, measure(topics)?);
+        self.add("Failover: as a multiple of the time for a tenth", topics, many / few, Some(3.0));
+        Ok(())
+    }
+
+    fn promotion(&mut self) -> Result<()> {
+        let topics = self.arguments.topics;
+        self.on_testbed(topics, None, |bench, testbed| {
+            bench.protect(testbed, topics, true)?;
+            bench.add("Promotion, including its quiet time (s)", topics, testbed.operate("promote")?, None);
+            Ok(())
+        })
+    }
+
+    fn idle(&mut self) -> Result<()> {
+        let (topics, rest) = (self.arguments.topics, Duration::from_secs(self.arguments.rest));
+        self.on_testbed(topics, None, |bench, testbed| {
+            bench.protect(testbed, topics, false)?;
+            // The brokers first compile the code that serves the periodic requests.
+            std::thread::sleep(rest);
+            let with = testbed.idle_percent(rest)?;
+            bench.add("Idle: all nodes (% of a core)", topics, with[2], Some(5.0));
+            testbed.kill_fleet()?;
+            let without = testbed.idle_percent(rest)?;
+            for (of, side) in ["source", "destination"].into_iter().enumerate() {
+                bench.add(&format!("Idle: the {side} alone (% of a core)"), topics, without[of], None);
+                bench.add(
+                    &format!("Idle: added to the {side} (% of a core)"),
+                    topics,
+                    with[of] - without[of],
+                    Some(5.0),
+                );
+            }
+            Ok(())
+        })
+    }
+
+    fn embedded(&mut self, serve: Option<&Path>) -> Result<()> {
+        const FIGURES: [&str; 3] =
+            ["from link to all records copied (s)", "failover (s)", "peak memory of a node (MB)"];
+        let topics = self.arguments.embedded_topics;
+        let mut measure = |topics| {
+            self.on_testbed(topics, serve, |bench, testbed| {
+                testbed.fill_source()?;
+                let figures = [testbed.protect(false)?[1], testbed.fail_over()?, testbed.peak_megabytes()?];
+                for (what, value) in FIGURES.into_iter().zip(figures) {
+                    bench.add(&format!("Embedded: {what}"), topics, value, None);
+                }
+                Ok(figures)
+            })
+        };
+        let (few, many) = (measure(topics / GROWTH)?, measure(topics)?);
+        for (of, what) in ["creation", "failover", "memory"].into_iter().enumerate() {
+            self.add(
+                &format!("Embedded: {what} as a multiple of that for a tenth"),
+                topics,
+                many[of] / few[of],
+                Some(GROWTH.into()),
+            );
+        }
+        Ok(())
+    }
+}
+
+fn wait_until(what: &str, mut holds: impl FnMut() -> Result<bool>) -> Result<()> {
+    let begun = Instant::now();
+    while !holds().with_context(|| format!("wait until {what}"))? {
+        ensure!(begun.elapsed() < STEP_LIMIT, "not within {STEP_LIMIT:?}: {what}");
+        // A poll of many topics costs the nodes time, so a long wait polls less often.
+        std::thread::sleep(POLL.max(begun.elapsed() / 50));
+    }
+    Ok(())
+}

@@ -1,0 +1,174 @@
+//! A fleet of three nodes between two new clusters, and the steps that the benchmark times.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use harness::lockstep::fleet::Fleet;
+use harness::lockstep::node::Node;
+use harness::support::process::{Process, log_tail, signal_pid};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::cluster::RegionCluster;
+use super::{STEP_LIMIT, wait_until};
+use crate::proc;
+
+const NODES: usize = 3;
+const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
+const OPERATION: &str = "/lockstep/v1/clusters/west/links/east-west/operation";
+/// The time in which every sync has had a round with all mirrors.
+const SETTLE: Duration = Duration::from_secs(15);
+
+pub struct RegionTestbed {
+    fleet: Fleet,
+    source: RegionCluster,
+    destination: RegionCluster,
+    topics: Vec<String>,
+    directory: PathBuf,
+}
+
+impl RegionTestbed {
+    pub fn start(
+        lockstep: &Path,
+        [source, destination]: [RegionCluster; 2],
+        topics: u32,
+        directory: &Path,
+    ) -> Result<Self> {
+        let fleet = Fleet::bootstrap_binary(lockstep.to_owned(), directory, NODES, false)?;
+        let topics = (0..topics).map(|number| format!("topic-{number:05}")).collect();
+        Ok(Self { fleet, source, destination, topics, directory: directory.to_owned() })
+    }
+
+    /// Returns the seconds that the source needs to create the topics.
+    pub fn fill_source(&self) -> Result<f64> {
+        let begun = Instant::now();
+        self.source.create_topics(&self.topics)?;
+        let seconds = begun.elapsed().as_secs_f64();
+        self.source.fill(&self.topics)?;
+        Ok(seconds)
+    }
+
+    /// Applies a link that either lists or auto-creates its mirrors. Returns the seconds until all are ACTIVE, and until
+    /// the destination has all records.
+    pub fn protect(&self, lists_mirrors: bool) -> Result<[f64; 2]> {
+        let (node, file) = (self.fleet.any()?, self.directory.join("link.yaml"));
+        fs::write(&file, self.declaration(lists_mirrors).to_string())?;
+        let mut command = Command::new(node.binary());
+        command.args(["apply", "--yes", "--url", &node.url(), "-f"]).arg(file);
+        let begun = Instant::now();
+        let mut apply = Process::spawn("apply", command, &self.directory.join("apply.log"))?;
+        ensure!(apply.wait(STEP_LIMIT)?.success(), "apply has failed: {}", log_tail(apply.log()));
+        let count = |path: &str, list: &str| {
+            anyhow::Ok(node.get_json(&format!("{LINK}{path}"))?[list].as_array().map(Vec::len))
+        };
+        wait_until("every topic has a mirror", || Ok(count("", "topic_names")? == Some(self.topics.len())))?;
+        wait_until("every mirror is set up", || {
+            Ok(count("/mirrors?mirror_status=PENDING_MIRROR&page_size=1", "data")? == Some(0))
+        })?;
+        let active = begun.elapsed().as_secs_f64();
+        self.destination.wait_for_log_ends(&self.topics, 1)?;
+        let copied = begun.elapsed().as_secs_f64();
+        sleep(SETTLE);
+        Ok([active, copied])
+    }
+
+    fn declaration(&self, lists_mirrors: bool) -> Value {
+        let cluster = |name, cluster: &RegionCluster| json!({"name": name, "configs": {"bootstrap.servers": cluster.bootstrap()}});
+        let prefixed = |name| json!([{"name": name, "patternType": "PREFIXED", "filterType": "INCLUDE"}]);
+        let every_acl = json!({
+            "resourceFilter": {"resourceType": "any", "patternType": "any"},
+            "accessFilter": {"operation": "any", "permissionType": "any"},
+        });
+        let configs = json!({
+            "auto.create.mirror.topics.enable": !lists_mirrors,
+            "auto.create.mirror.topics.filters": {"topicFilters": prefixed("topic-")},
+            "consumer.offset.sync.enable": true,
+            "consumer.offset.group.filters": {"groupFilters": prefixed("group-")},
+            "acl.sync.enable": self.source.has_authorizer(),
+            "acl.filters": {"aclFilters": [every_acl]},
+            "mirror.replication.factor": "source",
+        });
+        let mut link =
+            json!({"name": "east-west", "source": "east", "destination": "west", "configs": configs});
+        link["mirrors"] = if lists_mirrors { json!(self.topics) } else { json!([]) };
+        json!({"clusters": [cluster("east", &self.source), cluster("west", &self.destination)], "links": [link]})
+    }
+
+    /// Freezes the source, kills the Raft leader, and returns the seconds from then until the link has failed over.
+    pub fn fail_over(&mut self) -> Result<f64> {
+        let (source, leader) = (self.source.pid()?, self.fleet.raft_leader()?);
+        signal_pid(source, Signal::STOP)?;
+        let seconds = self.fleet.kill(&leader).and_then(|()| self.operate("failover"));
+        signal_pid(source, Signal::CONT)?;
+        seconds
+    }
+
+    /// Runs an operation on the whole link, and returns its seconds.
+    pub fn operate(&self, operation: &str) -> Result<f64> {
+        let (node, begun) = (self.fleet.any()?, Instant::now());
+        let url = format!("{}{OPERATION}:{operation}", node.url());
+        let agent =
+            ureq::Agent::config_builder().proxy(None).timeout_global(Some(STEP_LIMIT)).build().new_agent();
+        wait_until("the fleet accepts the operation", || {
+            match agent.post(&url).content_type("application/json").send(if operation == "promote" {
+                "{}"
+            } else {
+                ""
+            }) {
+                // The nodes are electing a Raft leader.
+                Err(ureq::Error::StatusCode(500..)) => Ok(false),
+                response => Ok(response.map(|_| true)?),
+            }
+        })?;
+        let mut row = Value::Null;
+        wait_until("the operation has ended", || {
+            row = node.get_json(OPERATION)?;
+            Ok(row["operation"]["state"] != "RUNNING")
+        })?;
+        let seconds = begun.elapsed().as_secs_f64();
+        ensure!(row["operation"]["state"] == "DONE", "the operation has failed: {}", row["total"]);
+        eprintln!("{}", row["total"]);
+        if self.destination.has_authorizer() {
+            wait_until("every topic has its ACL", || {
+                Ok(self.destination.writable_topics()? == self.topics.len())
+            })?;
+        }
+        Ok(seconds)
+    }
+
+    /// Returns the percentages of a core that the source, the destination and all running nodes use.
+    pub fn idle_percent(&self, duration: Duration) -> Result<[f64; 3]> {
+        let seconds = |pid| anyhow::Ok(proc::cpu(pid)?.seconds());
+        let read = || {
+            let nodes: Result<f64> = self.fleet.running().map(|node| seconds(node.pid()?)).sum();
+            anyhow::Ok([seconds(self.source.pid()?)?, seconds(self.destination.pid()?)?, nodes?])
+        };
+        let before = read()?;
+        sleep(duration);
+        let after = read()?;
+        Ok([0, 1, 2].map(|of| (after[of] - before[of]) * 100.0 / duration.as_secs_f64()))
+    }
+
+    pub fn kill_fleet(&mut self) -> Result<()> {
+        self.fleet.kill_all()?;
+        sleep(SETTLE);
+        Ok(())
+    }
+
+    /// Returns the highest peak of resident memory among the running nodes.
+    pub fn peak_megabytes(&self) -> Result<f64> {
+        let peaks: Result<Vec<u64>> =
+            self.fleet.running().map(Node::pid).map(|pid| proc::memory_peak_bytes(pid?)).collect();
+        Ok(peaks?.into_iter().max().unwrap_or(0) as f64 / 1e6)
+    }
+
+    pub fn log_tails(&self) -> String {
+        let logs =
+            self.fleet.names().into_iter().map(|name| log_tail(&self.directory.join(name).join("node.log")));
+        logs.collect::<Vec<_>>().join("\n")
+    }
+}
