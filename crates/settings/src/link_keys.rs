@@ -109,7 +109,8 @@ declare_keys! {
         TOPIC_CONFIG_SYNC_INCLUDE = Key::new("topic.config.sync.include", ValueType::TopicConfigs)
             .with_default(DefaultValue::SyncedTopicConfigs)
             .live();
-        /// The interval between two rounds of the topic config sync.
+        /// The interval between two rounds of the topic config sync. Unless the key is set, a link with more than
+        /// 333 mirrors waits 15 ms for each mirror, and at most 60 s.
         TOPIC_CONFIG_SYNC_MS = Key::integer("topic.config.sync.ms", 5_000, ONE_SECOND_TO_ONE_DAY).live();
         /// Deletes records from a mirror when retention or DeleteRecords has deleted them from the source.
         /// Records that a consumer group at the destination has not consumed yet are kept.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Feature, Link, MirrorTopic};
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -14,12 +15,20 @@ use super::findings::NextStep;
 use super::{ConfigSync, TOPICS_PER_REQUEST, read};
 use crate::sync::is_checked_by;
 
-/// The interval between two checks. It equals the default interval of the sync.
+/// The shortest interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A broker computes all configs of a topic for each description, which makes it the costliest periodic request.
+const INTERVAL_PER_MIRROR: Duration = Duration::from_millis(15);
+const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// The pause before the next read of the catalog. It merges the first checks of mirrors that are created together.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The time after which a check goes on without the source.
 const SOURCE_LIMIT: Duration = Duration::from_secs(5);
+
+/// Returns the interval between two checks, which is also the default interval of the sync.
+pub(super) fn default_interval(link: &Link) -> Duration {
+    (INTERVAL_PER_MIRROR * link.mirrors.len() as u32).clamp(CHECK_INTERVAL, INTERVAL_MAX)
+}
 
 impl ConfigSync {
     /// Runs until the link is deleted. `last_round` is the time at which the last round of the sync ended.
@@ -31,7 +40,7 @@ impl ConfigSync {
             let current = applied.borrow_and_update().clone();
             let Some(link) = current.catalog.links.get(&self.link) else { return };
             let is_due = Instant::now() >= due;
-            let is_sync_late = last_round.lock().elapsed() >= 2 * CHECK_INTERVAL;
+            let is_sync_late = last_round.lock().elapsed() >= 2 * default_interval(link);
             let mut mirrors = Vec::new();
             for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.node)) {
                 let is_new = mirror.facts.destination.is_none() && tried.insert(mirror.name.clone());
@@ -45,7 +54,7 @@ impl ConfigSync {
                 }
             }
             if is_due {
-                (due, tried) = (Instant::now() + CHECK_INTERVAL, BTreeSet::new());
+                (due, tried) = (Instant::now() + default_interval(link), BTreeSet::new());
             }
             sleep(PAUSE).await;
             if let Ok(Err(_)) = timeout_at(due, applied.changed()).await {
@@ -72,5 +81,29 @@ impl ConfigSync {
         let Ok(destinations) = checker.read_mirrors(&mirrors, &keys).await else { return };
         let topics = read::pair(&mirrors, sources.as_deref().unwrap_or_default(), &destinations);
         checker.record(&topics, &include, NextStep::Nothing).await;
+        // A failover needs the source's held configs, and a new mirror's first round may be far off.
+        let writer = self.writer();
+        let round = self.new_round(&include, &writer);
+        let mut records = Vec::new();
+        for read in topics.iter().filter(|read| self.syncs(link, read.mirror)) {
+            records.extend(read.source.map(|(configs, _)| round.record_held_at_source(read.mirror, configs)));
+        }
+        join_all(records).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::support::fixture;
+
+    #[test]
+    fn the_default_interval_grows_with_the_link() {
+        let mut link = fixture::link(&[("0", Vec::new())]);
+        let mirror = link.mirrors["0"].clone();
+        for (count, seconds) in [(1, 5), (333, 5), (2_000, 30), (20_000, 60)] {
+            link.mirrors = (0..count).map(|number| (number.to_string().into(), mirror.clone())).collect();
+            assert_eq!(default_interval(&link), Duration::from_secs(seconds));
+        }
     }
 }

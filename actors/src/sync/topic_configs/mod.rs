@@ -188,7 +188,10 @@ async fn wait_for_next_round(
     let started = Instant::now();
     loop {
         let link = applied.borrow_and_update().catalog.links.get(link).cloned()?;
-        let interval = LinkSettings::from_configs(&link.configs).topic_config_sync;
+        let interval = match link_keys::TOPIC_CONFIG_SYNC_MS.configured(&link.configs) {
+            Some(_) => LinkSettings::from_configs(&link.configs).topic_config_sync,
+            None => between_rounds::default_interval(&link),
+        };
         let left = interval.saturating_sub(started.elapsed());
         if left.is_zero() {
             return Some(link);
