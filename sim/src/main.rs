@@ -39,6 +39,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
+use crate::runner::reserved::Runs;
 use crate::runner::scene::Scene;
 use crate::runner::swarm::SeedLimit;
 use crate::scenarios::options::SimOptions;
@@ -139,17 +140,9 @@ enum Command {
         count: u64,
     },
     /// Run with a source that nodes reach only through a relay, each run in its own process
-    Relays {
-        /// The first run
-        #[arg(long, default_value_t = 0)]
-        first: u64,
-        /// The number of runs
-        #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..))]
-        count: u64,
-        /// Repeat each run and check that the output is identical
-        #[arg(long)]
-        twice: bool,
-    },
+    Relays(Runs),
+    /// Fail a whole link over and bring it back twice, each run in its own process
+    RoundTrips(Runs),
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -183,7 +176,12 @@ fn main() -> ExitCode {
         Command::Profiles { cases, first, count } => {
             runner::profiles::run(&cases, first, count, processors())
         }
-        Command::Relays { first, count, twice } => runner::relays::run(first, count, twice, processors()),
+        Command::Relays(runs) => {
+            runner::reserved::run("relay", scenarios::relays::seed_of, &runs, processors())
+        }
+        Command::RoundTrips(runs) => {
+            runner::reserved::run("round trip", scenarios::round_trip::seed_of, &runs, processors())
+        }
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

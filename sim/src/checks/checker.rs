@@ -12,7 +12,7 @@ use consensus::Applied;
 use lockstep::protection::Assessment;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::checks::invariants::{self, Invariant};
+use crate::checks::invariants::Invariant;
 use crate::env::disk::DiskHandle;
 use crate::model::batches::StoredBatch;
 use crate::model::cleaned_log::CleanedLog;
@@ -275,8 +275,8 @@ struct CheckerState {
 }
 
 impl Checker {
-    pub fn with_all_invariants() -> Self {
-        Self(Arc::new(Mutex::new(CheckerState { invariants: invariants::all(), violation: None })))
+    pub fn new(invariants: Vec<Box<dyn Invariant>>) -> Self {
+        Self(Arc::new(Mutex::new(CheckerState { invariants, violation: None })))
     }
 
     pub fn observe(&self, observation: Observation<'_>) {

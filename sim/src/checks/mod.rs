@@ -2,6 +2,7 @@
 //! report observations to them.
 
 pub(crate) mod checker;
+pub(crate) mod each_mirror;
 pub(crate) mod failback;
 pub(crate) mod invariants;
 pub(crate) mod progress;

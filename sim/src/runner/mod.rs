@@ -1,7 +1,7 @@
 //! Builds the world of a seed and runs it, alone or in a swarm of processes. `main` calls it.
 
 pub(crate) mod profiles;
-pub(crate) mod relays;
+pub(crate) mod reserved;
 pub(crate) mod scene;
 pub(crate) mod seed;
 pub(crate) mod swarm;

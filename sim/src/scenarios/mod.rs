@@ -9,6 +9,7 @@ pub(crate) mod many_gaps;
 pub(crate) mod options;
 pub(crate) mod profiles;
 pub(crate) mod relays;
+pub(crate) mod round_trip;
 pub(crate) mod scripted;
 pub(crate) mod time_limits;
 pub(crate) mod topic_recreated;

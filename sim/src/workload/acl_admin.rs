@@ -25,7 +25,7 @@ const PAUSE_MS: RangeInclusive<u64> = 300..=3_000;
 const INITIAL_COUNT: RangeInclusive<u64> = 0..=40;
 const SYNC_MS: [u64; 3] = [1_000, 2_000, 5_000];
 const MODES: [&str; 3] = ["owned", "owned", "mirror"];
-const EVERY_ACL: &str = r#"{"aclFilters":[{"resourceFilter":{},"accessFilter":{}}]}"#;
+pub const EVERY_ACL: &str = r#"{"aclFilters":[{"resourceFilter":{},"accessFilter":{}}]}"#;
 
 const FAULTS_MAX: u64 = 5;
 const LASTS_MS: RangeInclusive<u64> = 50..=8_000;
@@ -44,16 +44,16 @@ const BEHIND_AFTER_MS: RangeInclusive<u64> = 0..=3_000;
 const BEHIND_MS: RangeInclusive<u64> = 100..=900;
 
 /// Kafka's codes for resource types, pattern types, operations and permissions.
-const TOPIC: i8 = 2;
-const GROUP: i8 = 3;
-const LITERAL: i8 = 3;
+pub const TOPIC: i8 = 2;
+pub const GROUP: i8 = 3;
+pub const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
-const READ: i8 = 3;
-const WRITE: i8 = 4;
+pub const READ: i8 = 3;
+pub const WRITE: i8 = 4;
 const DESCRIBE: i8 = 8;
-const DENY: i8 = 2;
-const ALLOW: i8 = 3;
+pub const DENY: i8 = 2;
+pub const ALLOW: i8 = 3;
 
 #[derive(Clone, Debug)]
 pub struct AclPlan {

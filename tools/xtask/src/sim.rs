@@ -33,6 +33,8 @@ pub fn full(seed: u64) -> Vec<String> {
         "profiles --count=3".into(),
         "relays --count=12".into(),
         "relays --first=12 --count=1 --twice".into(),
+        "round-trips --count=4".into(),
+        "round-trips --first=4 --count=1 --twice".into(),
         format!("replay {seed}"),
         format!("scenes --seed={seed}"),
         format!("transitions --seed={seed} --sample=30"),
@@ -51,7 +53,7 @@ pub fn run_limited(binary: &Path, run: &str) -> Result<()> {
     exec::run_within(Command::new(binary).args(run.split(' ')), RUN_LIMIT)
 }
 
-/// Runs new seeds for `minutes`, every transition with every fault, and new runs of every profile and with a relay.
+/// Runs new seeds for `minutes`, every transition with every fault, and new runs of every reserved range.
 pub fn run_nightly(minutes: u64) -> Result<()> {
     let (binary, seed) = (build::simulation(&build::LIBRDKAFKA)?, fresh_seed());
     let mut runs = vec![
@@ -59,6 +61,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("transitions --seed={seed}"),
         format!("profiles --first={seed} --count=12"),
         format!("relays --first={seed} --count=100"),
+        format!("round-trips --first={seed} --count=40"),
     ];
     runs.retain(|run| exec::run(Command::new(&binary).args(run.split(' '))).is_err());
     ensure!(runs.is_empty(), "these runs failed: {}", runs.join(", "));

@@ -59,6 +59,33 @@ pub fn log_invariants() -> Vec<Box<dyn Invariant>> {
     ]
 }
 
+/// Returns the invariants that `EachMirror` checks for one mirror. A reversed mirror keeps the batches that it had as
+/// a source, so DP-3 does not apply to it.
+pub fn of_one_mirror(is_reversed: bool) -> Vec<Box<dyn Invariant>> {
+    let mut all: Vec<Box<dyn Invariant>> = vec![
+        Box::<ct3_no_writes_after_stop::NoWritesAfterStop>::default(),
+        Box::<ct4_promotion_complete::PromotionIsComplete>::default(),
+        Box::<ct5_safe_group_offsets::SyncedOffsetsAreSafe>::default(),
+        Box::<ct9_stated_loss_is_true::StatedLossIsTrue>::default(),
+    ];
+    all.extend(log_invariants());
+    if !is_reversed {
+        all.push(Box::<PerPartition<dp3_bytes_untouched::BytesUntouched>>::default());
+    }
+    all
+}
+
+/// Returns the invariants that hold throughout a round trip, whichever way the topics are mirrored.
+pub fn of_round_trip() -> Vec<Box<dyn Invariant>> {
+    vec![
+        Box::<ct1_catalogs_agree::CatalogsAgree>::default(),
+        Box::<ct2_epochs_rise::EpochsRise>::default(),
+        Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
+        Box::<ct10_catalog_is_consistent::CatalogIsConsistent>::default(),
+        Box::<ow1_healthy_owners_keep_partitions::HealthyOwnersKeepPartitions>::default(),
+    ]
+}
+
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<ct1_catalogs_agree::CatalogsAgree>::default(),

@@ -18,6 +18,7 @@ use transition::ActiveTransition;
 use triggers::PendingTriggers;
 
 use crate::checks::checker::{Checker, ClusterLogs, Observation, ReportedStatus};
+use crate::checks::each_mirror::EachMirror;
 use crate::checks::failback::{self, FailbackModel};
 use crate::checks::invariants;
 use crate::checks::progress::{self, ProgressTracker};
@@ -41,7 +42,7 @@ use crate::model::source_history::TopicPartition;
 use crate::operator::Operator;
 use crate::scenarios::busy_destination;
 use crate::scenarios::options::SimOptions;
-use crate::scenarios::scripted::{self, stage::Stage};
+use crate::scenarios::scripted::{self, ScriptedScene, stage::Stage};
 use crate::trace::marks::CoverageMarks;
 use crate::workload::acl_admin::{self, AclAdmin};
 use crate::workload::config_admin::ConfigAdmin;
@@ -70,6 +71,8 @@ pub struct World<'a> {
     operator: Operator,
     injector: FaultInjector,
     failback: FailbackModel,
+    /// The checks of a round trip, which replace `failback` and `verifier`.
+    round_trip: Option<EachMirror>,
     verifier: Verifier,
     /// The faults not yet injected, with the next one last.
     faults: Vec<ScheduledFault>,
@@ -131,7 +134,7 @@ impl World<'_> {
             destination: injector.destination.clone(),
         };
         let stage = options.script.map(|scene| {
-            let stage = Stage::new(consumers.clone(), options.nodes);
+            let stage = Stage::new(clients.clone(), consumers.clone(), options.nodes);
             let for_script = stage.clone();
             sim.host(scripted::HOST, move || scene.run(for_script.clone()));
             stage
@@ -152,7 +155,9 @@ impl World<'_> {
         let verifier = Verifier::default();
         let reader = verifier.clone();
         sim.host(verifier::HOST, move || reader.clone().run());
-        let checker = Checker::with_all_invariants();
+        let round_trip = (options.script == Some(ScriptedScene::RoundTrip)).then(EachMirror::default);
+        let checker =
+            Checker::new(if round_trip.is_some() { invariants::of_round_trip() } else { invariants::all() });
         if let Some(scenario) = options.busy_destination.clone() {
             scenario.limit_brokers(&injector.destination, &time);
             let checker = checker.clone();
@@ -205,6 +210,7 @@ impl World<'_> {
             operator,
             injector,
             failback: FailbackModel::default(),
+            round_trip,
             verifier,
             faults,
             triggers,
@@ -225,6 +231,9 @@ impl World<'_> {
     /// Returns an error if an invariant is violated, a host ends or a final check fails.
     pub fn step(&mut self) -> Result<bool> {
         let now = self.sim.elapsed();
+        if self.is_round_trip_over() {
+            return Ok(false);
+        }
         if self.is_over(now) {
             self.check_end()?;
             return Ok(false);
@@ -233,7 +242,10 @@ impl World<'_> {
         while let Some(fault) = self.faults.pop_if(|fault| fault.at <= now) {
             self.inject(&fault, now);
         }
-        self.config_admin.alter_if_due(now, &self.injector.source);
+        // In a round trip, the topics at north are mirrors at times.
+        if self.round_trip.is_none() {
+            self.config_admin.alter_if_due(now, &self.injector.source);
+        }
         self.fleet.before_step(&mut self.sim, now, now < self.options.busy);
         if let Some(relays) = &mut self.relays {
             relays.before_step(&mut self.sim, now);
@@ -386,6 +398,14 @@ impl World<'_> {
     }
 
     fn observe_logs(&mut self) {
+        if let Some((mirrors, applied)) = self.round_trip.as_mut().zip(self.fleet.applied.as_ref()) {
+            return with_logs(&self.injector, self.sim.elapsed(), |logs| {
+                self.checker.observe(Observation::Logs(logs));
+                if let Err(why) = mirrors.check(applied, logs) {
+                    self.checker.report_violation(why);
+                }
+            });
+        }
         let FaultInjector {
             source,
             destination,

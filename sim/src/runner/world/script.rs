@@ -5,9 +5,14 @@ use anyhow::{Context as _, Result};
 use super::World;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
-use crate::scenarios::scripted::stage::Effect;
+use crate::scenarios::scripted::stage::{Effect, Stage};
 
 impl World<'_> {
+    /// Returns true if the script of a round trip has ended. It has then compared the clusters itself.
+    pub(super) fn is_round_trip_over(&self) -> bool {
+        self.round_trip.is_some() && self.stage.iter().all(Stage::is_complete)
+    }
+
     /// # Errors
     /// Returns an error if the script has failed.
     pub(super) fn advance_script(&mut self) -> Result<()> {
@@ -25,6 +30,12 @@ impl World<'_> {
                         lasts,
                     };
                     self.insert(ScheduledFault { at, kind: FaultKind::Fleet(cut) });
+                }
+                Effect::CrashLeader { crash, down_for } => {
+                    // During an election, the first node crashes instead.
+                    let which = self.fleet.leader_slot().unwrap_or_default();
+                    let kind = FaultKind::Node { which, crash, changes: None, down_for };
+                    self.insert(ScheduledFault { at, kind });
                 }
                 Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),
             }

@@ -33,6 +33,7 @@ use crate::scenarios::isolated_owner;
 use crate::scenarios::many_gaps;
 use crate::scenarios::profiles::{self, Case};
 use crate::scenarios::relays;
+use crate::scenarios::round_trip;
 use crate::scenarios::scripted::{self, ScriptedScene};
 use crate::scenarios::time_limits;
 use crate::scenarios::topic_recreated;
@@ -109,7 +110,8 @@ const NO_COALESCING_PERCENT: u64 = 20;
 /// The percentage of seeds with synced consumer groups.
 const GROUPS_PERCENT: u64 = 50;
 const GROUPS_MAX: u64 = 3;
-const EVERY_GROUP: &str = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+pub const EVERY_GROUP: &str =
+    r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 
 /// The percentages of seeds with a custom start offset, and with log start sync.
 const STARTS_PERCENT: u64 = 25;
@@ -119,7 +121,8 @@ const AUTO_CREATE_PERCENT: u64 = 15;
 const LINK_PAUSES_PERCENT: u64 = 20;
 /// `gap.fill.markers.max`, where it isn't the default.
 const MARKERS_MAX: [Option<u64>; 3] = [None, Some(0), Some(30)];
-const EVERY_TOPIC: &str = r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+pub const EVERY_TOPIC: &str =
+    r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 /// The start offset specs. The first timestamp lies before the run, and the second within it.
 const STARTS: [&str; 4] = ["latest", "latest", "2025-12-31T00:00:00Z", "2026-01-01T00:00:20Z"];
 
@@ -175,7 +178,8 @@ pub struct SimOptions {
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
-        if let Some(options) = profiles::options_of(seed).or_else(|| relays::options_of(seed)) {
+        let reserved = [profiles::options_of, relays::options_of, round_trip::options_of];
+        if let Some(options) = reserved.iter().find_map(|options_of| options_of(seed)) {
             return options;
         }
         let mut options = Self::without_scene(seed);

@@ -23,7 +23,7 @@ use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::{Case, Script};
-use crate::scenarios::relays;
+use crate::scenarios::{relays, round_trip};
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
@@ -63,6 +63,9 @@ pub enum ScriptedScene {
     /// Only the reserved seeds with a relay select this.
     #[value(skip)]
     Relay,
+    /// Only the reserved seeds of the round trips select this.
+    #[value(skip)]
+    RoundTrip,
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -96,6 +99,7 @@ impl ScriptedScene {
             Self::OwnerCutOffAtFailover => late_batches::configure_owner_cut_off(&mut options),
             Self::Profile(case, script) => script.configure(&mut options, case),
             Self::Relay => relays::script::configure(&mut options),
+            Self::RoundTrip => round_trip::script::configure(&mut options),
         }
         options
     }
@@ -112,6 +116,7 @@ impl ScriptedScene {
             Self::OwnerCutOffAtFailover => late_batches::run_owner_cut_off(&stage).await,
             Self::Profile(case, script) => script.run(&stage, case).await,
             Self::Relay => relays::script::run(&stage).await,
+            Self::RoundTrip => round_trip::script::run(&stage).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));
         std::future::pending().await

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::env::clusters::{DESTINATION, SOURCE};
+use crate::env::disk::Crash;
 use crate::faults::plan::FaultKind;
 use crate::model::batches::StoredBatch;
 use crate::model::expected_failures::Excuse;
@@ -21,6 +22,7 @@ use crate::model::intent::MANUAL_MIRROR_INFIX;
 use crate::model::requests::ApiRequest;
 use crate::scenarios::failback::link;
 use crate::workload::consumers::Consumers;
+use crate::workload::producer::Producers;
 
 /// One step of the world. Lockstep needs several steps to react to anything, so a script misses no state.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -34,6 +36,7 @@ pub const WATCH_TIME: Duration = Duration::from_secs(6);
 pub enum Effect {
     Fault(FaultKind),
     CutOffFromPeers { node: NodeId, lasts: Duration },
+    CrashLeader { crash: Crash, down_for: Duration },
     Excuse(Excuse),
 }
 
@@ -42,6 +45,7 @@ pub enum Effect {
 pub struct Stage {
     pub source: Cluster,
     pub destination: Cluster,
+    pub producers: Producers,
     pub consumers: Consumers,
     nodes: u64,
     state: Arc<Mutex<StageState>>,
@@ -211,9 +215,9 @@ impl Stage {
 
 /// The side of the world and the operator.
 impl Stage {
-    pub fn new(consumers: Consumers, nodes: u64) -> Self {
+    pub fn new(producers: Producers, consumers: Consumers, nodes: u64) -> Self {
         let (source, destination) = (consumers.source.cluster.clone(), consumers.destination.cluster.clone());
-        Self { source, destination, consumers, nodes, state: Arc::default() }
+        Self { source, destination, producers, consumers, nodes, state: Arc::default() }
     }
 
     /// Shows the newest catalog to the script, and returns the effects that it has caused since the last call.

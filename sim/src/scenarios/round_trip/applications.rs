@@ -1,0 +1,214 @@
+//! The applications that move between the clusters. They remember what was acknowledged, which both clusters must hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use broker::Acl;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{GroupId, OffsetCommitRequest};
+use test_client::batch::{self, BatchIdentity};
+
+use super::script::eventually;
+use crate::env::clusters::{Side, topic_name};
+use crate::faults::cluster::SimCluster;
+use crate::model::batches::StoredBatch;
+use crate::model::group_offsets::source_metadata;
+use crate::model::source_history::TopicPartition;
+use crate::model::source_topic::SourceTopic;
+use crate::scenarios::scripted::stage::{Stage, batches};
+use crate::workload::acl_admin::{ALLOW, DENY, GROUP, LITERAL, READ, TOPIC, WRITE};
+use crate::workload::producer::any_broker;
+
+const GROUP_ID: &str = "billing";
+const COMMIT_VERSION: i16 = 8;
+
+pub struct Applications<'a> {
+    stage: &'a Stage,
+    topics: Vec<SourceTopic>,
+    positions: BTreeMap<TopicPartition, i64>,
+    acls: BTreeSet<Acl>,
+    /// Counts the records, which makes their values unique.
+    written: u64,
+}
+
+impl<'a> Applications<'a> {
+    pub fn new(stage: &'a Stage) -> Self {
+        for cluster in [&stage.source, &stage.destination] {
+            cluster.with(|state| state.acls = Some(BTreeSet::new()));
+        }
+        Self { stage, topics: Vec::new(), positions: BTreeMap::new(), acls: BTreeSet::new(), written: 0 }
+    }
+
+    pub fn topics(&self) -> BTreeSet<String> {
+        self.topics.iter().map(|topic| topic.name.clone()).collect()
+    }
+
+    /// Creates a topic, and lets its producer write to it.
+    pub async fn create_topic(&mut self, side: Side, name: &str, partitions: i32) -> Result<()> {
+        let topic = SourceTopic {
+            partitions,
+            replication: 3,
+            is_idempotent: true,
+            value_bytes_max: 20,
+            ..SourceTopic::plain(name, Duration::ZERO)
+        };
+        let at = cluster(self.stage, side);
+        eventually("all brokers run", async || {
+            ensure!(at.cluster.with(|state| (1..=3).all(|broker| state.is_up(broker))), "a broker is down");
+            Ok(())
+        })
+        .await?;
+        at.create_topics(std::slice::from_ref(&topic));
+        self.topics.push(topic);
+        self.set_acl(side, allow(TOPIC, name, WRITE), true);
+        Ok(())
+    }
+
+    /// Grants or revokes the access to a group.
+    pub fn set_access(&mut self, side: Side, group: &str, is_granted: bool) {
+        self.set_acl(side, allow(GROUP, group, READ), is_granted);
+    }
+
+    fn set_acl(&mut self, side: Side, acl: Acl, is_granted: bool) {
+        let set =
+            |all: &mut BTreeSet<Acl>| if is_granted { all.insert(acl.clone()) } else { all.remove(&acl) };
+        cluster(self.stage, side).cluster.with(|state| state.acls.as_mut().map(set));
+        set(&mut self.acls);
+    }
+
+    /// Writes a batch to each partition of a topic.
+    pub async fn write(&mut self, side: Side, name: &str) -> Result<()> {
+        let producers = &self.stage.producers;
+        let topic = self.topics.iter().find(|topic| topic.name == name).context("the topic is unknown")?;
+        for partition in 0..topic.partitions {
+            let mut producer = producers.producer(topic, partition);
+            (producer.side, producer.written) = (side, self.written);
+            eventually("a batch is acknowledged", async || {
+                let records = producer.records();
+                let sent = StoredBatch::read(&batch::write(&records, BatchIdentity::NONE));
+                let sent = sent.and_then(|(sent, _)| sent.records()).unwrap_or_default();
+                producers.stopped.record_sent(&producer.key(), &sent);
+                ensure!(producer.send(&records).await, "{side} takes no write to {name}");
+                Ok(())
+            })
+            .await?;
+            self.written = producer.written;
+        }
+        Ok(())
+    }
+
+    /// Writes to every topic, and commits the offsets of the last records.
+    pub async fn work(&mut self, side: Side) -> Result<()> {
+        for topic in self.topics() {
+            self.write(side, &topic).await?;
+        }
+        for key in self.partitions() {
+            let offset =
+                self.stage.producers.oracle.acknowledged_in(&key).into_keys().next_back().unwrap_or(0);
+            eventually("a commit is acknowledged", async || commit(side, &key, offset).await).await?;
+            self.positions.insert(key, offset);
+        }
+        Ok(())
+    }
+
+    /// Gives up the records of a topic that follow the last one that the destination has.
+    pub fn accept_loss(&self, topic: &str) {
+        for key in self.partitions().iter().filter(|key| key.0 == topic) {
+            let last = self.records(Side::Destination, key).into_keys().next_back();
+            self.stage.producers.oracle.truncate(key, last.map_or(0, |last| last + 1));
+        }
+    }
+
+    /// Checks that a cluster has every acknowledged record, the last commits and the ACLs. Write access is expected
+    /// only if the cluster `takes_writes`.
+    pub fn check(&self, side: Side, takes_writes: bool) -> Result<()> {
+        for key in self.partitions() {
+            let (found, wanted) =
+                (self.records(side, &key), self.stage.producers.oracle.acknowledged_in(&key));
+            let missing = wanted.iter().find(|(offset, record)| found.get(offset) != Some(record));
+            ensure!(missing.is_none(), "{side} lacks the record {missing:?} of {key:?}");
+        }
+        cluster(self.stage, side).cluster.with(|state| {
+            for (key, wanted) in &self.positions {
+                let found = state.groups.get(GROUP_ID).and_then(|group| group.offsets.get(&key.0, key.1));
+                let found = found.map(|committed| committed.offset);
+                ensure!(
+                    found == Some(*wanted),
+                    "the group is at {found:?} of {key:?} at {side}, not at {wanted}"
+                );
+            }
+            let mut wrong = &state.acls.clone().unwrap_or_default() ^ &self.acls;
+            wrong.retain(|acl| takes_writes || (acl.permission, acl.operation) != (ALLOW, WRITE));
+            ensure!(wrong.is_empty(), "these ACLs are missing or left over at {side}: {wrong:?}");
+            Ok(())
+        })
+    }
+
+    pub fn check_same_records(&self) -> Result<()> {
+        for key in self.partitions() {
+            let [north, south] = Side::BOTH.map(|side| self.records(side, &key));
+            ensure!(north == south, "the clusters have different records in {key:?}");
+        }
+        Ok(())
+    }
+
+    fn partitions(&self) -> Vec<TopicPartition> {
+        let topics = self.topics.iter();
+        topics.flat_map(|topic| (0..topic.partitions).map(|index| (topic.name.clone(), index))).collect()
+    }
+
+    /// Returns the hashes of a partition's records by offset.
+    fn records(&self, side: Side, key: &TopicPartition) -> BTreeMap<i64, u64> {
+        let stored =
+            cluster(self.stage, side).cluster.with(|state| state.partition(&key.0, key.1).map(batches));
+        let data = stored.into_iter().flatten().filter(|batch| !batch.is_control());
+        let records = data.filter_map(|batch| batch.read_records()).flatten();
+        records.map(|record| (record.offset, record.content_hash)).collect()
+    }
+}
+
+fn cluster(stage: &Stage, side: Side) -> &SimCluster {
+    match side {
+        Side::Source => &stage.consumers.source,
+        Side::Destination => &stage.consumers.destination,
+    }
+}
+
+/// Returns the topics that have a write block. The applications create no DENY.
+pub fn blocked_topics(stage: &Stage, side: Side) -> BTreeSet<String> {
+    cluster(stage, side).cluster.with(|state| {
+        let denials = state.acls.iter().flatten().filter(|acl| acl.permission == DENY);
+        denials.map(|acl| acl.resource_name.clone()).collect()
+    })
+}
+
+fn allow(resource_type: i8, name: &str, operation: i8) -> Acl {
+    Acl {
+        resource_type,
+        pattern_type: LITERAL,
+        resource_name: name.to_owned(),
+        principal: "User:application".to_owned(),
+        host: "*".to_owned(),
+        operation,
+        permission: ALLOW,
+    }
+}
+
+/// Commits an offset without joining the group. Only the coordinator accepts the request.
+async fn commit(side: Side, (topic, partition): &TopicPartition, offset: i64) -> Result<()> {
+    let row = OffsetCommitRequestPartition::default()
+        .with_partition_index(*partition)
+        .with_committed_offset(offset)
+        .with_committed_metadata(Some(source_metadata(offset, 0).into()));
+    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(topic)).with_partitions(vec![row]);
+    let request =
+        &OffsetCommitRequest::default().with_group_id(GroupId(GROUP_ID.into())).with_topics(vec![topic]);
+    let accepted = any_broker(side, |mut connection| async move {
+        let response = connection.call(COMMIT_VERSION, request).await.ok()?;
+        (response.topics.first()?.partitions.first()?.error_code == 0).then_some(())
+    });
+    accepted.await.context("no broker accepts the commit")
+}

@@ -1,0 +1,38 @@
+//! Runs in which a whole link fails over, fails back and returns, twice in a row and under random faults. They have a
+//! reserved range of seeds, so they change no other seed.
+//!
+//! - `script` holds the steps and their faults.
+//! - `applications` writes records, commits offsets and changes ACLs, and checks that a cluster holds them.
+
+mod applications;
+pub mod script;
+
+use crate::scenarios::options::SimOptions;
+use crate::scenarios::scripted::ScriptedScene;
+
+/// The first reserved seed. The seeds with a relay lie below it.
+const FIRST_SEED: u64 = 11_000_000_000;
+const SEEDS: u64 = 1_000_000_000;
+
+/// Returns the seed of one run.
+pub fn seed_of(run: u64) -> u64 {
+    FIRST_SEED + run % SEEDS
+}
+
+/// Returns the options of a reserved seed, or `None` for any other seed.
+pub fn options_of(seed: u64) -> Option<SimOptions> {
+    let is_reserved = (FIRST_SEED..FIRST_SEED + SEEDS).contains(&seed);
+    is_reserved.then(|| ScriptedScene::RoundTrip.apply(SimOptions::without_scene(seed)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_reserved_seeds_make_a_round_trip() {
+        let is_round_trip = |seed| SimOptions::from_seed(seed).script == Some(ScriptedScene::RoundTrip);
+        assert!([0, 1, u64::MAX].map(seed_of).into_iter().all(is_round_trip));
+        assert!(![0, FIRST_SEED - 1, FIRST_SEED + SEEDS].into_iter().any(is_round_trip));
+    }
+}
