@@ -81,9 +81,10 @@ pub fn delete(bootstrap: &str, group: &str) -> Result<()> {
     Ok(())
 }
 
-/// A group member that consumes its assigned partitions until it leaves. It never commits.
+/// A group member that consumes its assigned partitions until it leaves. It commits only on request.
 pub struct Member {
     stop: Arc<AtomicBool>,
+    commits: Arc<AtomicBool>,
     thread: JoinHandle<Result<BTreeMap<i32, i64>>>,
 }
 
@@ -100,14 +101,26 @@ impl Member {
             read(&consumer, &mut first)?;
         }
         let stop = Arc::new(AtomicBool::new(false));
-        let stop_flag = stop.clone();
+        let commits = Arc::new(AtomicBool::new(false));
+        let (stop_flag, commit_flag) = (stop.clone(), commits.clone());
         let thread = std::thread::spawn(move || {
             while !stop_flag.load(Ordering::Relaxed) {
                 read(&consumer, &mut first)?;
+                if commit_flag.load(Ordering::Relaxed) {
+                    match consumer.commit_consumer_state(CommitMode::Sync) {
+                        Err(KafkaError::ConsumerCommit(RDKafkaErrorCode::NoOffset)) => {}
+                        committed => committed.context("commit")?,
+                    }
+                }
             }
             Ok(first)
         });
-        Ok(Self { stop, thread })
+        Ok(Self { stop, commits, thread })
+    }
+
+    /// Makes the member commit what it has read, from now on.
+    pub fn start_committing(&self) {
+        self.commits.store(true, Ordering::Relaxed);
     }
 
     /// Leaves the group and returns the first offset that the member read in each partition.

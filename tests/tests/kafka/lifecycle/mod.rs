@@ -16,3 +16,4 @@ pub(crate) mod stops;
 pub(crate) mod topic_policies;
 pub(crate) mod topics_gone;
 pub(crate) mod way_back;
+mod whole_link;

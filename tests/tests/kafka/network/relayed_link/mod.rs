@@ -14,7 +14,7 @@ use self::fixture::Fixture;
 type Step = fn(&mut Fixture) -> Result<()>;
 
 /// The steps with the property that each one checks. A step continues from the state that the last one left.
-const STEPS: [(&str, Step); 14] = [
+const STEPS: [(&str, Step); 15] = [
     ("a wrong token is refused", access::refuse_wrong_token),
     ("a wrong proxy password is reported", access::report_wrong_proxy_password),
     ("the source is reachable only through the relay", access::register_source),
@@ -24,6 +24,7 @@ const STEPS: [(&str, Step); 14] = [
     ("topic configs, committed offsets and ACLs follow the source", features::check_syncs),
     ("the relay is in the lists, the doctor's report and the metrics", features::check_views),
     ("a relayed cluster is no destination", writes::refuse_destination),
+    ("no write is blocked at a relayed cluster", writes::refuse_block),
     ("a promoted topic has every record and the last commit", features::promote),
     ("a failover keeps the mirrored records", features::fail_over),
     ("no mirror is reversed or restored onto a relayed cluster", writes::refuse_failback),

@@ -1,6 +1,7 @@
 //! The steps that check that Lockstep refuses every operation that would write through a relay.
 
 use anyhow::{Result, ensure};
+use tests::kafka::acls::acls;
 use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::verify::wire::RawReader;
 
@@ -24,6 +25,16 @@ pub fn refuse_destination(fixture: &mut Fixture) -> Result<()> {
     Ok(())
 }
 
+pub fn refuse_block(fixture: &mut Fixture) -> Result<()> {
+    let before = acls(&fixture.east.bootstrap())?;
+    for flag in ["--block-writes", "--reverse"] {
+        fixture.check_refused(&["link", "promote", LINK, flag, "--yes"], &[NAMED])?;
+    }
+    fixture.wait_status(CUT_OFF, "ACTIVE")?;
+    ensure!(acls(&fixture.east.bootstrap())? == before, "a refused promotion changed the source's ACLs");
+    Ok(())
+}
+
 pub fn refuse_failback(fixture: &mut Fixture) -> Result<()> {
     let mut source = RawReader::new(&fixture.east.bootstrap())?;
     for (command, topic, status) in [
@@ -37,5 +48,5 @@ pub fn refuse_failback(fixture: &mut Fixture) -> Result<()> {
         fixture.wait_status(topic, status)?;
         ensure!(source.ends(topic)? == before, "{command} changed the source topic");
     }
-    Ok(())
+    fixture.check_refused(&["link", "failback", LINK, "--discard", "--yes"], &[NAMED])
 }

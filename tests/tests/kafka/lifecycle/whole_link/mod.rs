@@ -1,0 +1,6 @@
+//! Tests `link failover`, `link failback` and `link promote` on clusters with authorizers.
+
+mod cut_over;
+mod fixture;
+mod producer;
+mod round_trip;
