@@ -17,7 +17,8 @@ use tests::support::process::Process;
 use tests::support::scenario::{self, OLDEST_AND_NEWEST, Scenario};
 
 /// The names of Kafka's scripts, with the Java class of each.
-const TOOLS: [(&str, &str); 6] = [
+const TOOLS: [(&str, &str); 7] = [
+    ("kafka-acls.sh", "org.apache.kafka.tools.AclCommand"),
     ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
     ("kafka-console-consumer.sh", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
     ("kafka-console-producer.sh", "org.apache.kafka.tools.ConsoleProducer"),
@@ -75,6 +76,8 @@ enum Step {
     Run(String),
     /// Checks that the output contains each of these lines.
     ExpectOutput(Vec<String>),
+    /// Like `ExpectOutput`, for the standard error.
+    ExpectMessages(Vec<String>),
     StopEast,
     RestartEast,
     /// Starts one command that keeps running, as in another terminal.
@@ -89,7 +92,15 @@ fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()>
     fs::create_dir(&parent).context("make a directory")?;
     let document = directory().join(format!("{name}.md"));
     let text = fs::read_to_string(&document).with_context(|| document.display().to_string())?;
-    let start = |name: &str| KafkaCluster::start(KafkaConfig::single(name, &parent).version(version));
+    let start = |name: &str| {
+        let mut config = KafkaConfig::single(name, &parent).version(version);
+        if text.contains("kafka-acls.sh") {
+            config = config
+                .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+                .property("super.users", "User:ANONYMOUS");
+        }
+        KafkaCluster::start(config)
+    };
     let needs = |variable: &str| text.contains(&format!("${variable}"));
     let mut east = needs("EAST").then(|| start("east")).transpose()?;
     let west = start("west")?;
@@ -117,19 +128,14 @@ fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()>
     ]);
     let work = parent.join("work");
     fs::create_dir(&work).context("make a directory")?;
-    let (mut printed, mut started) = (String::new(), Vec::new());
+    let (mut printed, mut messages, mut started) = (String::new(), String::new(), Vec::new());
     let steps = steps(&text)?;
     ensure!(steps.iter().any(|step| matches!(step, Step::ExpectOutput(_))), "nothing is checked");
     for step in steps {
         match step {
-            Step::Run(lines) => printed = run_commands(&lines, &work, &environment)?,
-            Step::ExpectOutput(lines) => {
-                let mut rest = printed.as_str();
-                for line in lines {
-                    let at = rest.find(&line).with_context(|| format!("'{line}' isn't in:\n{printed}"))?;
-                    rest = &rest[at + line.len()..];
-                }
-            }
+            Step::Run(lines) => (printed, messages) = run_commands(&lines, &work, &environment)?,
+            Step::ExpectOutput(lines) => check_in_order(&printed, &lines)?,
+            Step::ExpectMessages(lines) => check_in_order(&messages, &lines)?,
             Step::StopEast => east.as_mut().context("there is no east")?.stop_broker(1)?,
             Step::RestartEast => east.as_mut().context("there is no east")?.restart(1)?,
             Step::Start(line) => {
@@ -144,6 +150,15 @@ fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()>
         }
     }
     drop(node);
+    Ok(())
+}
+
+fn check_in_order(printed: &str, lines: &[String]) -> Result<()> {
+    let mut rest = printed;
+    for line in lines {
+        let at = rest.find(line).with_context(|| format!("'{line}' isn't in:\n{printed}"))?;
+        rest = &rest[at + line.len()..];
+    }
     Ok(())
 }
 
@@ -163,6 +178,9 @@ fn steps(text: &str) -> Result<Vec<Step>> {
             "```sh setup" => drop(block()),
             "<!-- terminal ends -->" => steps.push(Step::Kill),
             "```text" => steps.push(Step::ExpectOutput(block().lines().map(str::to_owned).collect())),
+            "```text stderr" => {
+                steps.push(Step::ExpectMessages(block().lines().map(str::to_owned).collect()))
+            }
             "<!-- east ends -->" => steps.push(Step::StopEast),
             "<!-- east returns -->" => steps.push(Step::RestartEast),
             other => {
@@ -179,14 +197,15 @@ fn shell(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Comm
     command
 }
 
-fn run_commands(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Result<String> {
+/// Returns the standard output and the standard error.
+fn run_commands(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Result<(String, String)> {
     let output = shell(lines, work, environment).output().context("run a shell")?;
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if !output.status.success() {
         bail!("{}\n{lines}\n{stdout}\n{stderr}", output.status);
     }
-    eprintln!("{lines}{stdout}");
-    Ok(stdout.into_owned())
+    eprintln!("{lines}{stdout}{stderr}");
+    Ok((stdout.into_owned(), stderr.into_owned()))
 }
 
 /// Creates a directory with the `lockstep` binary and Kafka's scripts.
