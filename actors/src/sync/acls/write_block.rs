@@ -132,6 +132,10 @@ impl BlockWriter {
         self.round += 1;
         let is_settled = idle_since.elapsed() >= TAKEOVER_WAIT;
         let denies = read(client, &Scope::DeniesAnd(BTreeSet::new()), self.round).await;
+        // The ACLs are deleted, so an outage only delays the check for a late request.
+        if denies.is_err() && blocks.iter().all(|(_, state)| *state == BlockState::Lifted) {
+            return Ok(false);
+        }
         let BrokerAcls { described, connection, .. } = denies.map_err(|error| explain(&error))?;
         let (mut create, mut delete, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, from) in blocks {

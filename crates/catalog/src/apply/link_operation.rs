@@ -321,6 +321,9 @@ impl Catalog {
                 if let Some(unmirrored) = unmirrored {
                     (ended.unmirrored, ended.may_miss_topics) = (unmirrored, false);
                 }
+                if link.mirrors.is_empty() {
+                    self.link_mut(id)?.risks.remove(&RiskKind::ActiveAtSource);
+                }
                 if let Some(back) = &operation.back {
                     self.activate_reverse_link(back);
                 }
