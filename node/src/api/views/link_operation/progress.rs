@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use actors::lifecycle::link_operation::{BLOCK_TASK, TASK};
 use actors::sync::group_offsets::share_groups;
-use api_model::{LinkOperationRow, OperationState, OperationSummary, TopicOutcome};
+use api_model::{
+    LinkOperationRow, OperationState, OperationSummary, Protection, ProtectionLevel, TopicOutcome,
+};
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::stop::total_lost;
 use catalog::write_blocks::BlockState;
@@ -64,7 +66,13 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         topics_pending: counts.get(&TopicOutcome::Pending).copied().unwrap_or(0),
         outcomes: topics.groups(),
         deletions: Vec::new(),
-        protection: assessed.map(|assessed| assessed.to_row(link)),
+        protection: assessed.map(|assessed| assessed.to_row(link)).and_then(|row| match operation.back {
+            // The reverse link protects the topics now, so only the risks of the stop remain to be shown.
+            Some(_) => {
+                (!row.risks.is_empty()).then_some(Protection { level: ProtectionLevel::Unknown, ..row })
+            }
+            None => Some(row),
+        }),
         warnings: if is_stop_result { warnings(operation, &stopped) } else { Vec::new() },
         next_steps: next_steps(facts, operation, &summary, &source),
         total,
