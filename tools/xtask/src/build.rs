@@ -75,7 +75,8 @@ pub fn for_kafka(profile: Profile) -> Result<PathBuf> {
 
 /// Builds the optimised simulation. The features only decide with which other builds it shares its crates.
 pub fn simulation(features: &[&str]) -> Result<PathBuf> {
-    build(Profile::Optimised, features, &["--bin", "sim"])?;
+    // Any test target turns on the features of the dev-dependencies. Without one, cargo would build the product again.
+    build(Profile::Optimised, features, &["--bin", "sim", "--test", "layers"])?;
     Profile::Optimised.binary("sim")
 }
 
