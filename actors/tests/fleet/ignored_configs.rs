@@ -11,7 +11,7 @@ use crate::world::{TestFleet, node};
 
 fn ignore_changes(world: &TestFleet) -> InterceptorId {
     world.west.interceptors().add(|_: &Caller, _: &IncrementalAlterConfigsRequest| {
-        let success = vec![AlterConfigsResourceResponse::default()];
+        let success = vec![AlterConfigsResourceResponse::default().with_resource_name(TOPIC.into())];
         Fault::Answer(IncrementalAlterConfigsResponse::default().with_responses(success))
     })
 }

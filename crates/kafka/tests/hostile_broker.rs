@@ -330,8 +330,9 @@ async fn a_response_without_the_requested_partition_is_an_error() {
     let body = [0i32.to_be_bytes(), 0i32.to_be_bytes()].concat();
     let measurement = Measurement::start("another topic").await;
     let connection = connect(move |id| Misbehavior::Send(frame(id, &body))).await;
-    let error =
-        offsets::log_ends(&connection, "orders", 0, 3).await.expect_err("the response lacks the partition");
+    let error = offsets::last_stable_offset(&connection, "orders", 0, 3)
+        .await
+        .expect_err("the response lacks the partition");
     measurement.check();
     assert!(error.to_string().contains("without orders[0]"), "{error}");
 }
@@ -346,7 +347,8 @@ async fn a_response_of_nothing_but_empty_elements_stays_within_the_bound() {
     body.resize(8 + 6 * topics, 0);
     let measurement = Measurement::start("1 MiB of empty topics").await;
     let connection = connect(move |id| Misbehavior::Send(frame(id, &body))).await;
-    let error = offsets::log_ends(&connection, "orders", 0, 3).await.expect_err("only empty topics");
+    let error =
+        offsets::last_stable_offset(&connection, "orders", 0, 3).await.expect_err("only empty topics");
     measurement.check();
     assert!(error.to_string().contains("without orders[0]"), "{error}");
 }

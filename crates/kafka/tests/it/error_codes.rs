@@ -116,7 +116,8 @@ fn response_body(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
         }
         ApiKey::IncrementalAlterConfigs => {
             use m::incremental_alter_configs_response::AlterConfigsResourceResponse;
-            let result = AlterConfigsResourceResponse::default().with_error_code(code);
+            let result =
+                AlterConfigsResourceResponse::default().with_resource_name(text(TOPIC)).with_error_code(code);
             (encode(&m::IncrementalAlterConfigsResponse::default().with_responses(vec![result]), 0), false)
         }
         ApiKey::EndTxn => (encode(&m::EndTxnResponse::default().with_error_code(code), 1), false),

@@ -13,7 +13,7 @@ use crate::operations::link_operation::{self, failback, promotion};
 #[utoipa::path(
     get,
     path = "/lockstep/v1/clusters/{cluster}/links/{link}/operation",
-    operation_id = "getLinkOperation",
+    operation_id = "showLinkOperation",
     tag = "links",
     params(LinkPath),
     responses((status = 200, description = "The progress or the result.", body = LinkOperationRow))

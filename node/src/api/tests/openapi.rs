@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 59] = [
+const ROUTES: [&str; 63] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -59,6 +59,10 @@ const ROUTES: [&str; 59] = [
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/divergent-records",
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:reset",
+    "GET /lockstep/v1/clusters/{cluster}/links/{link}/operation",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failover",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:promote",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failback",
     "POST /lockstep/v1/authorities",
     "POST /lockstep/v1/clusters",
     "POST /lockstep/v1/join-tokens",
@@ -73,7 +77,8 @@ const ROUTES: [&str; 59] = [
 ];
 
 /// The POST operations that take no request body.
-const WITHOUT_BODY: [&str; 4] = ["changeNode", "rotateAuthority", "rotateSecretKey", "tryCluster"];
+const WITHOUT_BODY: [&str; 5] =
+    ["failOverLink", "changeNode", "rotateAuthority", "rotateSecretKey", "tryCluster"];
 
 const METHODS: [&str; 5] = ["get", "put", "post", "delete", "patch"];
 

@@ -99,7 +99,9 @@ pub(super) async fn plan_topics(
     plan.back_link = Some((back.name.to_string(), is_new));
     plan.warnings.extend(reverse_syncs::warnings(link, &back));
     let planner = &FailbackPlanner::new(api.preflight.dial(), &catalog, link, &back)?;
-    planner.check_clusters().await?;
+    if !link.mirrors.is_empty() {
+        planner.check_clusters().await?;
+    }
     let mut draft = Draft { catalog: &catalog, link, back: &back, plan, methods: Methods::new() };
     let all = async {
         let mut choices = Vec::new();

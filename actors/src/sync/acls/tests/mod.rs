@@ -1,7 +1,6 @@
 //! Tests sync rounds and stops against fake clusters that support only ACLs and can inject faults.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use ::settings::link_keys;
 use catalog::acls::{ACL_CHANGES_MAX, ACLS_MAX, AclChange, AclRecord, AclState};

@@ -102,11 +102,10 @@ async fn a_stop_waits_for_its_gate_to_open() {
     let world = world(1, &[]);
     world.record(&[(WRITE, Withheld)]);
     world.begin_stop(StopKind::FailOver);
-    let closed = Mutex::new(true);
-    let gate: Gate = Arc::new(move || !std::mem::replace(&mut *closed.lock().expect("unlocked"), false));
-    world.stop(None, &gate).await.expect_err("it waits");
+    let closed: Gate = Arc::new(|| false);
+    world.stop(None, &closed).await.expect_err("it waits");
     assert!(world.destination.acls().is_empty());
-    world.stop(None, &gate).await.expect("sent");
+    world.stop(None, &open()).await.expect("sent");
     assert_eq!(world.destination.acls(), acls(&[WRITE]));
 }
 

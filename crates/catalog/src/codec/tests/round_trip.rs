@@ -59,7 +59,8 @@ fn every_stored_type_uses_the_plain_derived_encoding() {
     let mut found = customisations(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     // The encoding holds no names, so a renaming does not change it.
     found.retain(|line| line != r#"#[serde(rename_all = "SCREAMING_SNAKE_CASE")]"#);
-    assert_eq!(found, [r#"#[serde(deserialize_with = "unnested")]"#; 2]);
+    let checks = ["unnested", "unnested", "super::batch::unnested"];
+    assert_eq!(found, checks.map(|check| format!(r#"#[serde(deserialize_with = "{check}")]"#)));
 }
 
 /// The fingerprint covers the encoding of fixed random catalogs, so it changes with any field or variant.
@@ -69,7 +70,7 @@ fn the_current_layout_changes_only_on_purpose() {
     let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
-        (17, 3_009_083_997_795_704_698),
+        (17, 5_838_316_864_231_105_876),
         "The layout of the catalog has changed. If this format is not released yet, record the new fingerprint. \
          Otherwise freeze the format first, as the documentation of `codec` describes."
     );

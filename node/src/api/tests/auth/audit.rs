@@ -139,6 +139,7 @@ impl AuditedNode {
             self.change(&format!("PUT {configs}/{key}"), json!({"value": "7000"}), &changed).await;
         assert_eq!((&event["link"], &event["changed_configs"]), (&json!("spare"), &json!([key])));
         self.change(&format!("DELETE {configs}/{key}"), Value::Null, &changed).await;
+        self.operate_on_spare_link().await;
         let both = json!({"data": entries(&[(key, "8000"), ("cluster.link.paused", "true")])});
         self.change(&format!("PUT {configs}:alter"), both, &["LINK_CONFIGS_CHANGED", "LINK_PAUSED"]).await;
         self.change(&format!("DELETE {LINKS}/spare"), Value::Null, &["LINK_DELETED"]).await;
@@ -146,6 +147,25 @@ impl AuditedNode {
         let (_, event) =
             self.change(&reset, json!({"consumer_group_id": "a\nb"}), &["GROUP_OFFSETS_RESET"]).await;
         assert_eq!(event["cause_message"], "consumer group 'a\\nb'");
+    }
+
+    async fn operate_on_spare_link(&mut self) {
+        let route = |verb| format!("POST {CLUSTERS}/west/links/spare/operation:{verb}");
+        let requested = ["LINK_OPERATION_REQUESTED"];
+        self.change(&route("promote"), json!({}), &requested).await;
+        self.change(&route("promote"), json!({"cancel": true}), &requested).await;
+        let (_, event) = self.change(&route("failover"), Value::Null, &requested).await;
+        assert_eq!(event["cause_message"], "failover");
+        let link = self.keyed.node.catalog().link_on("west", "spare").unwrap().id.clone();
+        let step = catalog::link_operation::OperationStep::End { unmirrored: None };
+        self.keyed
+            .node
+            .api
+            .consensus
+            .submit(Action::AdvanceOperation { link, number: 2, step })
+            .await
+            .unwrap();
+        self.change(&route("failback"), json!({}), &requested).await;
     }
 
     /// Needs the running mirrors `orders`, `started` and `paused`, and the reverse link.
