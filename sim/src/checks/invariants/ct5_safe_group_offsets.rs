@@ -28,6 +28,8 @@ struct ConsumerCommit {
     at_ms: i64,
     /// The commit has no metadata and no leader epoch, like a commit of the product at the same offset.
     is_plain: bool,
+    /// Kafka deletes the commit with its topic, as in a restore.
+    topic_id: Option<u128>,
 }
 
 #[derive(Default)]
@@ -72,12 +74,18 @@ impl SyncedOffsetsAreSafe {
             for (key, committed) in found.offsets.iter() {
                 let place = (group.to_owned(), key.clone());
                 let (topic, partition) = key;
+                let topic_id = logs.destination.topic(topic).map(|topic| topic.id.as_u128());
                 if !is_synced(committed) {
                     self.synced.remove(&place);
                     let is_plain = committed.metadata.is_empty() && committed.leader_epoch == NO_LEADER_EPOCH;
                     self.consumer_commits.insert(
                         place,
-                        ConsumerCommit { offset: committed.offset, at_ms: committed.committed_ms, is_plain },
+                        ConsumerCommit {
+                            offset: committed.offset,
+                            at_ms: committed.committed_ms,
+                            is_plain,
+                            topic_id,
+                        },
                     );
                     continue;
                 }
@@ -105,7 +113,10 @@ impl SyncedOffsetsAreSafe {
                         "{group} was synced to offset {offset} of {topic}[{partition}], which ends at {end}"
                     ));
                 }
-                let Some(own) = self.consumer_commits.remove(&place) else { continue };
+                let Some(own) = self.consumer_commits.remove(&place).filter(|own| own.topic_id == topic_id)
+                else {
+                    continue;
+                };
                 let highest = self.highest.get(&(group.to_owned(), *partition));
                 if own.is_plain && highest.is_some_and(|highest| own.offset <= *highest) {
                     continue;
