@@ -116,7 +116,7 @@ def call_every_operation():
     node = call("listNodes")["data"][0]["name"]
     call("createRelay", {"name": "site"})
     for method, operation in operations():
-        if method == "get" and operation["operationId"] != "listDivergentRecords":
+        if method == "get" and operation["operationId"] not in ("listDivergentRecords", "showLinkOperation"):
             call(operation["operationId"], node=node)
     call("deleteRelay", relay="site")
     call("showLink", query={"include_tasks": "true"})
@@ -150,6 +150,10 @@ def call_every_operation():
     assert call("truncateAndRestoreMirrors", payments, preview)["data"][0]["partition_level_truncation_data"]
     call("deleteMirror", query={"validate_only": "true"})
     call("deleteMirrorTopic", topic="payments")
+    call("promoteLink", {"reverse": True}, {"validate_only": "true"})
+    call("failOverLink")
+    wait_until("the link has failed over", lambda: call("showLinkOperation")["operation"]["state"] == "DONE")
+    call("failBackLink", {}, {"validate_only": "true"})
     call("deleteLink", query={"validate_only": "true", "force": "true"})
     spare = {"name": "spare", "cluster_id": "spare", "configs": entries({"bootstrap.servers": EAST})}
     call("createCluster", spare, {"validate_cluster": "false"})
