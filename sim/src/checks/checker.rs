@@ -129,7 +129,7 @@ impl MirrorLog<'_> {
         let is_below = stored.last_offset < self.source.highest_start().max(self.start_offset);
         let mut offsets = stored.base_offset..stored.next_offset();
         let mut is_compacted =
-            || self.source.was_compacted() && offsets.all(|offset| self.source.may_be_gap(offset));
+            || self.source.is_compacted() && offsets.all(|offset| self.source.may_be_gap(offset));
         stored.is_compressed() && !stored.has_expired_tombstones() && (is_below || is_compacted())
     }
 

@@ -42,6 +42,7 @@ pub struct PartitionHistory {
     gone: BTreeSet<i64>,
     /// The number of times that the log was compacted.
     compactions: u64,
+    has_had_compact_policy: bool,
     transactions: TransactionTracker,
     /// The lowest offset to which an unclean election truncated the log.
     lost_from: Option<i64>,
@@ -76,6 +77,7 @@ impl SourceHistory {
                 if partition.log.start() < partition_history.start {
                     undeleted.push((name.to_owned(), index));
                 }
+                partition_history.has_had_compact_policy |= topic.configs.is_compacted();
                 partition_history.start = partition.log.start();
                 partition_history.starts.insert(partition_history.start);
                 // If every record was deleted, the log ends at its start.
@@ -224,9 +226,9 @@ impl PartitionHistory {
         self.gaps.contains(&offset) || self.compacted.contains(&offset)
     }
 
-    /// Returns true if the log was compacted, even if that removed only aborted records.
-    pub fn was_compacted(&self) -> bool {
-        self.compactions > 0
+    /// Returns true if the topic is or was a compacted one. Its log can start with a hole before any compaction.
+    pub fn is_compacted(&self) -> bool {
+        self.has_had_compact_policy || self.compactions > 0
     }
 
     /// Returns the offsets of once visible records that compaction removed. A mirror may or may not have copied them.
