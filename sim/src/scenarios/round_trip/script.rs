@@ -1,5 +1,5 @@
 //! The steps of a round trip. The script repeats a request only until it is accepted, so the fleet must finish each
-//! operation by itself.
+//! operation without further requests.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
