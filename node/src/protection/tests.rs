@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::risks::{ObservedRisk, RiskChange};
 use catalog::stop::StoppedPartition;
@@ -328,4 +329,44 @@ fn thousands_of_topics_give_a_short_list_that_counts_them_all() {
     }
     let risks = case.check(Partial, "OK", Some(0)).risks;
     assert_eq!((risks.len(), risks.iter().map(|risk| risk.topic_count).sum::<u64>()), (7, 3_000));
+}
+
+#[test]
+fn the_total_of_a_link_stop_names_what_its_count_leaves_out() {
+    let mut case = Case::new(&["a"], &AUTO_CREATE);
+    case.link.destination_cluster_id = "west".into();
+    case.link.operations.has_ended_auto_create = true;
+    case.stop(StopKind::Promote);
+    let mut promoted = case.link.mirrors.remove("a").unwrap();
+    let check = |case: &Case, promoted: &Arc<MirrorTopic>, lacks: &str| {
+        let promoted = Some(promoted.clone());
+        let topic =
+            OperationTopic { source_topic: "a".into(), failback: None, state: TopicState::Done, promoted };
+        let operation = LinkOperation {
+            kind: OperationKind::Promotion { blocks_writes: false },
+            phase: Phase::Ended { at_ms: 2 },
+            started_at_ms: 1,
+            back: None,
+            topics: [("a".into(), topic)].into(),
+            unmirrored: Default::default(),
+            may_miss_topics: false,
+            had_ended_auto_create: false,
+        };
+        let facts = Facts { catalog: &case.catalog, link: &case.link, snapshot: &case.snapshot() };
+        let total = views::link_operation::progress(facts, &operation).total;
+        assert!(total.ends_with(&format!("'west' lacks {lacks}.")), "{total}");
+    };
+    // The catalog also lists the mirrors that the operation itself has reversed.
+    for (deleted, lacks) in
+        [("gone", "0 records, not counting what an operator chose to leave out"), ("a", "0 records")]
+    {
+        case.catalog.deleted_mirrors.insert(case.link.id.clone(), Arc::new([deleted.into()].into()));
+        check(&case, &promoted, lacks);
+    }
+    let upstream = Link { source_cluster_id: "north".into(), ..Case::new(&["chained"], &[]).link };
+    case.catalog.links.insert(catalog::LinkId("upstream".into()), Arc::new(upstream));
+    check(&case, &promoted, "an unknown number of records");
+    case.link.configs.remove(Link::AUTO_CREATE_KEY);
+    Arc::make_mut(&mut promoted).partitions[0].lost = Some(LostOffsets { count: 30, last: 40, at_ms: 1 });
+    check(&case, &promoted, "0 records; the source deleted 30 more before they were mirrored");
 }

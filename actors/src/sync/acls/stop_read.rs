@@ -85,3 +85,30 @@ async fn read_batch(client: Client, batch: Vec<TopicQuery>) -> Result<BrokerAcls
     let scope = Scope::of_topics(batch.iter().map(|query| query.topic.as_str()));
     read(&client, &scope, 0).await
 }
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    /// Returns the simulated time until the last stop has given up, if every attempt fails.
+    async fn fail_all(stops: usize) -> Duration {
+        let (locks, started) = (SyncLocks::new(), Instant::now());
+        let one = || async {
+            let mut attempts = Attempts::begin(&locks).await;
+            attempts.advance().await;
+            assert_eq!(attempts.deadline, Instant::now() + LIMIT, "a wait leaves the whole time for retries");
+            tokio::time::sleep_until(attempts.deadline).await;
+        };
+        join_all((0..stops).map(|_| one())).await;
+        started.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_few_stops_retry_in_turns_and_thousands_retry_together() {
+        assert_eq!(fail_all(4).await, LIMIT);
+        assert_eq!(fail_all(8).await, 2 * LIMIT);
+        assert_eq!(fail_all(2_000).await, 7 * LIMIT);
+    }
+}
