@@ -8,10 +8,11 @@ use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_conf
 use api_model::ErrorRow;
 use api_model::RiskSeverity::{Notice, Warning};
 use api_model::states::LinkState;
+use catalog::link_operation::LinkOperation;
 use catalog::risks::Names;
 use catalog::risks::RiskKind::*;
 use catalog::stop::StopKind;
-use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use settings::filters::Filters;
 use settings::idle_syncs::IdleSyncs;
 use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
@@ -144,6 +145,30 @@ fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
         *count = unnamed + first.len() as u64;
         found.push(finding);
     }
+    found.extend(skipped(catalog, link, lacks_mirror));
+    found.retain(|finding| finding.topics.count > 0);
+    if link.is_paused() {
+        let detail = "the paused link does not look for new topics";
+        found.push(Finding::new(Paused, detail).with_effect(Effect::HidesLoss));
+    }
+    found
+}
+
+/// Returns the selected topics that an operation has left without a copy, because auto-create had skipped them.
+pub(super) fn skipped_by(Facts { catalog, link, .. }: Facts<'_>, operation: &LinkOperation) -> Vec<Finding> {
+    if !AUTO_CREATE_ENABLE.is_enabled(&link.configs) {
+        return Vec::new();
+    }
+    let filters = topic_filters(&link.configs);
+    // A reversal removes the operation's mirrors from the link.
+    let mut mirrored: BTreeSet<&str> = operation.topics.values().map(|topic| &*topic.source_topic).collect();
+    mirrored.extend(link.mirrors.values().map(|mirror| &*mirror.source_topic));
+    skipped(catalog, link, |topic| !mirrored.contains(topic) && filters.includes(topic))
+}
+
+/// Returns the topics that lack a mirror and that auto-create skips on purpose.
+fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) -> Vec<Finding> {
+    let mut found = Vec::new();
     let deleted = catalog.deleted_mirrors.get(&link.id).into_iter().flat_map(|topics| topics.iter());
     let by_choice =
         Finding::new(TopicNotMirrored, "the mirror was deleted or reversed, and is not created again");
@@ -166,10 +191,6 @@ fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
         ..Finding::new(TopicNotMirrored, detail).with_severity(Warning)
     });
     found.retain(|finding| finding.topics.count > 0);
-    if link.is_paused() {
-        let detail = "the paused link does not look for new topics";
-        found.push(Finding::new(Paused, detail).with_effect(Effect::HidesLoss));
-    }
     found
 }
 

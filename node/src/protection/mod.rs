@@ -16,6 +16,7 @@ mod mirror;
 mod tests;
 
 pub use api_model::{Loss, Protection, ProtectionLevel, RiskSeverity};
+use catalog::link_operation::LinkOperation;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
@@ -68,10 +69,16 @@ pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
 }
 
 /// Assesses what the stop of a whole link has left. `is_partial` is true if more than these mirrors may be affected.
-pub fn of_link_stop(link: &Link, stopped: &[&MirrorTopic], is_partial: bool) -> Assessment {
-    let mut loss = if is_partial { Loss::NONE.at_least() } else { Loss::NONE };
-    let active = link.risks.get_key_value(&RiskKind::ActiveAtSource);
-    let mut findings = Vec::from_iter(active.map(|(kind, risk)| Finding::recorded(*kind, risk)));
+pub fn of_link_stop(
+    facts: Facts<'_>,
+    operation: &LinkOperation,
+    stopped: &[&MirrorTopic],
+    is_partial: bool,
+) -> Assessment {
+    let mut findings = link::skipped_by(facts, operation);
+    let mut loss = if is_partial || hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
+    let active = facts.link.risks.get_key_value(&RiskKind::ActiveAtSource);
+    findings.extend(active.map(|(kind, risk)| Finding::recorded(*kind, risk)));
     for mirror in stopped {
         let Some(assessed) = of_stopped(mirror) else { continue };
         loss = loss.plus(assessed.loss);
@@ -215,6 +222,18 @@ impl Assessment {
         }
     }
 
+    /// Returns the number of missing records, followed by what that number does not count.
+    pub fn describe_loss(&self) -> String {
+        let mut text = self.loss.amount("record");
+        if self.findings.iter().any(|finding| finding.effect == Effect::LeavesOut) {
+            text.push_str(", not counting what an operator chose to leave out");
+        }
+        if let expired @ 1.. = self.loss.offsets_expired {
+            text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
+        }
+        text
+    }
+
     fn summary(&self, link: &Link) -> String {
         let stopped = |verb| format!("mirroring has ended with a {verb} to '{}'", link.destination);
         let start = match self.subject {
@@ -226,13 +245,7 @@ impl Assessment {
             Subject::AllStopped(StopKind::Promote) => return stopped("promotion"),
             Subject::NoMirrors => return "there is no mirror to fail over".to_owned(),
         };
-        let mut text = format!("{start} {}", self.loss.amount("record"));
-        if self.findings.iter().any(|finding| finding.effect == Effect::LeavesOut) {
-            text.push_str(", not counting what an operator chose to leave out");
-        }
-        if let expired @ 1.. = self.loss.offsets_expired {
-            text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
-        }
+        let mut text = format!("{start} {}", self.describe_loss());
         text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));
         text
     }

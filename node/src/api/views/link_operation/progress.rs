@@ -48,13 +48,13 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     let is_stop_result =
         matches!(operation.phase, Phase::Ended { .. }) && operation.kind != OperationKind::Failback;
     let is_partial = operation.may_miss_topics || (stopped.len() as u64) < topics_total;
-    let assessed = is_stop_result.then(|| protection::of_link_stop(link, &stopped, is_partial));
+    let assessed = is_stop_result.then(|| protection::of_link_stop(facts, operation, &stopped, is_partial));
     let mut total =
         format!("The {} {} with {}.", operation.kind.name(), state_phrase(&summary.state), topics.total());
     total.extend(
         assessed
             .iter()
-            .map(|assessed| format!(" '{}' lacks {}.", link.destination, assessed.loss.amount("record"))),
+            .map(|assessed| format!(" '{}' lacks {}.", link.destination, assessed.describe_loss())),
     );
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
