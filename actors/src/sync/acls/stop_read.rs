@@ -6,7 +6,7 @@ use kafka::api::acls::DescribedAcls;
 use kafka::{Client, Error};
 use runtime::batch::Batched;
 use tokio::sync::SemaphorePermit;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::read::{BrokerAcls, read};
 use super::record;
@@ -16,9 +16,12 @@ use crate::sync::locks::SyncLocks;
 
 /// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
 const LIMIT: Duration = Duration::from_secs(10);
+/// The longest wait for a turn to retry alone. After it, a stop shares the reads of its retries with other stops.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 struct TopicQuery {
     side: Side,
+    broker: usize,
     topic: String,
 }
 
@@ -28,7 +31,7 @@ impl Batched for TopicQuery {
     const WAIT_MAX: Duration = Duration::from_millis(500);
 
     fn queue(&self) -> i64 {
-        self.side as i64
+        2 * self.broker as i64 + self.side as i64
     }
 }
 
@@ -36,6 +39,7 @@ impl Batched for TopicQuery {
 pub(super) struct Attempts<'a> {
     locks: &'a SyncLocks,
     broker: usize,
+    shares_reads: bool,
     /// A wait for other stops moves the deadline, so that no stop gives up only because there are many.
     pub deadline: Instant,
     permit: Option<SemaphorePermit<'a>>,
@@ -44,7 +48,7 @@ pub(super) struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     pub async fn begin(locks: &'a SyncLocks) -> Self {
         let permit = locks.timed_steps.acquire().await.ok();
-        Self { locks, broker: 0, deadline: Instant::now() + LIMIT, permit }
+        Self { locks, broker: 0, shares_reads: true, deadline: Instant::now() + LIMIT, permit }
     }
 
     pub async fn advance(&mut self) {
@@ -52,7 +56,12 @@ impl<'a> Attempts<'a> {
         if self.broker == 1 {
             drop(self.permit.take());
             let started = Instant::now();
-            self.permit = self.locks.acl_retries.acquire().await.ok();
+            let turn = timeout(TURN_WAIT_MAX, self.locks.acl_retries.acquire()).await;
+            self.shares_reads = turn.is_err();
+            self.permit = match turn {
+                Ok(permit) => permit.ok(),
+                Err(_) => self.locks.timed_steps.acquire().await.ok(),
+            };
             self.deadline += started.elapsed();
         }
     }
@@ -63,9 +72,10 @@ impl<'a> Attempts<'a> {
         (side, client): (Side, &Client),
         topic: Option<&str>,
     ) -> Result<BrokerAcls, Error> {
-        if let Some(topic) = topic.filter(|_| self.broker == 0) {
-            let (query, client) = (TopicQuery { side, topic: topic.to_owned() }, client.clone());
-            let reply = self.locks.batcher.join(query, move |batch| read_batch(client, batch)).await;
+        if let Some(topic) = topic.filter(|_| self.shares_reads) {
+            let broker = self.broker;
+            let (query, client) = (TopicQuery { side, broker, topic: topic.to_owned() }, client.clone());
+            let reply = self.locks.batcher.join(query, move |batch| read_batch(client, broker, batch)).await;
             match reply.as_ref().map(|(result, _)| &**result) {
                 Some(Ok(BrokerAcls { described, connection, brokers })) => {
                     let described =
@@ -81,9 +91,9 @@ impl<'a> Attempts<'a> {
     }
 }
 
-async fn read_batch(client: Client, batch: Vec<TopicQuery>) -> Result<BrokerAcls, Error> {
+async fn read_batch(client: Client, broker: usize, batch: Vec<TopicQuery>) -> Result<BrokerAcls, Error> {
     let scope = Scope::of_topics(batch.iter().map(|query| query.topic.as_str()));
-    read(&client, &scope, 0).await
+    read(&client, &scope, broker).await
 }
 
 #[cfg(test)]
