@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use catalog::MirrorTopic;
 use catalog::stop::StopKind;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::link_clusters::LinkClusters;
@@ -23,6 +25,8 @@ pub struct SourceReads {
     timeouts: watch::Sender<()>,
     /// The start of the probe that is in flight.
     probed_at: watch::Sender<Option<Instant>>,
+    /// Owns the task of the probe, so that it ends with the link.
+    probe: Mutex<JoinSet<()>>,
 }
 
 impl Default for SourceReads {
@@ -31,6 +35,7 @@ impl Default for SourceReads {
             permits: Semaphore::new(SOURCE_READS_MAX),
             timeouts: watch::Sender::default(),
             probed_at: watch::Sender::default(),
+            probe: Mutex::default(),
         }
     }
 }
@@ -48,27 +53,35 @@ impl SourceReads {
         };
         timeout(limit, read).await.inspect_err(|_| self.timeouts.send_replace(())).ok().flatten()
     }
+
+    /// Runs `probe` in the background, unless another one is in flight.
+    fn start_probe(&self, probe: impl Future<Output = ()> + Send + 'static) {
+        if self.probed_at.send_if_modified(|at| at.is_none() && at.replace(Instant::now()).is_none()) {
+            let (mut task, probed_at) = (self.probe.lock(), self.probed_at.clone());
+            *task = JoinSet::new();
+            task.spawn(async move {
+                probe.await;
+                probed_at.send_replace(None);
+            });
+        }
+    }
 }
 
 impl LinkClusters {
     /// Asks the source for its brokers in the background, unless such a request is in flight.
     pub(crate) fn probe_source(&self) {
-        let probed_at = &self.source_reads.probed_at;
-        if probed_at.send_if_modified(|at| at.is_none() && at.replace(Instant::now()).is_none()) {
-            let (source, probed_at) = (self.source().clone(), probed_at.clone());
-            tokio::spawn(async move {
-                // A timeout does not end the silence. A refused connection does, because reads then fail at once.
-                let started = Instant::now();
-                while started.elapsed() < QUEUE_TIME_MAX {
-                    let sent_at = Instant::now();
-                    if source.metadata(Some(&[])).await.is_ok() || sent_at.elapsed() < PROBE_PAUSE {
-                        break;
-                    }
-                    sleep(PROBE_PAUSE).await;
+        let source = self.source().clone();
+        self.source_reads.start_probe(async move {
+            // A timeout does not end the silence. A refused connection does, because reads then fail at once.
+            let started = Instant::now();
+            while started.elapsed() < QUEUE_TIME_MAX {
+                let sent_at = Instant::now();
+                if source.metadata(Some(&[])).await.is_ok() || sent_at.elapsed() < PROBE_PAUSE {
+                    break;
                 }
-                probed_at.send_replace(None);
-            });
-        }
+                sleep(PROBE_PAUSE).await;
+            }
+        });
     }
 
     /// Runs `read` in the queue. A failover gives up once the whole source has been silent for `limit`, so all reads of all
@@ -128,5 +141,15 @@ mod tests {
         assert_eq!(read_all(std::future::pending).await, (0, 2 * LIMIT));
         let (succeeded, time) = read_all(|| sleep(LIMIT / 2)).await;
         assert!(succeeded == 5_000 && time <= QUEUE_TIME_MAX + LIMIT, "{succeeded} in {time:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_probe_ends_with_its_link() {
+        let (reads, (sender, mut receiver)) = (SourceReads::default(), watch::channel(()));
+        reads.start_probe(async move { sender.closed().await });
+        reads.start_probe(async {});
+        assert!(timeout(LIMIT, receiver.changed()).await.is_err(), "the first probe still runs");
+        drop(reads);
+        assert!(timeout(LIMIT, receiver.changed()).await.is_ok(), "the probe has dropped its sender");
     }
 }
