@@ -49,6 +49,27 @@ impl DivergentPartition {
     pub fn offsets(&self) -> i64 {
         self.ranges().iter().map(|range| (range.end - range.start).max(0)).sum()
     }
+
+    /// Returns the partition's entry in `FailBackLink::counted_offsets`.
+    pub fn bounds(&self) -> [i64; 4] {
+        [self.log_start_offset, self.mirrored_start_offset, self.mirrored_end_offset, self.log_end_offset]
+    }
+
+    /// Narrows the partition to the offsets that both clusters had at an earlier count. Its ranges are then those that
+    /// the count lacks. Returns `None` if the source's log has another end, or uncounted offsets before its former start.
+    pub(crate) fn beyond(&self, counted: [i64; 4]) -> Option<Self> {
+        let [log_start_offset, mirrored_start_offset, mirrored_end_offset, log_end_offset] = counted;
+        let [head, tail] =
+            Self { log_start_offset, mirrored_start_offset, mirrored_end_offset, log_end_offset, ..*self }
+                .ranges();
+        let within = |start: i64, end: i64| Self {
+            log_start_offset: self.log_start_offset.max(start),
+            log_end_offset: self.log_end_offset.min(end),
+            ..*self
+        };
+        let is_same_log = self.log_end_offset == log_end_offset && within(0, head.start).offsets() == 0;
+        is_same_log.then(|| within(head.end, tail.start))
+    }
 }
 
 /// The part of a partition that a restore deletes for good, with the names of Confluent's API.

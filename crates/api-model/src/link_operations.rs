@@ -64,8 +64,10 @@ pub struct FailBackLink {
     /// Allows the deletion of all records that only the former source holds.
     pub discard: bool,
     /// Allows the deletion of the records that a dry run has counted. It maps each mirror topic in `deletions` to the
-    /// `log_end_offset` of its partitions. The request is refused if a log end has changed.
-    pub source_log_ends: BTreeMap<String, Vec<i64>>,
+    /// `[log_start_offset, mirrored_start_offset, mirrored_end_offset, log_end_offset]` of each partition. The request
+    /// is refused if a log end has changed, or if only the former source now holds an offset that was not counted.
+    #[schema(value_type = BTreeMap<String, Vec<Vec<i64>>>)]
+    pub counted_offsets: BTreeMap<String, Vec<[i64; 4]>>,
 }
 
 /// The plan, progress or result of an operation on a whole link.
@@ -128,4 +130,18 @@ pub struct TopicDeletion {
     pub source_topic_name: String,
     pub offsets: i64,
     pub partitions: Vec<DivergentPartition>,
+}
+
+impl TopicDeletion {
+    /// Returns the part of the deletion that the destination has lost since an earlier count, usually through retention.
+    /// Returns `None` if the source topic has changed in another way than by its own retention.
+    pub fn beyond(&self, counted: &[[i64; 4]]) -> Option<Self> {
+        if counted.len() != self.partitions.len() {
+            return None;
+        }
+        let each = self.partitions.iter().zip(counted).map(|(now, counted)| now.beyond(*counted));
+        let partitions = each.collect::<Option<Vec<_>>>()?;
+        let offsets = partitions.iter().map(DivergentPartition::offsets).sum();
+        Some(Self { offsets, partitions, ..self.clone() })
+    }
 }

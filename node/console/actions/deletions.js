@@ -113,6 +113,9 @@ export function deletionConsent(at, cluster, deletions, backLink) {
     discards: () => state.isTicked && !state.isDownloaded,
     /** The node refuses the deletion if a log no longer ends here. */
     logEnds: Object.fromEntries(deletions.map(topic => [topic.mirror_topic_name, topic.partitions.map(row => row.log_end_offset)])),
+    /** The node refuses the failback of a link if it would delete other offsets than these. */
+    countedOffsets: Object.fromEntries(deletions.map(topic => [topic.mirror_topic_name,
+      topic.partitions.map(row => [row.log_start_offset, row.mirrored_start_offset, row.mirrored_end_offset, row.log_end_offset])])),
     view: () => total > 0 && notice('bad',
       h('strong', `This deletes up to ${count(total, 'record')} that only ${cluster} has.`),
       nameList(deletions.map(topic => `${topic.source_topic_name ?? topic.mirror_topic_name} (${number(offsetCount(topic))})`)),

@@ -157,7 +157,7 @@ export function failBackLink(link) {
         confirm: at.name,
         button: 'Fail back',
         /** @param {Preview} preview */
-        run: ({ consent }) => requests(link, 'failback', { back_link, source_log_ends: consent.logEnds }).run(),
+        run: ({ consent }) => requests(link, 'failback', { back_link, counted_offsets: consent.countedOffsets }).run(),
       };
     },
   });

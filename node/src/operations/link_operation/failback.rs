@@ -62,10 +62,8 @@ pub async fn fail_back(
 
 /// Checks that the request allows every deletion of records that only the former source holds.
 fn check_consent(deletions: &[TopicDeletion], body: &FailBackLink, source: &str) -> ApiResult<()> {
-    let is_allowed = |deletion: &TopicDeletion| match body.source_log_ends.get(&deletion.mirror_topic_name) {
-        Some(counted) => {
-            counted.iter().eq(deletion.partitions.iter().map(|partition| &partition.log_end_offset))
-        }
+    let is_allowed = |deletion: &TopicDeletion| match body.counted_offsets.get(&deletion.mirror_topic_name) {
+        Some(counted) => deletion.beyond(counted).is_some_and(|rest| rest.offsets == 0),
         None => body.discard,
     };
     let refused: Vec<_> = deletions.iter().filter(|deletion| !is_allowed(deletion)).collect();
@@ -74,10 +72,11 @@ fn check_consent(deletions: &[TopicDeletion], body: &FailBackLink, source: &str)
     }
     let offsets: i64 = refused.iter().map(|deletion| deletion.offsets).sum();
     let topics = text::named("topic", refused.iter().map(|deletion| &deletion.source_topic_name), NAMED_MAX);
-    let fix = match body.source_log_ends.is_empty() {
-        true => "save them with --export DIR (source_log_ends), or give them up with --discard (discard)",
+    let fix = match body.counted_offsets.is_empty() {
+        true => "save them with --export DIR (counted_offsets), or give them up with --discard (discard)",
         false => {
-            "they have changed since they were counted, so stop the producers there and repeat the failback"
+            "they have changed since they were counted, through a write there or through retention at the \
+             destination, so stop any producers there and repeat the failback"
         }
     };
     Err(ApiError::conflict(format!(
@@ -240,8 +239,8 @@ mod tests {
             partitions: vec![partition],
         }];
         let check = |discard, end: Option<i64>| {
-            let source_log_ends = end.map(|end| ("t".to_owned(), vec![end])).into_iter().collect();
-            check_consent(&deletions, &FailBackLink { back_link: None, discard, source_log_ends }, "east")
+            let counted_offsets = end.map(|end| ("t".to_owned(), vec![[0, 0, 7, end]])).into_iter().collect();
+            check_consent(&deletions, &FailBackLink { back_link: None, discard, counted_offsets }, "east")
         };
         assert!(
             check(false, None)
@@ -251,5 +250,36 @@ mod tests {
         );
         assert!(check(true, None).is_ok() && check(false, Some(9)).is_ok());
         assert!(check(false, Some(8)).is_err() && check(true, Some(8)).is_err());
+    }
+
+    #[test]
+    fn consent_covers_only_the_counted_offsets() {
+        let counted_offsets = BTreeMap::from([("t".to_owned(), vec![[10, 20, 70, 90]])]);
+        let body = FailBackLink { counted_offsets, ..FailBackLink::default() };
+        for (log_start_offset, mirrored_start_offset, mirrored_end_offset, is_allowed) in [
+            (10, 20, 70, true),
+            (15, 20, 70, true),
+            (40, 40, 70, true),
+            (70, 80, 70, true),
+            (10, 21, 70, false),
+            (30, 35, 70, false),
+            (10, 20, 69, false),
+            (9, 20, 70, false),
+        ] {
+            let now = DivergentPartition {
+                partition: 0,
+                log_start_offset,
+                mirrored_start_offset,
+                mirrored_end_offset,
+                log_end_offset: 90,
+            };
+            let deletion = TopicDeletion {
+                mirror_topic_name: "t".into(),
+                source_topic_name: "t".into(),
+                offsets: now.offsets(),
+                partitions: vec![now],
+            };
+            assert_eq!(check_consent(&[deletion], &body, "east").is_ok(), is_allowed, "{now:?}");
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! `lockstep link failover`, `promote` and `failback`. Each command shows the node's plan, asks for confirmation and
 //! starts the operation, which then runs in the fleet. `report` formats it, and `wait` follows it.
 
+mod export;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -100,7 +101,7 @@ impl Failback {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         let Self { flags, back_link, export, discard } = self;
         let mut invocation = Invocation::new(flags, remote, client)?;
-        let mut body = FailBackLink { back_link, discard, ..FailBackLink::default() };
+        let body = FailBackLink { back_link, discard, ..FailBackLink::default() };
         let planned = LinkOperation::Failback(body.clone());
         let mut plan = client.plan_operation(&invocation.link, &planned)?;
         let export = export.filter(|_| !plan.deletions.is_empty());
@@ -123,18 +124,27 @@ impl Failback {
             )));
         }
         invocation.confirm(&planned, &plan)?;
-        if let Some(directory) = export {
-            let export =
-                RecordExport { client, link: &invocation.link, back_link: body.back_link.as_deref() };
-            let records = export.write_directory(&plan.deletions, &directory)?;
-            print_message(&format!("Exported {} to {}.", counted(records, "record"), directory.display()));
-            // The node refuses to delete a topic that has grown beyond its export.
-            for topic in plan.body.deletions {
-                let ends = topic.partitions.iter().map(|partition| partition.log_end_offset).collect();
-                body.source_log_ends.insert(topic.mirror_topic_name, ends);
-            }
-        }
-        invocation.start(&LinkOperation::Failback(body))
+        let Some(directory) = export else { return invocation.start(&planned) };
+        let link = &invocation.link;
+        let export = RecordExport { client, link, back_link: body.back_link.as_deref() };
+        let row = export::save_and_start(
+            plan.body.deletions,
+            |topics| {
+                let records = export.write_directory(topics, &directory)?;
+                print_message(&format!(
+                    "Exported {} to {}.",
+                    counted(records, "record"),
+                    directory.display()
+                ));
+                Ok(())
+            },
+            |counted_offsets| {
+                let body = FailBackLink { counted_offsets, ..body.clone() };
+                client.start_operation(link, &LinkOperation::Failback(body))
+            },
+            || Ok(client.plan_operation(link, &planned)?.body.deletions),
+        )?;
+        invocation.follow(row)
     }
 }
 
@@ -182,8 +192,12 @@ impl<'a> Invocation<'a> {
         output::confirm(&report::prompt(operation, &self.link.name, plan), self.flags.yes)
     }
 
-    fn start(mut self, operation: &LinkOperation) -> Result<(), Failure> {
-        let mut row = self.client.start_operation(&self.link, operation)?;
+    fn start(self, operation: &LinkOperation) -> Result<(), Failure> {
+        let row = self.client.start_operation(&self.link, operation)?;
+        self.follow(row)
+    }
+
+    fn follow(mut self, mut row: Received<LinkOperationRow>) -> Result<(), Failure> {
         if let Some(limit) = self.flags.wait {
             print(&self.report.warnings(&row));
             row = wait::follow(row, limit, || self.client.operation(&self.link))?;
