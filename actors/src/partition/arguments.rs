@@ -7,6 +7,7 @@ use catalog::MirrorKey;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::partition::context::ResumeContext;
+use crate::partition::trim_age::TrimAge;
 use crate::pipeline::Pipeline;
 use crate::status::metrics::MirrorMetrics;
 use crate::status::registry::PartitionStats;
@@ -29,6 +30,7 @@ pub struct PartitionArguments {
     pub pipeline: Arc<Pipeline>,
     pub locks: Arc<SyncLocks>,
     pub stats: Arc<PartitionStats>,
+    pub trim_age: Arc<TrimAge>,
     pub metrics: MirrorMetrics,
     pub catalog: Arc<dyn CatalogPort>,
 }

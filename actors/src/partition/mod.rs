@@ -26,6 +26,7 @@ pub(crate) mod resume;
 mod resume_error;
 mod resume_point;
 mod tasks;
+mod trim_age;
 
 pub use actor::PartitionMirror;
 pub use arguments::PartitionArguments;

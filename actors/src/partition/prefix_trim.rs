@@ -17,6 +17,7 @@ use crate::partition::mirror_configs;
 use crate::partition::prefix::{Feed, trim_offset};
 use crate::partition::readers::risks::ReaderRisks;
 use crate::partition::resume_point::ResumePoint;
+use crate::partition::trim_age::{Trim, TrimAge};
 use crate::pipeline::fetcher::{FetchOwner, FetchStopReason};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
@@ -37,9 +38,13 @@ async fn trim_until_settled(
     prefix: Prefix,
     catalog: Arc<dyn CatalogPort>,
     key: MirrorKey,
+    age: Arc<TrimAge>,
 ) {
     let TopicPartition { topic, partition } = &mirror;
-    let mut trimmed_since = None;
+    // Without leader epochs, a crash between two runs would go unnoticed.
+    if leader_epoch < 0 {
+        age.reset();
+    }
     loop {
         tokio::time::sleep(TRIM_CHECK_INTERVAL).await;
         let Ok(connection) = clusters.destination().control(leader).await else { continue };
@@ -47,7 +52,7 @@ async fn trim_until_settled(
             continue;
         };
         if let Some(log_start) = trim_offset(Feed::Source, ends, Some(prefix)) {
-            trimmed_since = None;
+            age.reset();
             tracing::info!(%topic, partition, log_start, "trimming the fillers below the mirror's log start");
             if let Err(error) = offsets::delete_records(&connection, topic, *partition, log_start).await {
                 tracing::warn!(%topic, partition, %error, "cannot trim the fillers, retrying");
@@ -55,8 +60,8 @@ async fn trim_until_settled(
             continue;
         }
         if ends.start_offset >= prefix.log_start {
-            let since = *trimmed_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess
+            let held_for = age.observe(Trim { log_start: prefix.log_start, leader_epoch }, Instant::now());
+            if held_for >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess
                 && (ReaderRisks { catalog: &*catalog, mirror: &key }).trimmed().await.is_ok()
             {
                 let settle = Action::SettlePrefix {
@@ -126,8 +131,8 @@ pub fn maintain_trim(
     let prefix = resume_point.prefix.filter(|p| !p.settled)?;
     let PartitionArguments { clusters, context, mirror, catalog, .. } = arguments;
     let leader = (resume_point.destination_leader, resume_point.destination_leader_epoch);
-    let (clusters, catalog) = (clusters.clone(), catalog.clone());
-    Some(trim_until_settled(clusters, context.mirror.clone(), leader, prefix, catalog, mirror.clone()))
+    let (clusters, catalog, age) = (clusters.clone(), catalog.clone(), arguments.trim_age.clone());
+    Some(trim_until_settled(clusters, context.mirror.clone(), leader, prefix, catalog, mirror.clone(), age))
 }
 
 /// Returns a task that keeps the mirror free of source records and ends the run once they may be appended.

@@ -78,6 +78,7 @@ impl LinkSupervisorState {
         let unclean = self.in_doubt.take(&start);
         let arguments = Box::new(PartitionArguments {
             stats: stats.clone(),
+            trim_age: Arc::default(),
             mirror: mirror_key,
             partition: *partition,
             assignment_epoch,
