@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
 
 /// The maximum number of groups that a node reports in one state. A comparison of offsets lists no more rows.
 const GROUPS_MAX: usize = 1_000;
@@ -19,6 +20,13 @@ pub struct GroupStates {
     pub behind: BTreeSet<String>,
     /// The groups with a recently synced position that the source no longer has.
     pub obsolete: BTreeSet<String>,
+    /// The time at which the source had the synced offsets of a link that orders them.
+    #[serde(skip)]
+    pub synced_at: Option<Instant>,
+    /// The time since `synced_at`, at the moment of the status request.
+    pub age_ms: Option<i64>,
+    /// True if a node has not released any offsets yet.
+    pub is_age_unknown: bool,
 }
 
 impl GroupStates {
@@ -31,6 +39,12 @@ impl GroupStates {
         self.has_more_ahead |= other.has_more_ahead;
         self.behind.extend(other.behind);
         self.obsolete.extend(other.obsolete);
+        self.age_ms = self.age_ms.max(other.age_ms);
+        self.is_age_unknown |= other.is_age_unknown;
+    }
+
+    pub(crate) fn with_current_age(self) -> Self {
+        Self { age_ms: self.synced_at.map(|at| at.elapsed().as_millis() as i64), ..self }
     }
 
     pub(crate) fn bounded(self) -> Self {
@@ -40,6 +54,7 @@ impl GroupStates {
             ahead: first(self.ahead),
             behind: first(self.behind),
             obsolete: first(self.obsolete),
+            ..self
         }
     }
 }

@@ -330,7 +330,7 @@ impl StatusRegistry {
 
     /// Returns what the last round of the link's offset sync found on this node.
     pub fn group_states(&self, link: &LinkId) -> GroupStates {
-        self.inner.lock().group_states.get(link).cloned().unwrap_or_default()
+        self.inner.lock().group_states.get(link).cloned().unwrap_or_default().with_current_age()
     }
 
     pub(crate) fn set_group_states(&self, link: &LinkId, states: GroupStates) {

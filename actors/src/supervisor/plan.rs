@@ -197,6 +197,7 @@ mod tests {
             replaced_configs: Default::default(),
             risks: Default::default(),
             facts: Default::default(),
+            ordering: Default::default(),
             writers: Default::default(),
         };
         Link {

@@ -39,6 +39,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         replaced_configs: Default::default(),
         risks: Default::default(),
         facts: Default::default(),
+        ordering: Default::default(),
         writers: Default::default(),
     };
     Link {

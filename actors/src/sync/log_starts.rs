@@ -332,6 +332,7 @@ fn lowest_committed_offsets<'a>(
 pub(super) enum ListedOffset {
     Start,
     HighWatermark,
+    End,
 }
 
 /// Lists an offset of each partition with one request per partition leader. Returns the offsets and the
@@ -356,6 +357,7 @@ pub(super) async fn list_offsets(
             let connection = client.control(leader).await?;
             match kind {
                 ListedOffset::Start => offsets::start_offsets(&connection, &of).await,
+                ListedOffset::End => offsets::end_offsets(&connection, &of).await,
                 ListedOffset::HighWatermark => offsets::high_watermarks(&connection, &of).await,
             }
         }
@@ -396,6 +398,7 @@ mod tests {
             replaced_configs: Default::default(),
             risks: Default::default(),
             facts: Default::default(),
+            ordering: Default::default(),
             writers: Default::default(),
         }
     }

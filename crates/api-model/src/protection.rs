@@ -12,6 +12,10 @@ pub struct Protection {
     /// The loss as a sentence.
     pub summary: String,
     pub loss: Loss,
+    /// The time since the source had the synced group offsets. A failover repeats the work of that time. Only a running
+    /// link with `failover.consistency=ordered` has it, and only while it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offsets_age_ms: Option<i64>,
     /// The most severe risk comes first.
     pub risks: Vec<Risk>,
 }

@@ -65,6 +65,8 @@ pub enum Feature {
     LinkOperations,
     /// Every node can sync offsets back, and knows the policy that keeps the destination's offsets.
     OffsetSyncOptions,
+    /// Every node knows `failover.consistency`. An older node would commit offsets at once.
+    OrderedOffsets,
     /// Stored plain text is replaced. The change restarts links, so it waits for the end of an upgrade.
     PlainSecretsReplaced,
     /// Every node knows `gap.fill.prefix`.
@@ -107,6 +109,7 @@ impl Feature {
             | Self::AclOwnershipKept
             | Self::LinkOperations
             | Self::OffsetSyncOptions
+            | Self::OrderedOffsets
             | Self::PlainSecretsReplaced
             | Self::PrefixFillKey
             | Self::ReplicationFactorKey

@@ -17,6 +17,7 @@
 //! - [`risks`]: what tasks have observed that weakens a link's protection.
 //! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
+//! - [`ordering`]: the mirrors for which group offsets wait.
 //! - [`link_operation`] and [`write_blocks`]: operations on a whole link, and the ACLs of a cut-over.
 //! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
@@ -46,6 +47,7 @@ pub mod fleet;
 mod invariants;
 pub mod link_operation;
 pub mod model;
+pub mod ordering;
 pub mod placement;
 pub mod positions;
 pub mod relays;

@@ -82,6 +82,10 @@ pub enum RiskKind {
     StopProblem,
     /// Producers or groups still use the source topics of stopped mirrors.
     ActiveAtSource,
+    /// The link orders its offsets, but a mirror may lack results of the work that they cover.
+    OffsetsNotOrdered,
+    /// The synced group offsets are old, so a failover would repeat much work.
+    OffsetsOld,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

@@ -119,7 +119,7 @@ declare_keys! {
 
     OFFSET_SYNC_KEYS: "Consumer offset sync" {
         /// Copies the committed offsets of the groups that match `consumer.offset.group.filters`.
-        OFFSET_SYNC_ENABLE = Key::boolean("consumer.offset.sync.enable", false).live();
+        OFFSET_SYNC_ENABLE = Key::boolean(Link::OFFSET_SYNC_KEY, false).live();
         /// The consumer groups to sync, by their id at the source. Without filters, no group is selected.
         OFFSET_GROUP_FILTERS = Key::new("consumer.offset.group.filters", ValueType::GroupFilters).live();
         /// The interval between two rounds of the offset sync.
@@ -132,6 +132,10 @@ declare_keys! {
         /// Also copies the offsets that the synced groups commit on a mirror to its source topic. It needs READ on
         /// the groups at the source, and a source without a relay.
         OFFSET_SYNC_BACK_ENABLE = Key::boolean("consumer.offset.sync.back.enable", false).live();
+        /// With `partition`, each partition and each group's offsets stop at their own moment in a failover. With
+        /// `ordered`, offsets wait until all mirrors of the link have the records that were written before them, so
+        /// that a group repeats work instead of skipping it. The offset sync then runs at least every 5 s.
+        FAILOVER_CONSISTENCY = Key::one_of(Link::CONSISTENCY_KEY, &["partition", Link::ORDERED]).live();
         /// Adds `cluster.link.prefix` to group ids at the destination. It requires that key.
         GROUP_PREFIX_ENABLE = Key::boolean(Link::GROUP_PREFIX_KEY, false).immutable();
     }

@@ -7,8 +7,8 @@ use catalog::Feature;
 use settings::acl_filters::AclFilters;
 use settings::filters::Filters;
 use settings::link_keys::{
-    ACL_FILTERS, AUTO_CREATE_FILTERS, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
-    OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
+    ACL_FILTERS, AUTO_CREATE_FILTERS, FAILOVER_CONSISTENCY, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS,
+    OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
 };
 
 use crate::api::error::{ApiError, ApiResult};
@@ -21,6 +21,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
     let has_exact_name = acl_filters.is_some_and(|filters| filters.has_exact_name());
     for (name, from, feature, is_used) in [
         key(REPLICATION_FACTOR.name, Feature::ReplicationFactorKey.level()),
+        key(FAILOVER_CONSISTENCY.name, Feature::OrderedOffsets.level()),
         key(GAP_FILL_PREFIX.name, Feature::PrefixFillKey.level()),
         key(OFFSET_SYNC_BACK_ENABLE.name, Feature::OffsetSyncOptions.level()),
         (OFFSET_SYNC_POLICY.name, Feature::OffsetSyncOptions.level(), "this setting", keeps_destination),
@@ -91,9 +92,11 @@ mod tests {
 
     #[test]
     fn syncing_back_and_keeping_the_destination_need_an_upgraded_fleet() {
-        for (key, value) in
-            [(OFFSET_SYNC_BACK_ENABLE.name, "true"), (OFFSET_SYNC_POLICY.name, KEEP_DESTINATION)]
-        {
+        for (key, value) in [
+            (OFFSET_SYNC_BACK_ENABLE.name, "true"),
+            (FAILOVER_CONSISTENCY.name, "ordered"),
+            (OFFSET_SYNC_POLICY.name, KEEP_DESTINATION),
+        ] {
             let configs = BTreeMap::from([(key.to_owned(), value.to_owned())]);
             assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
         }

@@ -25,7 +25,7 @@ static SYNCS: [LinkSync; 3] = [
         subject: "consumer offsets",
         enable: &OFFSET_SYNC_ENABLE,
         filters: Some(&OFFSET_GROUP_FILTERS),
-        settings: &[&OFFSET_SYNC_MS, &OFFSET_SYNC_POLICY],
+        settings: &[&OFFSET_SYNC_MS, &OFFSET_SYNC_POLICY, &FAILOVER_CONSISTENCY],
         consequence: "consumers that return find an old offset or none",
     },
     LinkSync {

@@ -33,7 +33,7 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
         NotChecked | MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
         | GroupOffsetObsolete => (Warning, Effect::Incomplete),
         Stopped | ActiveAtSource | Paused | Behind | GroupNotSyncedBack | StatefulApplication
-        | FillersReadable => (Warning, Effect::None),
+        | FillersReadable | OffsetsNotOrdered | OffsetsOld => (Warning, Effect::None),
         LateStart => (Notice, Effect::LeavesOut),
         SyncOff | RepartitionPurged => (Notice, Effect::None),
     }
@@ -117,6 +117,14 @@ pub fn fix(kind: RiskKind) -> &'static str {
         StatefulApplication => {
             "While the source responds, stop the application and promote. After a failover, rebuild its state from \
              its input, or check its results."
+        }
+        OffsetsNotOrdered => {
+            "Resume or repair these mirrors, and let the link catch up. After a failover, rewind the groups of the \
+             applications that use these topics, or check their results."
+        }
+        OffsetsOld => {
+            "'lockstep link task list LINK' names the mirror that they wait for. Look for its lag, an offline partition \
+             or an open transaction at the source. A paused mirror holds no offsets back."
         }
         FillersReadable => {
             "Start consumers after the fillers are gone, or let them skip records with the header __lockstep.filler. \

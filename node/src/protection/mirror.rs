@@ -12,6 +12,7 @@ use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
 use settings::start_offset::StartOffsetSpec;
 
+use super::applications;
 use super::finding::Finding;
 use super::kinds::Effect;
 use super::loss;
@@ -24,7 +25,7 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
     let mut found = recorded(mirror, |kind| kind != LogsDiverged || !link.is_mirroring(mirror));
     found.extend(missing_records(mirror));
     found.extend(fillers(mirror));
-    found.extend(stateful_application(mirror));
+    found.extend(applications::of_mirror(mirror));
     let has_diverged = |p: &MirrorPartition| {
         p.divergence.is_some()
             || p.failure.as_ref().is_some_and(|failure| failure.error == MirrorError::ForeignWrite)
@@ -75,7 +76,7 @@ pub(super) fn of_stopped(mirror: &MirrorTopic, stop: &Stop) -> Vec<Finding> {
         !matches!(kind, HeldForReaders | StopProblem) && (kind != LogsDiverged || is_failover)
     }));
     found.extend(fillers(mirror));
-    found.extend(stateful_application(mirror).filter(|_| is_failover));
+    found.extend(applications::of_mirror(mirror).filter(|_| is_failover));
     let problems = stop.remarks.iter().filter(|remark| !share_groups::is_remark(remark));
     // An older version neither checks a mirror's layout nor records whether a problem concerns the records.
     let hides_loss = mirror.risks.contains_key(&StopProblem) || mirror.facts.destination.is_none();
@@ -151,28 +152,6 @@ fn fillers(mirror: &MirrorTopic) -> impl Iterator<Item = Finding> {
         )
     });
     on_leaders.into_iter().chain(on_followers).map(|detail| Finding::new(FillersReadable, detail))
-}
-
-/// Recognises the state of an application by the names that Kafka Streams gives its topics, and by the usual names
-/// of Kafka Connect's `offset.storage.topic`.
-fn stateful_application(mirror: &MirrorTopic) -> Option<Finding> {
-    let name = &*mirror.source_topic;
-    let owner = if name.ends_with("-changelog") || name.ends_with("-repartition") {
-        "a Kafka Streams application"
-    } else if name.contains("offset") && (name.contains("connect") || mirror.is_compact_only()) {
-        "a Kafka Connect source"
-    } else {
-        return None;
-    };
-    Some(stateful(&format!("{owner} that keeps its state here")))
-}
-
-pub(super) fn stateful(application: &str) -> Finding {
-    let detail = format!(
-        "{application} can skip and repeat work after a failover, because its topics and offsets stop at \
-         different moments"
-    );
-    Finding::new(StatefulApplication, detail)
 }
 
 /// Returns each reason why the log ends of a stop do not prove what the topic holds.

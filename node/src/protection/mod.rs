@@ -4,9 +4,10 @@
 //! and decide nothing about it.
 //!
 //! - `loss` counts the missing offsets.
-//! - `mirror` and `link` find the risks, and `finding` merges similar ones.
+//! - `mirror`, `link` and `applications` find the risks, and `finding` merges similar ones.
 //! - `kinds` has the severity and the fix of each kind of risk.
 
+mod applications;
 mod finding;
 mod kinds;
 mod link;
@@ -14,6 +15,8 @@ mod loss;
 mod mirror;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 pub use api_model::{Loss, Protection, ProtectionLevel, RiskSeverity};
 use catalog::link_operation::LinkOperation;
@@ -42,6 +45,7 @@ pub struct Facts<'a> {
 pub struct Assessment {
     pub loss: Loss,
     pub findings: Vec<Finding>,
+    offsets_age_ms: Option<i64>,
     subject: Subject,
 }
 
@@ -89,7 +93,7 @@ pub fn of_link_stop(
                 .map(|finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding }),
         );
     }
-    Assessment { loss, findings, subject: Subject::StoppedLink }
+    Assessment { loss, findings, offsets_age_ms: None, subject: Subject::StoppedLink }
 }
 
 impl Facts<'_> {
@@ -111,12 +115,26 @@ impl Facts<'_> {
     /// Assesses a stop of these mirrors, for a person who is about to request it.
     pub fn of_stop(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
         let mut assessed = self.of_selection(mirrors).stopped_by(kind);
+        if matches!(assessed.subject, Subject::Forecast(_)) {
+            // The groups of these mirrors can have their results in any other.
+            let selected: BTreeSet<_> = mirrors.iter().map(|mirror| &mirror.name).collect();
+            let others = self.link.mirrors.values().filter(|mirror| !selected.contains(&mirror.name));
+            assessed.findings.extend(others.filter_map(|mirror| {
+                Some(Finding {
+                    topics: [&mirror.name].into_iter().collect(),
+                    ..applications::not_ordered(mirror)?
+                })
+            }));
+        }
         // An application's topics can have any name.
         if assessed.subject == Subject::Forecast(StopKind::FailOver)
             && self.link.mirrors.len() > 1
             && !assessed.has(RiskKind::StatefulApplication)
         {
-            let any = mirror::stateful("an application that keeps its state in Kafka");
+            let any = applications::stateful(
+                "an application that keeps its state in Kafka",
+                self.link.orders_offsets(),
+            );
             assessed.findings.push(any.with_severity(RiskSeverity::Notice));
         }
         assessed
@@ -169,14 +187,16 @@ impl Facts<'_> {
             Some(kind) => Subject::AllStopped(kind),
             None => Subject::NoMirrors,
         };
+        let (age_ms, old_offsets) = applications::offsets_age(self);
         if running > 0 {
+            findings.extend(old_offsets);
             findings.extend(link::not_checked(self));
         } else {
             // A loss of 0 would read as an all-clear.
             loss = Loss { ms: None, ..loss.at_least() };
             findings.retain(|finding| finding.kind != RiskKind::SyncOff);
         }
-        Assessment { loss, findings, subject }
+        Assessment { loss, findings, offsets_age_ms: age_ms.filter(|_| running > 0), subject }
     }
 }
 
@@ -190,15 +210,27 @@ fn first_error(findings: &[Finding]) -> Option<String> {
 
 impl Assessment {
     fn of_topic(loss: Loss, findings: Vec<Finding>, subject: Subject) -> Self {
-        Self { loss: if hides_loss(&findings) { loss.at_least() } else { loss }, findings, subject }
+        Self {
+            loss: if hides_loss(&findings) { loss.at_least() } else { loss },
+            findings,
+            offsets_age_ms: None,
+            subject,
+        }
     }
 
     /// Adapts a forecast to the kind of stop. A promotion waits for a quiet source and catches up with it.
     pub fn stopped_by(mut self, kind: StopKind) -> Self {
         if kind == StopKind::Promote && matches!(self.subject, Subject::Forecast(_)) {
             self.subject = Subject::Forecast(kind);
-            self.findings
-                .retain(|finding| !matches!(finding.kind, RiskKind::StatefulApplication | RiskKind::Behind));
+            self.findings.retain(|finding| {
+                !matches!(
+                    finding.kind,
+                    RiskKind::StatefulApplication
+                        | RiskKind::Behind
+                        | RiskKind::OffsetsNotOrdered
+                        | RiskKind::OffsetsOld
+                )
+            });
         }
         self
     }
@@ -231,6 +263,9 @@ impl Assessment {
         if let expired @ 1.. = self.loss.offsets_expired {
             text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
         }
+        text.extend(
+            self.offsets_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)),
+        );
         text
     }
 
@@ -258,6 +293,12 @@ impl Assessment {
     /// Returns the assessment as the API shows it.
     pub fn to_row(&self, link: &Link) -> Protection {
         let risks = self.merged_findings().iter().map(|finding| finding.to_risk(link)).collect();
-        Protection { level: self.level(), summary: self.summary(link), loss: self.loss.clone(), risks }
+        Protection {
+            level: self.level(),
+            summary: self.summary(link),
+            loss: self.loss.clone(),
+            offsets_age_ms: self.offsets_age_ms,
+            risks,
+        }
     }
 }

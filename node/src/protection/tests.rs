@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::model::{MirrorPartition, SourceObservation};
+use catalog::ordering::Membership;
 use catalog::risks::{ObservedRisk, RiskChange};
 use catalog::stop::StoppedPartition;
 use catalog::topic_checks::TopicFacts;
@@ -308,6 +309,33 @@ fn only_a_failover_endangers_a_stateful_application() {
             );
         }
     }
+}
+
+#[test]
+fn a_mirror_that_is_no_member_withdraws_the_promise_of_ordered_offsets() {
+    for membership in [Membership::Outside, Membership::Joining, Membership::Member] {
+        let mut case = Case::new(&["a", "b"], &[]);
+        case.first().ordering.membership = membership;
+        let facts = Facts { catalog: &case.catalog, link: &case.link, snapshot: &case.snapshot() };
+        let (link, other) = (facts.of_link(), facts.of_stop(&[&case.link.mirrors["b"]], StopKind::Promote));
+        case.stop(StopKind::FailOver);
+        for assessed in [link, other, of_stopped(case.first()).unwrap()] {
+            assert_eq!(assessed.has(RiskKind::OffsetsNotOrdered), membership != Membership::Member);
+        }
+    }
+}
+
+#[test]
+fn ordered_offsets_show_their_age() {
+    let filters = ("consumer.offset.group.filters", settings::filters::EVERY_GROUP);
+    let mut case =
+        Case::new(&["a"], &[(Link::OFFSET_SYNC_KEY, "true"), (Link::CONSISTENCY_KEY, "ordered"), filters]);
+    case.view["group_states"] = json!({"age_ms": 2_100});
+    assert!(case.check(Protected, "OK", Some(0)).summary.ends_with("offsets are 2 s old"));
+    case.view["group_states"] = json!({"age_ms": BEHIND_FROM_MS});
+    assert_eq!(case.check(Partial, "OK", Some(0)).risks[0].kind, "OFFSETS_OLD");
+    case.view["group_states"] = json!({"age_ms": 1, "is_age_unknown": true});
+    assert_eq!(case.check(Partial, "OK", Some(0)).offsets_age_ms, None);
 }
 
 #[test]

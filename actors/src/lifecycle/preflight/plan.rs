@@ -144,6 +144,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         replaced_configs: Default::default(),
         risks: Default::default(),
         facts: Default::default(),
+        ordering: Default::default(),
         writers: Default::default(),
     }
 }

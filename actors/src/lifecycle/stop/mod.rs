@@ -367,7 +367,7 @@ impl StopJob {
             let (offsets, risks) = sync::group_offsets::final_sync(
                 &self.clusters,
                 &self.locks,
-                &*self.catalog,
+                &self.catalog,
                 &link.id,
                 mirror,
                 &settings,

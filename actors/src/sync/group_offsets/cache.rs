@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::obsolete::ObsoleteOffsets;
+use super::ordered::OrderedOffsets;
 use super::plan::{KeptOffset, Targets};
 use super::quiet::QuietRound;
 use super::scan::{GroupScan, Topics};
@@ -30,6 +31,7 @@ pub struct GroupCache {
     pub coordinators: BTreeMap<String, i32>,
     pub scan: GroupScan,
     pub obsolete: ObsoleteOffsets,
+    pub ordered: OrderedOffsets,
     pub quiet: Option<QuietRound>,
 }
 

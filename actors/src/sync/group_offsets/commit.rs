@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::ledger::CommitResult;
-use super::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
+use super::plan::{self, Author, CommitPlan, Limits, OffsetSyncPolicy, Rules, Targets};
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
@@ -52,7 +52,7 @@ pub struct GroupJob {
 }
 
 pub enum GroupWork {
-    Follow(Targets, Rules),
+    Follow(Targets, Rules, Limits),
     /// Replace the legacy marks that these partitions still have.
     ReplaceMarks(Vec<TopicPartition>),
 }
@@ -144,7 +144,7 @@ impl GroupBatch {
     }
 
     fn plan(&self, GroupJob { group, work }: &GroupJob, current: &GroupOffsets) -> CommitPlan {
-        let GroupWork::Follow(targets, rules) = work else { return plan::replace_marks(current) };
+        let GroupWork::Follow(targets, rules, limits) = work else { return plan::replace_marks(current) };
         plan::plan(targets, current, *rules, |at, found| {
             let author = self.context.author(group, at, found);
             if author == Author::Other && rules.policy == OffsetSyncPolicy::KeepDestination {
@@ -152,6 +152,7 @@ impl GroupBatch {
             }
             author
         })
+        .limited(limits, current)
     }
 
     /// Commits the plan. Metadata that is too large blocks only its own partition.
@@ -228,7 +229,7 @@ impl GroupBatch {
 impl GroupJob {
     fn query(&self) -> OffsetQuery<'_> {
         let partitions = match &self.work {
-            GroupWork::Follow(targets, _) => targets.keys().collect(),
+            GroupWork::Follow(targets, ..) => targets.keys().collect(),
             GroupWork::ReplaceMarks(partitions) => partitions.iter().collect(),
         };
         OffsetQuery { group: &self.group, partitions: Some(partitions) }

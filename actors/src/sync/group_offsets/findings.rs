@@ -20,6 +20,8 @@ pub struct Findings {
     pub report: RoundReport,
     pub states: GroupStates,
     pub risks: Vec<RiskChange>,
+    /// The groups whose newest offsets wait for other mirrors, by mirror topic.
+    pub held: GroupsByTopic,
     /// The groups that have offsets in each source topic. Only a final sync that has read every group sets it.
     pub source_groups: Option<GroupsByTopic>,
 }

@@ -12,6 +12,7 @@
 //! - `plan`: decides which offsets to commit, without I/O.
 //! - [`settings`]: the config keys.
 //! - `round`: syncs all groups once.
+//! - `ordered`: holds offsets back until the link's mirrors have passed them.
 //! - `commit`: reads and commits a batch of groups at one coordinator.
 //! - `read`: reads groups and log end offsets in bulk.
 //! - `coordinators`: finds the broker to read each group from.
@@ -47,6 +48,7 @@ mod maintenance;
 pub mod moved;
 mod obsolete;
 mod opposite;
+mod ordered;
 pub(crate) mod plan;
 mod quiet;
 pub(in crate::sync) mod read;
@@ -100,8 +102,8 @@ pub const TASK: &str = "ConsumerOffsetSync";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
-/// round, so a round must fall within its quiet period.
-const WHILE_PROMOTING_MAX: Duration = Duration::from_secs(5);
+/// round, so a round must fall within its quiet period. It also applies to ordered offsets, which a later round releases.
+const FREQUENT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of errors and remarks that are reported. The rest are only counted.
 const REPORTED_MAX: usize = 50;
@@ -127,6 +129,7 @@ struct OffsetSyncContext {
     clusters: Arc<LinkClusters>,
     locks: Arc<SyncLocks>,
     writer: SyncWriter,
+    catalog: Arc<dyn CatalogPort>,
     link: LinkId,
     /// The catalog before any position was read.
     applied: Arc<Applied>,
@@ -177,6 +180,7 @@ impl OffsetSync {
             locks: self.locks.clone(),
             writer,
             link,
+            catalog: self.catalog.clone(),
             applied: self.catalog.applied(),
         }
     }
@@ -309,7 +313,11 @@ fn round_period(every: Duration, took: Duration) -> Duration {
 
 fn effective_interval(wanted: Duration, link: &Link) -> Duration {
     let is_promoting = || link.mirrors.values().any(|mirror| mirror.status == MirrorStatus::PendingStopped);
-    if wanted > WHILE_PROMOTING_MAX && is_promoting() { WHILE_PROMOTING_MAX } else { wanted }
+    if wanted > FREQUENT_INTERVAL && (link.orders_offsets() || is_promoting()) {
+        FREQUENT_INTERVAL
+    } else {
+        wanted
+    }
 }
 
 /// Runs the final sync of a stopping mirror, for a limited time. Returns remarks about anything that was not
@@ -317,7 +325,7 @@ fn effective_interval(wanted: Duration, link: &Link) -> Duration {
 pub async fn final_sync(
     clusters: &Arc<LinkClusters>,
     locks: &Arc<SyncLocks>,
-    catalog: &dyn CatalogPort,
+    catalog: &Arc<dyn CatalogPort>,
     link: &LinkId,
     mirror: &Arc<MirrorTopic>,
     settings: &OffsetSettings,
@@ -329,6 +337,7 @@ pub async fn final_sync(
         locks: locks.clone(),
         writer,
         link: link.clone(),
+        catalog: catalog.clone(),
         applied: catalog.applied(),
     };
     final_batch::join(context, mirror, settings, gate).await
@@ -453,7 +462,7 @@ mod tests {
             .for_each(|mirror| Arc::make_mut(mirror).status = MirrorStatus::PendingStopped);
         assert_eq!(
             [effective_interval(second, &link), effective_interval(hour, &link)],
-            [second, WHILE_PROMOTING_MAX]
+            [second, FREQUENT_INTERVAL]
         );
     }
 

@@ -49,6 +49,9 @@ pub struct MirrorRange {
 /// The desired positions of one group, by mirror partition.
 pub type Targets = GroupOffsets;
 
+/// The positions beyond which one group must not be moved yet, by mirror partition. `None` forbids any move forward.
+pub type Limits = BTreeMap<TopicPartition, Option<GroupOffset>>;
+
 pub fn is_marked(position: &GroupOffset) -> bool {
     position.metadata == LEGACY_MARK
 }
@@ -107,6 +110,26 @@ pub struct CommitPlan {
     pub behind: Vec<KeptOffset>,
     /// The mirror topics with a partition in which the group has no position yet.
     pub missing: BTreeSet<Arc<str>>,
+    /// The mirror topics in which a limit keeps the group from its target.
+    pub held: BTreeSet<Arc<str>>,
+}
+
+impl CommitPlan {
+    /// Shortens each move forward to its limit. A limit never rewinds a position.
+    pub fn limited(mut self, limits: &Limits, at_destination: &GroupOffsets) -> Self {
+        self.commits.retain(|at, commit| {
+            let Some(limit) = limits.get(at) else { return true };
+            let found = at_destination.get(at).map(|found| found.offset);
+            if found.max(limit.as_ref().map(|limit| limit.offset)) >= Some(commit.offset) {
+                return true;
+            }
+            self.held.insert(at.topic.clone());
+            let Some(limit) = limit.as_ref().filter(|limit| found < Some(limit.offset)) else { return false };
+            commit.clone_from(limit);
+            true
+        });
+        self
+    }
 }
 
 /// Plans the commits of one group. `author` is called once for each target that has a position at the destination.

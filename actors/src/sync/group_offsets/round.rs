@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::cache::GroupCache;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork};
 use super::findings::Findings;
-use super::plan::{self, Author, OffsetSyncPolicy, Rules, Targets};
+use super::plan::{self, Author, Limits, OffsetSyncPolicy, Rules, Targets};
 use super::quiet::QuietRound;
 use super::read::{self, Side};
 use super::settings::OffsetSettings;
@@ -42,7 +42,9 @@ pub async fn round(
     let blocker = promotion_blocker(&found.report).filter(|_| !settings.filters.is_empty());
     found.report.add(topic_errors.errors);
     found.add_moves(context, mirrors, settings.policy == OffsetSyncPolicy::Source);
-    RoundOutcome { found, blocker }
+    let is_ordered = settings.is_ordered && !mirrors.is_empty();
+    let held = is_ordered.then(|| cache.ordered.report(context, mirrors, &mut found)).flatten();
+    RoundOutcome { found, blocker: blocker.or(held) }
 }
 
 /// Returns the first error that must delay a promotion. A group with members at the destination does not
@@ -75,7 +77,7 @@ async fn all_groups(
         *cache = GroupCache::default();
         return found;
     }
-    let (source, last_quiet) = (clusters.group_source(), cache.quiet.take());
+    let (source, last_quiet, started_at) = (clusters.group_source(), cache.quiet.take(), Instant::now());
     let brokers = match source.metadata(Some(&[])).await {
         Ok(brokers) => brokers,
         Err(error) => {
@@ -91,6 +93,7 @@ async fn all_groups(
         && let Some(found) = last_quiet.as_ref().and_then(|last| last.repeat(mirrors, &at_source.positions))
     {
         cache.quiet = last_quiet;
+        cache.ordered.confirm(started_at);
         return found;
     }
     let quiet = QuietRound::begin(mirrors, &at_source.positions);
@@ -133,9 +136,17 @@ async fn all_groups(
             found.report.remarks.insert(group.into(), remark.into());
         }
     }
+    match settings.is_ordered {
+        true => cache.ordered.advance(context, &mirrors, (&positions, is_source_read), started_at).await,
+        false => cache.ordered = Default::default(),
+    }
     let wanted = positions.values().flat_map(|offsets| offsets.keys()).collect();
     let (ends, errors) = read::log_ends(clusters.group_destination(), &destination, &mirrors, &wanted).await;
     topic_errors.add(errors);
+    let limits = match settings.is_ordered {
+        true => cache.ordered.limits((clusters.group_destination(), &destination), &positions, &ends).await,
+        false => BTreeMap::new(),
+    };
     let now = Instant::now();
     let mut groups = BTreeMap::new();
     for (group, offsets) in &positions {
@@ -148,14 +159,15 @@ async fn all_groups(
     }
     // An offset beyond the mirror's end is committed again when the mirror grows.
     let is_in_sync = groups.is_empty()
+        && !cache.ordered.is_busy
         && positions.values().flatten().all(|(at, position)| {
             ends.get(at)
                 .into_iter()
                 .flatten()
                 .all(|range| range.log_end >= Some(position.offset.max(range.start_offset)))
         });
-    let round = Round { context, settings, now };
-    round.sync_groups(groups, cache, &mut found.report).await;
+    let round = Round { context, settings, limits, now };
+    round.sync_groups(groups, cache, &mut found).await;
     let checked: Vec<_> =
         mirrors.iter().copied().filter(|m| !topic_errors.errors.contains_key(&m.name)).collect();
     found.add_groups(cache.groups.iter().filter(|(group, _)| positions.contains_key(*group)), &checked);
@@ -179,6 +191,7 @@ async fn all_groups(
 struct Round<'a> {
     context: &'a OffsetSyncContext,
     settings: &'a OffsetSettings,
+    limits: BTreeMap<String, Limits>,
     now: Instant,
 }
 
@@ -187,11 +200,15 @@ impl Round<'_> {
         &self,
         mut groups: BTreeMap<String, (Targets, Rules)>,
         cache: &mut GroupCache,
-        found: &mut RoundReport,
+        Findings { report: found, held, .. }: &mut Findings,
     ) {
         let wanted = groups.iter().map(|(group, (targets, rules))| GroupJob {
             group: group.clone(),
-            work: GroupWork::Follow(targets.clone(), *rules),
+            work: GroupWork::Follow(
+                targets.clone(),
+                *rules,
+                self.limits.get(group).cloned().unwrap_or_default(),
+            ),
         });
         let wanted: Vec<GroupJob> = wanted.collect();
         let (results, errors) =
@@ -201,6 +218,7 @@ impl Round<'_> {
         for result in results {
             let Some((targets, _)) = groups.remove(&result.group) else { continue };
             let cached = cache.groups.entry(result.group.clone()).or_default();
+            let held_topics = result.plan.as_ref().map(|plan| plan.held.clone()).unwrap_or_default();
             if let Some(mut plan) = result.plan {
                 // A client's commit is ahead only until the next round has synced it back.
                 plan.kept.retain(|kept| {
@@ -214,6 +232,10 @@ impl Round<'_> {
                 Ok(()) => {
                     cached.mark_in_sync(targets, self.now);
                     cached.expires_early = result.expires_early;
+                    for topic in held_topics {
+                        cached.in_sync = None;
+                        held.entry(topic).or_default().insert(result.group.clone());
+                    }
                 }
                 Err(GroupCommitError::InUse) => cached.in_use_at = Some(self.now),
                 Err(GroupCommitError::NotSent) => {

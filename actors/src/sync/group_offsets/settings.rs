@@ -19,6 +19,8 @@ pub struct OffsetSettings {
     pub filters: Filters,
     pub policy: OffsetSyncPolicy,
     pub syncs_back: bool,
+    /// True if offsets wait for all mirrors of the link.
+    pub is_ordered: bool,
     /// The prefix of group ids at the destination. The filters match the ids at the source.
     prefix: String,
 }
@@ -38,6 +40,7 @@ impl OffsetSettings {
                 _ => OffsetSyncPolicy::NoRewind,
             },
             syncs_back: link_keys::OFFSET_SYNC_BACK_ENABLE.is_enabled(configs),
+            is_ordered: Link::orders_offsets_by(configs),
             prefix: Link::group_prefix(configs).to_owned(),
         })
     }

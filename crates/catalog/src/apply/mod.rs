@@ -96,6 +96,7 @@ impl Catalog {
                     .map(|configs| crate::model::is_enabled(configs, Link::AUTO_CREATE_KEY));
                 link.operations.has_ended_auto_create &=
                     was_on || !is_on || link.running_operation().is_some();
+                link.prepare_ordering(&configs);
                 let outcome = replace(&mut link.configs, configs);
                 if !self.tracks_deleted_mirrors(&id) {
                     self.deleted_mirrors.remove(&id);
@@ -138,7 +139,11 @@ impl Catalog {
             }
             Action::RecordLostOffsets { mirror, partition, assignment_epoch, offsets } => {
                 let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
-                Ok(count_lost(&mut partition.lost, &offsets, at_ms))
+                let outcome = count_lost(&mut partition.lost, &offsets, at_ms);
+                if outcome == Outcome::Done {
+                    self.mirror_mut(&mirror)?.ordering.on_skipped_offsets();
+                }
+                Ok(outcome)
             }
             Action::ClearDivergence { mirror, partition, assignment_epoch } => {
                 let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
@@ -159,6 +164,10 @@ impl Catalog {
             }
             Action::RecordWriteBlocks { cluster_id, changes } => {
                 Ok(self.record_write_blocks(&cluster_id, changes))
+            }
+            Action::UpdateMemberships { link, updates } => {
+                let has_changed = self.link_mut(&link)?.update_memberships(updates);
+                Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
             }
             Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
@@ -392,6 +401,7 @@ impl Catalog {
         {
             return Err(CommandError::exists(&format!("mirror topic (link '{}')", other.name), &topic));
         }
+        let is_ordered = self.links.get(&new.mirror.link).is_some_and(|link| link.orders_offsets());
         let mirror = MirrorTopic {
             name: topic.clone(),
             source_topic: new.source_topic,
@@ -411,6 +421,7 @@ impl Catalog {
             replaced_configs: Default::default(),
             risks: Default::default(),
             facts: Default::default(),
+            ordering: crate::ordering::MirrorOrdering::new(is_ordered),
             writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

@@ -446,6 +446,11 @@ pub enum Action {
         #[serde(deserialize_with = "super::batch::unnested")]
         actions: Vec<Action>,
     },
+    /// Changes the mirrors for which a link's group offsets wait. Outdated updates are skipped.
+    UpdateMemberships {
+        link: LinkId,
+        updates: Vec<crate::ordering::MembershipUpdate>,
+    },
 }
 
 impl Action {

@@ -99,6 +99,7 @@ impl Action {
             Self::RequestOperation { .. }
             | Self::AdvanceOperation { .. }
             | Self::RecordWriteBlocks { .. } => Feature::LinkOperations.level(),
+            Self::UpdateMemberships { .. } => Feature::OrderedOffsets.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

@@ -92,6 +92,8 @@ pub struct MirrorTopic {
     pub risks: crate::risks::Risks,
     /// What the last check of the topic and its source has found.
     pub facts: Arc<crate::topic_checks::TopicFacts>,
+    /// Whether the link's group offsets wait for this mirror.
+    pub ordering: crate::ordering::MirrorOrdering,
 }
 
 impl MirrorTopic {

@@ -13,6 +13,7 @@ mod fleet;
 mod lifecycle;
 mod link_operations;
 mod links;
+mod ordering;
 mod placement;
 mod positions;
 mod recorded;

@@ -9,7 +9,7 @@ use crate::support::{NODE, apply, founded, key, new_link, new_mirror};
 const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 5, producer_epoch: 0 };
 
 /// Returns a catalog with a running mirror, and the mirror's assignment epoch.
-fn running() -> (Catalog, u64) {
+pub fn running() -> (Catalog, u64) {
     let mut catalog = founded(fleet::LEVEL, &["east", "west"]);
     let moves = vec![Move { mirror: key("orders"), partition: 0, node: NODE, expected_epoch: None }];
     for action in [

@@ -73,6 +73,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         replaced_configs: Default::default(),
         risks: Default::default(),
         facts: Default::default(),
+        ordering: Default::default(),
         writers: Default::default(),
     };
     let parent = Link {

@@ -116,6 +116,7 @@ mod tests {
             replaced_configs: Default::default(),
             risks: Default::default(),
             facts: Default::default(),
+            ordering: Default::default(),
             writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
         }
     }

@@ -144,6 +144,7 @@ impl TestFleet {
             replaced_configs: Default::default(),
             risks: Default::default(),
             facts: Default::default(),
+            ordering: Default::default(),
             writers: Default::default(),
         };
         let link = Link {

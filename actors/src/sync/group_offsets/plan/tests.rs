@@ -127,3 +127,24 @@ fn a_position_that_was_synced_back_is_neither_renewed_nor_rewound() {
         assert_eq!(committed(&planned((source, ""), Some((60, "", Author::SyncedBack)), RENEWS)), None);
     }
 }
+
+#[test]
+fn a_limit_shortens_only_a_move_forward() {
+    let at = TopicPartition { topic: "orders".into(), partition: 0 };
+    let offsets = |offset: Option<i64>| {
+        GroupOffsets::from_iter(offset.map(|offset| (at.clone(), GroupOffset::new(offset, ""))))
+    };
+    for (found, limit, committed) in [
+        (None, Some(0), Some(0)),
+        (None, None, None),
+        (Some(2), Some(5), Some(5)),
+        (Some(7), Some(5), None),
+        (Some(2), Some(10), Some(10)),
+        (Some(20), Some(5), Some(10)),
+    ] {
+        let limits = [(at.clone(), offsets(limit).remove(&at))].into();
+        let plan = CommitPlan { commits: offsets(Some(10)), ..CommitPlan::default() }
+            .limited(&limits, &offsets(found));
+        assert_eq!((plan.commits, plan.held.is_empty()), (offsets(committed), committed == Some(10)));
+    }
+}

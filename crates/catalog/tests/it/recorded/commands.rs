@@ -286,6 +286,10 @@ Action::RequestOperation { link: mirror().link, request: link_operation::Operati
 Action::AdvanceOperation { link: mirror().link, number: 2, step: link_operation::OperationStep::End { unmirrored: Some(["t"].into_iter().collect()) } },
 Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::BlockChange { topic: "t".into(), from: write_blocks::BlockState::Lifting, to: Some(write_blocks::BlockState::Lifted) }] },
         Action::Batch { actions: vec![Action::DeleteCluster { name: "c".into() }] },
+        Action::UpdateMemberships {
+            link: LinkId("l".into()),
+            updates: vec![ordering::MembershipUpdate { topic: "t".into(), producer: None, replaced_revision: 2, membership: ordering::Membership::Member }],
+        },
     ]
 }
 

@@ -91,6 +91,7 @@ impl RegionTestbed {
             "acl.sync.enable": self.source.has_authorizer(),
             "acl.filters": {"aclFilters": [every_acl]},
             "mirror.replication.factor": "source",
+            "failover.consistency": "ordered",
         });
         let mut link =
             json!({"name": "east-west", "source": "east", "destination": "west", "configs": configs});

@@ -1,0 +1,200 @@
+//! `failover.consistency=ordered`: a group's offset moves forward only after the link's mirrors have the records that
+//! were written before it (ADR 25). This file reads the clusters and the catalog, and `readings` decides.
+
+mod readings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::ordering::CHANGES_MAX;
+use catalog::{Action, Link, MirrorTopic, TopicId};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::GroupOffset;
+use kafka::{Client, Metadata};
+use tokio::time::Instant;
+
+use self::readings::{Observation, Positions, Readings, are_memberships_settled};
+use super::OffsetSyncContext;
+use super::findings::Findings;
+use super::plan::{self, Limits, MirrorRange};
+use super::read::{Side, cluster_error};
+use crate::clusters::high_watermarks::{TopicEnds, is_same_topic};
+use crate::status::registry::TaskError;
+use crate::sync::SyncWriter;
+use crate::sync::log_starts::{ListedOffset, list_offsets};
+
+/// A longer wait is reported, and delays a promotion. The final sync, which has 10 s, outlasts a shorter one.
+const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
+
+/// The state between rounds. Losing it only delays the offsets.
+#[derive(Default)]
+pub struct OrderedOffsets {
+    readings: Readings,
+    /// The reason why the last reading failed.
+    error: Option<String>,
+    /// The time at which the source had the offsets of the last round that reached both clusters.
+    synced_at: Option<Instant>,
+    /// True if the last round had to take a reading.
+    pub is_busy: bool,
+}
+
+impl OrderedOffsets {
+    /// Takes the offsets that a round has read since `started_at`, and releases those that are safe.
+    pub(super) async fn advance(
+        &mut self,
+        context: &OffsetSyncContext,
+        mirrors: &[&Arc<MirrorTopic>],
+        (positions, is_complete): (&Positions, bool),
+        started_at: Instant,
+    ) {
+        self.readings.follow_rewinds(positions, is_complete);
+        let own = mirrors.iter().map(|mirror| &*mirror.name).collect();
+        let link = context.applied.catalog.links.get(&context.link);
+        self.is_busy = *positions != self.readings.released
+            || link.is_some_and(|link| !are_memberships_settled(link, &own));
+        match self.is_busy {
+            true => self.error = Box::pin(self.read(context, &own, positions, started_at)).await.err(),
+            false => self.confirm(started_at),
+        }
+    }
+
+    /// Records that no group had committed anything new at this time.
+    pub fn confirm(&mut self, at: Instant) {
+        self.error = None;
+        self.readings.confirm(at);
+    }
+
+    async fn read(
+        &mut self,
+        context: &OffsetSyncContext,
+        own: &BTreeSet<&str>,
+        positions: &Positions,
+        started_at: Instant,
+    ) -> Result<(), String> {
+        let applied = context.catalog.read().await.map_err(|error| format!("the catalog: {error}"))?;
+        let link = applied.catalog.links.get(&context.link).ok_or("the link was deleted")?;
+        let source_ends = ends(Side::Source, context.clusters.group_source(), link).await?;
+        let mirror_ends = ends(Side::Destination, context.clusters.group_destination(), link).await?;
+        let seen =
+            Observation { started_at, positions, link, source_ends, mirror_ends, ended_at: Instant::now() };
+        let updates = self.readings.advance(&seen, own);
+        for updates in updates.chunks(CHANGES_MAX) {
+            let action = Action::UpdateMemberships { link: link.id.clone(), updates: updates.to_vec() };
+            context.catalog.submit(action).await.map_err(|error| format!("the catalog: {error}"))?;
+        }
+        Ok(())
+    }
+
+    /// Returns how far each group may move. That is its released offset, and at least the mirror's log start.
+    pub async fn limits(
+        &self,
+        (client, destination): (&Client, &Metadata),
+        positions: &Positions,
+        ranges: &BTreeMap<TopicPartition, Vec<MirrorRange>>,
+    ) -> BTreeMap<String, Limits> {
+        let mut waiting = Vec::new();
+        for (group, offsets) in positions {
+            for (at, position) in offsets {
+                let released = self.readings.released.get(group).and_then(|offsets| offsets.get(at));
+                if released.is_none_or(|released| released.offset < position.offset) {
+                    waiting
+                        .extend(ranges.get(at).into_iter().flatten().map(|range| (group, range, released)));
+                }
+            }
+        }
+        let mirrors = waiting.iter().map(|(_, range, _)| &range.mirror).collect();
+        // A partition whose log start is unknown gets no commit, and counts as held.
+        let (starts, _) = list_offsets(client, destination, &mirrors, ListedOffset::Start).await;
+        let mut limits: BTreeMap<String, Limits> = BTreeMap::new();
+        for (group, range, released) in waiting {
+            let safe = released.cloned().unwrap_or_else(|| GroupOffset::new(0, ""));
+            // A consumer with an offset below the log start would apply `auto.offset.reset`.
+            let start = starts.get(&range.mirror).map(|start| range.start_offset.max(*start));
+            let limit = start.zip(range.log_end).map(|(start, end)| plan::target(&safe, start, end));
+            limits.entry(group.clone()).or_default().insert(range.mirror.clone(), limit);
+        }
+        limits
+    }
+
+    /// Adds the age of the offsets and the reason for a wait to a round's findings. Returns what delays a promotion.
+    pub(super) fn report(
+        &mut self,
+        context: &OffsetSyncContext,
+        mirrors: &[Arc<MirrorTopic>],
+        found: &mut Findings,
+    ) -> Option<String> {
+        if !found.report.errors.contains_key("") {
+            self.synced_at = self.readings.released_at;
+        }
+        (found.states.synced_at, found.states.is_age_unknown) = (self.synced_at, self.synced_at.is_none());
+        let cause = match (&self.error, &self.readings.waits_for) {
+            (Some(error), _) => format!("the mirrors cannot be compared with their sources: {error}"),
+            (None, Some(topic)) => {
+                format!("mirror topic '{topic}' is not known to have reached its source's log end")
+            }
+            (None, None) => "the mirrors were not compared with their sources in time".to_owned(),
+        };
+        let message = format!(
+            "{}={} holds the newest offsets back, because {cause}",
+            Link::CONSISTENCY_KEY,
+            Link::ORDERED
+        );
+        if let SyncWriter::Stop(_) = context.writer {
+            let groups = found.held.values().flatten();
+            found
+                .report
+                .errors
+                .extend(groups.map(|group| (group.as_str().into(), TaskError::internal(message.clone()))));
+            return None;
+        }
+        if found.held.is_empty() || self.synced_at.is_some_and(|at| at.elapsed() <= USUAL_WAIT_MAX) {
+            return None;
+        }
+        found.add_remark("", message.clone());
+        mirrors
+            .iter()
+            .any(|mirror| mirror.stop.is_some() && found.held.contains_key(&mirror.name))
+            .then_some(message)
+    }
+}
+
+/// Returns the source's log ends or the mirrors' high watermarks, by mirror topic. A log end includes the records that
+/// were acknowledged with `acks=1`.
+async fn ends(side: Side, client: &Client, link: &Link) -> Result<TopicEnds, String> {
+    type Topic = fn(&MirrorTopic) -> (&Arc<str>, TopicId);
+    let (topic_of, kind): (Topic, _) = match side {
+        Side::Source => (|mirror| (&mirror.source_topic, mirror.source_topic_id), ListedOffset::End),
+        Side::Destination => {
+            (|mirror| (&mirror.name, mirror.destination_topic_id), ListedOffset::HighWatermark)
+        }
+    };
+    let mirrors: Vec<_> = link
+        .mirrors
+        .values()
+        .filter(|mirror| mirror.is_mirrored() || mirror.ordering.holds_offsets())
+        .collect();
+    let names: Vec<&str> = mirrors.iter().map(|mirror| &**topic_of(mirror).0).collect();
+    let metadata =
+        client.metadata(Some(&names)).await.map_err(|error| cluster_error(side, &error).message)?;
+    let mut partitions: BTreeMap<&Arc<str>, Vec<TopicPartition>> = BTreeMap::new();
+    for mirror in mirrors {
+        let (topic, id) = topic_of(mirror);
+        if let Some(Ok(found)) = metadata.topics.get(&**topic)
+            && is_same_topic(found, id)
+        {
+            let count = found.partitions.len().max(mirror.partitions.len()) as i32;
+            let all = (0..count).map(|partition| TopicPartition { topic: topic.clone(), partition });
+            partitions.insert(&mirror.name, all.collect());
+        }
+    }
+    let wanted = partitions.values().flatten().collect();
+    // A topic that cannot be read is left out, which holds the offsets back.
+    let (listed, _) = list_offsets(client, &metadata, &wanted, kind).await;
+    let complete = partitions.iter().filter_map(|(name, all)| {
+        Some((Arc::clone(name), all.iter().map(|at| listed.get(at).copied()).collect::<Option<_>>()?))
+    });
+    Ok(complete.collect())
+}

@@ -1,0 +1,137 @@
+//! Tests the readings of a group that reads the topic `in` and writes the topic `out`.
+
+use catalog::MirrorStatus;
+use catalog::ordering::Membership::{self, Joining, Member, Outside};
+use catalog::stop::{Stop, StopKind, StoppedPartition};
+
+use super::readings::{COMPACTION_WINDOW, PENDING_MAX};
+use super::*;
+use crate::support::fixture::{self, HERE, owned_by};
+
+struct Case {
+    link: Link,
+    readings: Readings,
+    now: Instant,
+}
+
+impl Case {
+    fn new(out: Membership) -> Self {
+        let mut link = fixture::link(&["in", "out"].map(|name| (name, vec![owned_by(HERE, false)])));
+        for (mirror, membership) in link.mirrors.values_mut().zip([Member, out]) {
+            Arc::make_mut(mirror).ordering.membership = membership;
+        }
+        Self { link, readings: Readings::default(), now: Instant::now() }
+    }
+
+    fn out(&mut self) -> &mut MirrorTopic {
+        Arc::make_mut(self.link.mirrors.get_mut("out").unwrap())
+    }
+
+    /// Runs a round with these ends of `out`, which are empty if unknown. Returns the released offset and the membership.
+    fn round(&mut self, offset: i64, source: &[i64], mirror: &[i64]) -> (Option<i64>, Membership) {
+        self.now += Duration::from_secs(1);
+        let at = TopicPartition { topic: "in".into(), partition: 0 };
+        let positions = &[("app".into(), [(at.clone(), GroupOffset::new(offset, ""))].into())].into();
+        let [source_ends, mirror_ends] = [source, mirror].map(|out| {
+            let all = [("in".into(), vec![1_000]), ("out".into(), out.to_vec())];
+            all.into_iter().filter(|(_, ends)| !ends.is_empty()).collect()
+        });
+        let (started_at, ended_at) = (self.now, self.now);
+        let seen =
+            Observation { started_at, positions, link: &self.link, source_ends, mirror_ends, ended_at };
+        self.readings.follow_rewinds(positions, true);
+        let updates = self.readings.advance(&seen, &["in", "out"].into());
+        self.link.update_memberships(updates);
+        (self.readings.released.get("app").map(|offsets| offsets[&at].offset), self.out().ordering.membership)
+    }
+}
+
+#[test]
+fn an_offset_waits_for_the_results_in_another_topic() {
+    let mut case = Case::new(Member);
+    assert_eq!(case.round(1, &[10], &[9]).0, None);
+    assert_eq!(case.round(2, &[20], &[19]).0, Some(1));
+    assert_eq!(case.readings.waits_for.as_deref(), Some("out"));
+    assert_eq!(case.round(3, &[30], &[30]).0, Some(3));
+}
+
+#[test]
+fn an_unknown_end_or_a_missing_partition_holds_the_offsets() {
+    let mut case = Case::new(Member);
+    assert_eq!(case.round(1, &[], &[10]).0, None);
+    assert_eq!(case.round(2, &[10], &[]).0, None);
+    assert_eq!(case.round(3, &[10, 1], &[10]).0, Some(2));
+}
+
+#[test]
+fn offsets_advance_under_a_lag_of_many_rounds() {
+    let (mut case, lag) = (Case::new(Member), 5 * PENDING_MAX as i64);
+    for offset in 1..300 {
+        let released = case.round(offset, &[offset + lag], &[offset]).0.unwrap_or(0);
+        assert!((offset - 2 * lag..=(offset - lag).max(0)).contains(&released), "{released} at {offset}");
+    }
+}
+
+#[test]
+fn a_new_mirror_is_a_member_only_once_it_has_the_results_that_it_did_not_hold_back() {
+    let mut case = Case::new(Outside);
+    assert_eq!(case.round(1, &[10], &[0]), (Some(1), Outside));
+    assert_eq!(case.round(2, &[20], &[10]), (Some(2), Joining));
+    assert_eq!(case.round(3, &[30], &[19]), (Some(2), Joining));
+    assert_eq!(case.round(4, &[40], &[30]), (Some(3), Member));
+}
+
+#[test]
+fn a_reading_from_before_a_skip_admits_no_member() {
+    let mut case = Case::new(Joining);
+    case.round(1, &[10], &[0]);
+    case.out().ordering.revision += 1;
+    assert_eq!(case.round(2, &[20], &[10]), (Some(1), Joining));
+}
+
+#[test]
+fn a_paused_mirror_holds_the_offsets_until_the_catalog_has_withdrawn_the_promise() {
+    let mut case = Case::new(Member);
+    case.out().status = MirrorStatus::Paused;
+    assert!(!are_memberships_settled(&case.link, &["in"].into()));
+    assert_eq!(case.round(1, &[10], &[0]), (None, Outside));
+    assert_eq!(case.round(2, &[20], &[0]), (Some(2), Outside));
+    assert!(are_memberships_settled(&case.link, &["in"].into()));
+}
+
+#[test]
+fn the_records_that_clients_write_to_a_stopped_mirror_do_not_count() {
+    let mut case = Case::new(Member);
+    case.out().status = MirrorStatus::Stopped;
+    case.out().stop = Some(Stop {
+        kind: StopKind::Promote,
+        requested_at_ms: 1,
+        before: MirrorStatus::Active,
+        fenced_at_ms: Some(1),
+        ends: vec![StoppedPartition { records_end: 10, log_end: 11, source_end: Some(10) }],
+        remarks: Vec::new(),
+        reversal: None,
+    });
+    assert_eq!(case.round(1, &[10], &[99]), (Some(1), Member));
+    assert_eq!(case.round(2, &[11], &[99]), (Some(1), Outside));
+}
+
+#[test]
+fn a_reading_expires_only_if_a_compacted_mirror_is_late() {
+    for (policy, released) in [("compact", None), ("delete", Some(1))] {
+        let mut case = Case::new(Member);
+        case.out().configs.insert("cleanup.policy".into(), policy.into());
+        case.round(1, &[10], &[0]);
+        case.now += COMPACTION_WINDOW;
+        assert_eq!(case.round(2, &[20], &[10]).0, released);
+    }
+}
+
+#[test]
+fn a_rewound_group_does_not_get_its_old_offset_back() {
+    let mut case = Case::new(Member);
+    case.round(50, &[10], &[10]);
+    case.round(60, &[20], &[10]);
+    assert_eq!(case.round(5, &[30], &[10]).0, Some(5));
+    assert_eq!(case.round(40, &[40], &[20]).0, Some(5));
+}

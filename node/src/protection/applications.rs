@@ -1,0 +1,71 @@
+//! Finds the risks of applications that write their results or their state to Kafka.
+
+use catalog::MirrorTopic;
+use catalog::ordering::Membership;
+use catalog::risks::RiskKind::{OffsetsNotOrdered, OffsetsOld, StatefulApplication};
+
+use super::finding::Finding;
+use super::{BEHIND_FROM_MS, Facts, loss};
+
+/// Returns the risks that a failover of this mirror has for applications.
+pub(super) fn of_mirror(mirror: &MirrorTopic) -> impl Iterator<Item = Finding> {
+    not_ordered(mirror).into_iter().chain(known_state(mirror))
+}
+
+pub(super) fn not_ordered(mirror: &MirrorTopic) -> Option<Finding> {
+    let cause = match mirror.ordering.membership {
+        Membership::Member if loss::expired(mirror) > 0 && !mirror.is_repartition_topic() => {
+            "the source deleted records before they were mirrored"
+        }
+        Membership::Unordered | Membership::Member => return None,
+        Membership::Outside => {
+            "offsets do not wait for a mirror that is paused, failed, stopped or in its first copy"
+        }
+        Membership::Joining => {
+            "the link has not caught up since the mirror started, resumed or skipped deleted records"
+        }
+    };
+    Some(Finding::new(OffsetsNotOrdered, format!("a group can skip work after a failover, because {cause}")))
+}
+
+/// Recognises the state of an application by the names that Kafka Streams gives its topics, and by the usual names
+/// of Kafka Connect's `offset.storage.topic`.
+fn known_state(mirror: &MirrorTopic) -> Option<Finding> {
+    let name = &*mirror.source_topic;
+    if name.ends_with("-changelog") || name.ends_with("-repartition") {
+        let is_ordered = mirror.ordering.membership != Membership::Unordered;
+        return Some(stateful("a Kafka Streams application that keeps its state here", is_ordered));
+    }
+    // A Connect source keeps its positions in a topic, which waits for no other.
+    (name.contains("offset") && (name.contains("connect") || mirror.is_compact_only()))
+        .then(|| stateful("a Kafka Connect source that keeps its state here", false))
+}
+
+pub(super) fn stateful(application: &str, is_ordered: bool) -> Finding {
+    let (verb, cause) = match is_ordered {
+        true => ("repeat", "its offsets are older than its state, even with exactly-once processing"),
+        false => ("skip and repeat", "its topics and offsets stop at different moments"),
+    };
+    Finding::new(
+        StatefulApplication,
+        format!("{application} can {verb} work after a failover, because {cause}"),
+    )
+}
+
+/// Returns the age of the link's ordered offsets if it is known, and the risk of old ones.
+pub(super) fn offsets_age(Facts { link, snapshot, .. }: Facts<'_>) -> (Option<i64>, Option<Finding>) {
+    let states = snapshot.links.get(&link.id).and_then(|observed| observed.group_states.as_ref());
+    let Some(states) = states.filter(|_| link.orders_offsets()) else { return (None, None) };
+    let old = |age| {
+        Finding::new(
+            OffsetsOld,
+            format!("the synced group offsets are {age}, and a failover repeats the work since then"),
+        )
+    };
+    match states.is_age_unknown {
+        true => (None, Some(old("of unknown age"))),
+        false => {
+            (states.age_ms, (states.age_ms >= Some(BEHIND_FROM_MS)).then(|| old("more than a minute old")))
+        }
+    }
+}
