@@ -113,6 +113,7 @@ pub(crate) fn start(
                 set_prefix,
             )
             .await?;
+            record_skip(&*catalog, &owned, &resumed.resume_point).await?;
             let risks = ReaderRisks { catalog: &*catalog, mirror };
             resumed.resume_point.feed =
                 readers::permitted_feed(&clusters, risks, &context, &resumed.resume_point).await?;
@@ -154,6 +155,21 @@ pub(crate) fn start(
         };
         let _ = myself.cast(message);
     })
+}
+
+/// Records the offsets that the run will skip, if the link orders its offsets. The promise of ADR 25 must be withdrawn
+/// before the gap is filled, because the next owner could not tell that it held records.
+async fn record_skip(
+    catalog: &dyn CatalogPort,
+    &OwnedPartition { mirror, partition, assignment_epoch }: &OwnedPartition<'_>,
+    resume_point: &ResumePoint,
+) -> Result<(), ResumeError> {
+    let is_ordered =
+        || catalog.applied().catalog.links.get(&mirror.link).is_some_and(|link| link.orders_offsets());
+    let Some(offsets) = resume_point.lost_to_retention().filter(|_| is_ordered()) else { return Ok(()) };
+    let action = Action::RecordLostOffsets { mirror: mirror.clone(), partition, assignment_epoch, offsets };
+    let recorded = Box::pin(catalog.submit_with_retry(action)).await;
+    recorded.map(drop).map_err(|error| ResumeError::Action(ErrorAction::Retry { message: error.to_string() }))
 }
 
 async fn resume_and_connect(

@@ -440,6 +440,7 @@ impl Catalog {
             return Ok(Outcome::Unchanged);
         }
         partition.prefix = Some(Prefix { log_start, settled: false });
+        self.mirror_mut(key)?.ordering.on_skipped_offsets();
         Ok(Outcome::Done)
     }
 

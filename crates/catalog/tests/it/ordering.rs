@@ -57,4 +57,9 @@ fn each_skipped_range_withdraws_the_promise() {
     let admit = admission(catalog);
     after(catalog, skip(2..3));
     assert_eq!(after(catalog, admit), Joining);
+    let admit = admission(catalog);
+    after(catalog, admit);
+    let prefix =
+        Action::SetPrefix { mirror: key("orders"), partition: 0, assignment_epoch: *epoch, log_start: 9 };
+    assert_eq!(after(catalog, prefix), Joining, "an empty mirror records a purge as its prefix");
 }
