@@ -4,6 +4,7 @@ pub(crate) mod acl_admin;
 pub(crate) mod config_admin;
 pub(crate) mod consumers;
 pub(crate) mod kafka_client;
+pub(crate) mod offset_commit;
 pub(crate) mod options;
 pub(crate) mod preload;
 pub(crate) mod producer;

@@ -5,25 +5,19 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use broker::Acl;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::{GroupId, OffsetCommitRequest};
 use test_client::batch::{self, BatchIdentity};
 
-use super::script::eventually;
-use crate::env::clusters::{Side, topic_name};
+use crate::env::clusters::Side;
 use crate::faults::cluster::SimCluster;
 use crate::model::batches::StoredBatch;
-use crate::model::group_offsets::source_metadata;
 use crate::model::source_history::TopicPartition;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::scripted::stage::{Stage, batches};
+use crate::scenarios::scripted::steps::eventually;
 use crate::workload::acl_admin::{ALLOW, DENY, GROUP, LITERAL, READ, TOPIC, WRITE};
-use crate::workload::producer::any_broker;
+use crate::workload::offset_commit::commit;
 
 const GROUP_ID: &str = "billing";
-const COMMIT_VERSION: i16 = 8;
 
 pub struct Applications<'a> {
     stage: &'a Stage,
@@ -108,7 +102,8 @@ impl<'a> Applications<'a> {
         for key in self.partitions() {
             let offset =
                 self.stage.producers.oracle.acknowledged_in(&key).into_keys().next_back().unwrap_or(0);
-            eventually("a commit is acknowledged", async || commit(side, &key, offset).await).await?;
+            eventually("a commit is acknowledged", async || commit(side, GROUP_ID, &key, offset).await)
+                .await?;
             self.positions.insert(key, offset);
         }
         Ok(())
@@ -195,20 +190,4 @@ fn allow(resource_type: i8, name: &str, operation: i8) -> Acl {
         operation,
         permission: ALLOW,
     }
-}
-
-/// Commits an offset without joining the group. Only the coordinator accepts the request.
-async fn commit(side: Side, (topic, partition): &TopicPartition, offset: i64) -> Result<()> {
-    let row = OffsetCommitRequestPartition::default()
-        .with_partition_index(*partition)
-        .with_committed_offset(offset)
-        .with_committed_metadata(Some(source_metadata(offset, 0).into()));
-    let topic = OffsetCommitRequestTopic::default().with_name(topic_name(topic)).with_partitions(vec![row]);
-    let request =
-        &OffsetCommitRequest::default().with_group_id(GroupId(GROUP_ID.into())).with_topics(vec![topic]);
-    let accepted = any_broker(side, |mut connection| async move {
-        let response = connection.call(COMMIT_VERSION, request).await.ok()?;
-        (response.topics.first()?.partitions.first()?.error_code == 0).then_some(())
-    });
-    accepted.await.context("no broker accepts the commit")
 }

@@ -16,17 +16,16 @@ use crate::env::disk::Crash;
 use crate::env::rng::SeededRng;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::{FaultKind, FleetFault};
-use crate::model::requests::ApiRequest;
 use crate::scenarios::options::{EVERY_GROUP, EVERY_TOPIC, SimOptions};
 use crate::scenarios::scripted::NODES_MAX;
 use crate::scenarios::scripted::stage::{Effect, Stage, wait_until};
+use crate::scenarios::scripted::steps::{FORWARD, LIMIT, eventually, items};
 use crate::workload::acl_admin::EVERY_ACL;
 use crate::workload::promotions::random_trigger;
 
 const HOME: Side = Side::Source;
 const AWAY: Side = Side::Destination;
-/// The API paths of the two links, below their versions.
-const FORWARD: &str = "clusters/south/links/north-south";
+/// The API path of the reverse link, below its version.
 const BACK: &str = "clusters/north/links/north-south-back";
 /// This topic takes writes while the nodes cannot reach it, so it must be restored.
 const DIVERGING: &str = "orders";
@@ -34,9 +33,6 @@ const DIVERGING: &str = "orders";
 const TRIPS: u32 = 2;
 /// Faults may last for this long. The run ends earlier, with its script.
 const BUSY: Duration = Duration::from_secs(1_800);
-/// The time limit of a step, which exceeds the slowest recovery from its faults.
-const LIMIT: Duration = Duration::from_secs(170);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 const OUTAGE_MS: RangeInclusive<u64> = 5_000..=20_000;
 const LEADER_DOWN_MS: RangeInclusive<u64> = 100..=8_000;
 const FAULTS_PER_STEP: RangeInclusive<u64> = 0..=3;
@@ -96,7 +92,7 @@ struct Script<'a> {
 impl Script<'_> {
     async fn run(&mut self) -> Result<()> {
         self.applications.create_topic(HOME, DIVERGING, 2).await?;
-        eventually("the link exists", async || self.get(format!("/kafka/v3/{FORWARD}")).await).await?;
+        eventually("the link exists", async || self.stage.get(format!("/kafka/v3/{FORWARD}")).await).await?;
         for trip in 1..=TRIPS {
             // Each name is that of a new topic, and of a group whose access is granted and later revoked.
             let (at_home, away) = (format!("home-{trip}"), format!("away-{trip}"));
@@ -136,8 +132,8 @@ impl Script<'_> {
             self.stage.cause(Effect::Fault(FaultKind::Fleet(cut)));
         }
         self.schedule_faults(AT_ONCE_MS);
-        let started = self.start(FORWARD, "failover", None).await?;
-        let row = self.wait_ended(FORWARD, &started, "DONE").await?;
+        let started = self.stage.start_operation(FORWARD, "failover", None).await?;
+        let row = self.stage.wait_ended(FORWARD, &started, "DONE").await?;
         check_outcome(&row, "STOPPED", self.applications.topics())?;
         self.applications.write(HOME, DIVERGING).await?;
         self.applications.accept_loss(DIVERGING);
@@ -152,9 +148,9 @@ impl Script<'_> {
         self.applications.create_topic(AWAY, new, 1).await?;
         self.applications.set_access(AWAY, new, true);
         self.applications.work(AWAY).await?;
-        let started = self.start(FORWARD, "failback", Some(json!({"discard": true}))).await?;
+        let started = self.stage.start_operation(FORWARD, "failback", Some(json!({"discard": true}))).await?;
         self.schedule_faults(AT_ONCE_MS);
-        let row = self.wait_ended(FORWARD, &started, "DONE").await?;
+        let row = self.stage.wait_ended(FORWARD, &started, "DONE").await?;
         check_outcome(&row, "REVERSED", reversed)?;
         check_outcome(&row, "RESTORED", [DIVERGING.to_owned()].into())?;
         check_outcome(&row, "MIRRORED", [new.to_owned()].into())?;
@@ -163,26 +159,28 @@ impl Script<'_> {
 
     /// Cancels a promotion while its block is being created, or just afterwards.
     async fn cancel_promotion(&mut self) -> Result<()> {
-        self.start(BACK, "promote", Some(json!({"block_writes": true}))).await?;
+        self.stage.start_operation(BACK, "promote", Some(json!({"block_writes": true}))).await?;
         sleep(self.milliseconds(AT_ONCE_MS)).await;
         // The faults follow the request, because a late cancellation would find the mirrors stopped.
-        let started = self.start(BACK, "promote", Some(json!({"cancel": true}))).await?;
+        let started = self.stage.start_operation(BACK, "promote", Some(json!({"cancel": true}))).await?;
         self.schedule_faults(0..=200);
-        self.wait_ended(BACK, &started, "CANCELLED").await?;
+        self.stage.wait_ended(BACK, &started, "CANCELLED").await?;
         self.wait_in_step(BACK, AWAY).await
     }
 
     async fn go_home(&mut self) -> Result<()> {
         self.applications.work(AWAY).await?;
         let (topics, blocks) = (self.applications.topics(), self.rng.percent(70));
-        let started =
-            self.start(BACK, "promote", Some(json!({"reverse": true, "block_writes": blocks}))).await?;
+        let started = self
+            .stage
+            .start_operation(BACK, "promote", Some(json!({"reverse": true, "block_writes": blocks})))
+            .await?;
         let within = if self.rng.percent(30) { AT_ONCE_MS } else { AFTER_QUIET_MS };
         self.schedule_faults(within);
         if blocks {
             wait_until("the write block", LIMIT, || blocked_topics(self.stage, AWAY) == topics).await?;
         }
-        check_outcome(&self.wait_ended(BACK, &started, "DONE").await?, "REVERSED", topics)?;
+        check_outcome(&self.stage.wait_ended(BACK, &started, "DONE").await?, "REVERSED", topics)?;
         // The clients may start at once, so this check does not wait.
         self.applications.check(HOME, true)
     }
@@ -210,68 +208,18 @@ impl Script<'_> {
         Duration::from_millis(self.rng.between(range))
     }
 
-    async fn start(&self, link: &str, verb: &str, body: Option<Value>) -> Result<Value> {
-        let target = format!("/lockstep/v1/{link}/operation:{verb}");
-        let request = ApiRequest { body, ..ApiRequest::post(target, Value::Null) };
-        eventually(&format!("'{verb}' is accepted"), async || self.send(request.clone()).await).await
-    }
-
-    async fn wait_ended(&self, link: &str, started: &Value, state: &str) -> Result<Value> {
-        let row = eventually("the operation has ended", async || {
-            let row = self.get(format!("/lockstep/v1/{link}/operation")).await?;
-            let operation = &row["operation"];
-            ensure!(
-                operation["number"] == started["operation"]["number"] && operation["state"] != "RUNNING",
-                "{row}"
-            );
-            Ok(row)
-        })
-        .await?;
-        ensure!(row["operation"]["state"] == state, "the operation is not {state}: {row}");
-        Ok(row)
-    }
-
     /// Waits until `link` mirrors every topic from the cluster `from`, and both clusters hold what was acknowledged.
     async fn wait_in_step(&self, link: &str, from: Side) -> Result<()> {
         eventually("both clusters are in step", async || {
             Side::BOTH.into_iter().try_for_each(|side| self.applications.check(side, side == from))?;
             self.applications.check_same_records()?;
-            let mirrors = self.get(format!("/kafka/v3/{link}/mirrors")).await?;
+            let mirrors = self.stage.get(format!("/kafka/v3/{link}/mirrors")).await?;
             let active = items(&mirrors["data"]).filter(|mirror| mirror["mirror_status"] == "ACTIVE");
             ensure!(active.count() == self.applications.topics().len(), "a mirror is not ACTIVE: {mirrors}");
             Ok(())
         })
         .await
     }
-
-    async fn get(&self, target: String) -> Result<Value> {
-        self.send(ApiRequest::get(target)).await
-    }
-
-    async fn send(&self, request: ApiRequest) -> Result<Value> {
-        let (status, body) = self.stage.send(request).await?;
-        ensure!(status == 200, "the API returned {status}: {body}");
-        Ok(body)
-    }
-}
-
-/// Repeats `attempt` until it succeeds. After [`LIMIT`], returns its last error.
-pub(super) async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + LIMIT;
-    loop {
-        match attempt().await {
-            Ok(found) => {
-                tracing::info!("script: saw that {what}");
-                return Ok(found);
-            }
-            Err(error) if Instant::now() >= deadline => bail!("waited {LIMIT:?} until {what}: {error:#}"),
-            Err(_) => sleep(RETRY_DELAY).await,
-        }
-    }
-}
-
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
 }
 
 fn check_outcome(row: &Value, outcome: &str, topics: BTreeSet<String>) -> Result<()> {

@@ -2,6 +2,7 @@
 //! fault had an effect, checks the documented consequence, and excuses only that consequence from the invariants.
 //!
 //! - `stage` connects a script to the world and the operator.
+//! - `steps` repeats requests and checks until they succeed.
 //! - `trap` holds requests until the script releases them.
 //! - The other modules hold the scripts.
 
@@ -11,6 +12,7 @@ mod late_changes;
 mod late_commits;
 mod prefix_cut;
 pub mod stage;
+pub mod steps;
 pub mod trap;
 
 use std::ops::RangeInclusive;
