@@ -20,7 +20,7 @@ use peers::{Call, DeferredTransport, Security, Transport};
 use relay::Hub;
 use runtime::clock::WallClock;
 use runtime::entropy::Entropy;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::checks::checker::{Checker, ProcessObserver};
 use crate::env::disk::{Disk, DiskHandle};
@@ -62,6 +62,8 @@ pub struct NodeHost {
     exited: AtomicBool,
     stop: watch::Sender<bool>,
     view: Mutex<Option<NodeHandle>>,
+    /// The linearizable read with which the next process begins.
+    first_read: Mutex<Option<oneshot::Sender<()>>>,
     id: Mutex<Option<NodeId>>,
     /// The number of processes started so far.
     processes: AtomicU64,
@@ -116,6 +118,7 @@ impl NodeHost {
             exited: AtomicBool::new(false),
             stop: watch::Sender::new(false),
             view: Mutex::default(),
+            first_read: Mutex::default(),
             id: Mutex::default(),
             processes: AtomicU64::new(0),
         })
@@ -155,6 +158,9 @@ impl NodeHost {
             raft_status,
             registry: None,
         };
+        if let Some(read) = self.first_read.lock().take() {
+            view.reads.try_send(read)?;
+        }
         self.set_view(Some(view.clone()));
         let fleet = status::StatusCollector {
             node_id: node,
@@ -342,6 +348,11 @@ impl NodeHost {
     /// Returns true if the process has exited since the last call.
     pub fn take_exited(&self) -> bool {
         self.exited.swap(false, Ordering::Relaxed)
+    }
+
+    /// Makes the next process begin with a linearizable read. `done` fires once the checker has seen it.
+    pub fn read_at_next_start(&self, done: oneshot::Sender<()>) {
+        *self.first_read.lock() = Some(done);
     }
 
     /// Requests a graceful shutdown, as a signal does.

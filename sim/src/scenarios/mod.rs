@@ -5,6 +5,7 @@ pub(crate) mod busy_destination;
 pub(crate) mod controller_loss;
 pub(crate) mod failback;
 pub(crate) mod isolated_owner;
+pub(crate) mod leader_restart;
 pub(crate) mod many_gaps;
 pub(crate) mod options;
 pub(crate) mod profiles;

@@ -19,6 +19,8 @@ pub const SHORT: [&str; 3] = [
 /// The second tier adds these runs while its tests wait for brokers.
 pub const BESIDE_KAFKA: [&str; 3] =
     ["seeds --seed=14 --count=3", "relays --count=1 --twice", "transitions --seed=9 --sample=5"];
+/// The first of the reserved seeds that restart the Raft leader.
+const LEADER_RESTARTS: &str = "replay 12000000000";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
 /// The longest run of the suite takes minutes, but it has a low priority beside the tests on Kafka.
@@ -35,6 +37,7 @@ pub fn full(seed: u64) -> Vec<String> {
         "relays --first=12 --count=1 --twice".into(),
         "round-trips --count=4".into(),
         "round-trips --first=4 --count=1 --twice".into(),
+        LEADER_RESTARTS.into(),
         format!("replay {seed}"),
         format!("scenes --seed={seed}"),
         format!("transitions --seed={seed} --sample=30"),

@@ -231,7 +231,7 @@ impl World<'_> {
     /// Returns an error if an invariant is violated, a host ends or a final check fails.
     pub fn step(&mut self) -> Result<bool> {
         let now = self.sim.elapsed();
-        if self.is_round_trip_over() {
+        if self.has_script_ended_run() {
             return Ok(false);
         }
         if self.is_over(now) {

@@ -1,16 +1,19 @@
 //! Connects a scripted scene to the world. It injects the script's faults and records its excuses.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result};
 
 use super::World;
+use crate::env::disk::Crash;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
+use crate::scenarios::scripted::ScriptedScene;
 use crate::scenarios::scripted::stage::{Effect, Stage};
 
 impl World<'_> {
-    /// Returns true if the script of a round trip has ended. It has then compared the clusters itself.
-    pub(super) fn is_round_trip_over(&self) -> bool {
-        self.round_trip.is_some() && self.stage.iter().all(Stage::is_complete)
+    pub(super) fn has_script_ended_run(&self) -> bool {
+        self.options.script.is_some_and(ScriptedScene::ends_run) && self.stage.iter().all(Stage::is_complete)
     }
 
     /// # Errors
@@ -35,6 +38,17 @@ impl World<'_> {
                     // During an election, the first node crashes instead.
                     let which = self.fleet.leader_slot().unwrap_or_default();
                     let kind = FaultKind::Node { which, crash, changes: None, down_for };
+                    self.insert(ScheduledFault { at, kind });
+                }
+                Effect::RestartLeader { read } => {
+                    let which = self.fleet.leader_slot().unwrap_or_default();
+                    self.fleet.slots[which as usize].node_host.read_at_next_start(read);
+                    let kind = FaultKind::Node {
+                        which,
+                        crash: Crash::Kill,
+                        changes: None,
+                        down_for: Duration::ZERO,
+                    };
                     self.insert(ScheduledFault { at, kind });
                 }
                 Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),

@@ -30,6 +30,7 @@ use crate::scenarios::busy_destination::{self, BusyDestination};
 use crate::scenarios::controller_loss;
 use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
+use crate::scenarios::leader_restart;
 use crate::scenarios::many_gaps;
 use crate::scenarios::profiles::{self, Case};
 use crate::scenarios::relays;
@@ -178,7 +179,8 @@ pub struct SimOptions {
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
-        let reserved = [profiles::options_of, relays::options_of, round_trip::options_of];
+        let reserved =
+            [profiles::options_of, relays::options_of, round_trip::options_of, leader_restart::options_of];
         if let Some(options) = reserved.iter().find_map(|options_of| options_of(seed)) {
             return options;
         }

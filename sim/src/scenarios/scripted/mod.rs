@@ -25,7 +25,7 @@ use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::{Case, Script};
-use crate::scenarios::{relays, round_trip};
+use crate::scenarios::{leader_restart, relays, round_trip};
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
@@ -68,6 +68,9 @@ pub enum ScriptedScene {
     /// Only the reserved seeds of the round trips select this.
     #[value(skip)]
     RoundTrip,
+    /// Only the reserved seeds that restart the Raft leader select this.
+    #[value(skip)]
+    LeaderRestart,
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -102,8 +105,14 @@ impl ScriptedScene {
             Self::Profile(case, script) => script.configure(&mut options, case),
             Self::Relay => relays::script::configure(&mut options),
             Self::RoundTrip => round_trip::script::configure(&mut options),
+            Self::LeaderRestart => leader_restart::configure(&mut options),
         }
         options
+    }
+
+    /// Returns true if the run ends with the script, which makes its own final checks.
+    pub fn ends_run(self) -> bool {
+        matches!(self, Self::RoundTrip | Self::LeaderRestart)
     }
 
     /// Runs the script on its host and leaves the outcome with the stage.
@@ -119,6 +128,7 @@ impl ScriptedScene {
             Self::Profile(case, script) => script.run(&stage, case).await,
             Self::Relay => relays::script::run(&stage).await,
             Self::RoundTrip => round_trip::script::run(&stage).await,
+            Self::LeaderRestart => leader_restart::run(&stage).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));
         std::future::pending().await

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use broker::{Cluster, Partition};
 use catalog::capabilities::Capabilities;
-use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
 use parking_lot::Mutex;
 use serde_json::Value;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::env::clusters::{DESTINATION, SOURCE};
@@ -35,8 +36,18 @@ pub const WATCH_TIME: Duration = Duration::from_secs(6);
 /// Something that the world does for the script before it next checks the invariants.
 pub enum Effect {
     Fault(FaultKind),
-    CutOffFromPeers { node: NodeId, lasts: Duration },
-    CrashLeader { crash: Crash, down_for: Duration },
+    CutOffFromPeers {
+        node: NodeId,
+        lasts: Duration,
+    },
+    CrashLeader {
+        crash: Crash,
+        down_for: Duration,
+    },
+    /// The Raft leader is killed and starts again at once, with a linearizable read. `read` fires after that read.
+    RestartLeader {
+        read: oneshot::Sender<()>,
+    },
     Excuse(Excuse),
 }
 
@@ -111,15 +122,19 @@ pub fn batches(partition: &Partition) -> Vec<StoredBatch> {
 
 /// The script's side.
 impl Stage {
+    /// Returns the link from north to south from the newest catalog.
+    pub fn link(&self) -> Option<Arc<Link>> {
+        let applied = self.state.lock().applied.clone()?;
+        applied.catalog.links.get(&link(&applied.catalog, &SOURCE, &DESTINATION)?.id).cloned()
+    }
+
     /// Returns the mirror of `topic` from the newest catalog.
     pub fn mirror(&self, topic: &str) -> Option<Arc<MirrorTopic>> {
-        let applied = self.state.lock().applied.clone()?;
-        link(&applied.catalog, &SOURCE, &DESTINATION)?.mirrors.get(&*mirror_name(topic)).cloned()
+        self.link()?.mirrors.get(&*mirror_name(topic)).cloned()
     }
 
     pub fn link_config(&self, key: &str) -> Option<String> {
-        let applied = self.state.lock().applied.clone()?;
-        link(&applied.catalog, &SOURCE, &DESTINATION)?.configs.get(key).cloned()
+        self.link()?.configs.get(key).cloned()
     }
 
     /// Returns what the newest catalog knows about the destination.
