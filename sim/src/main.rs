@@ -143,6 +143,8 @@ enum Command {
     Relays(Runs),
     /// Fail a whole link over and bring it back twice, each run in its own process
     RoundTrips(Runs),
+    /// Run an application over a link with ordered offsets, each run in its own process
+    Ordered(Runs),
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -182,6 +184,12 @@ fn main() -> ExitCode {
         Command::RoundTrips(runs) => {
             runner::reserved::run("round trip", scenarios::round_trip::seed_of, &runs, processors())
         }
+        Command::Ordered(runs) => runner::reserved::run(
+            "link with ordered offsets",
+            scenarios::ordered::seed_of,
+            &runs,
+            processors(),
+        ),
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

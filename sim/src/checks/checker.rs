@@ -48,6 +48,8 @@ pub enum Observation<'a> {
     Owners(&'a Applied, &'a BTreeSet<NodeId>),
     /// Lockstep commits an offset below a consumer's commit that it had read.
     OffsetRewound(&'a OffsetRewind),
+    /// The result of a link's stop promises ordered offsets.
+    StoppedInOrder,
     /// The latency of one request of a destination client.
     ClientLatency(Duration),
     /// An event of a run with a relay.

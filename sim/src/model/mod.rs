@@ -19,3 +19,4 @@ pub(crate) mod source_history;
 pub(crate) mod source_topic;
 pub(crate) mod state_table;
 pub(crate) mod stopped_topics;
+pub(crate) mod topology;

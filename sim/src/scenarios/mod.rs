@@ -8,6 +8,7 @@ pub(crate) mod isolated_owner;
 pub(crate) mod leader_restart;
 pub(crate) mod many_gaps;
 pub(crate) mod options;
+pub(crate) mod ordered;
 pub(crate) mod profiles;
 pub(crate) mod relays;
 pub(crate) mod round_trip;

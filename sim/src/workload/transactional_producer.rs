@@ -22,6 +22,7 @@ use test_client::batch::{self, BatchIdentity, Record};
 use crate::env::clusters::{Side, topic_name};
 use crate::env::rng::SeededRng;
 use crate::model::source_history::TopicPartition;
+use crate::model::source_topic::SourceTopic;
 use crate::workload::kafka_client::KafkaConnection;
 use crate::workload::producer::{self, AppendPosition, HOST, Producer, Producers, RETRY_DELAY_MS, TRIES_MAX};
 use crate::workload::transaction_plan::TransactionalProducerPlan;
@@ -106,6 +107,21 @@ impl TransactionalProducer {
             }
             self.transaction().await;
         }
+    }
+
+    /// Writes the caller's records in one transaction. Returns true if the coordinator confirms the commit.
+    pub async fn write(&mut self, topic: &SourceTopic, partition: i32, records: Vec<Record>) -> bool {
+        let key = (topic.name.clone(), partition);
+        self.partition_producers.entry(key.clone()).or_insert_with(|| self.shared.producer(topic, partition));
+        self.reset_sequences();
+        let is_committed = (self.identity.is_some() || self.init_producer_id().await)
+            && self.add_partitions(&[key.clone()].into()).await
+            && self.send(&[(key, records)]).await.is_some()
+            && self.end(true).await;
+        if !is_committed {
+            self.identity = None;
+        }
+        is_committed
     }
 
     fn id(&self) -> String {

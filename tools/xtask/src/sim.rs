@@ -17,8 +17,12 @@ pub const SHORT: [&str; 3] = [
     "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
 /// The second tier adds these runs while its tests wait for brokers.
-pub const BESIDE_KAFKA: [&str; 3] =
-    ["seeds --seed=14 --count=3", "relays --count=1 --twice", "transitions --seed=9 --sample=5"];
+pub const BESIDE_KAFKA: [&str; 4] = [
+    "seeds --seed=14 --count=3",
+    "relays --count=1 --twice",
+    "ordered --count=1",
+    "transitions --seed=9 --sample=5",
+];
 /// The first of the reserved seeds that restart the Raft leader.
 const LEADER_RESTARTS: &str = "replay 12000000000";
 /// These modes get a random seed if none is given.
@@ -37,6 +41,8 @@ pub fn full(seed: u64) -> Vec<String> {
         "relays --first=12 --count=1 --twice".into(),
         "round-trips --count=4".into(),
         "round-trips --first=4 --count=1 --twice".into(),
+        "ordered --count=6".into(),
+        "ordered --first=6 --count=1 --twice".into(),
         LEADER_RESTARTS.into(),
         format!("replay {seed}"),
         format!("scenes --seed={seed}"),
@@ -56,7 +62,8 @@ pub fn run_limited(binary: &Path, run: &str) -> Result<()> {
     exec::run_within(Command::new(binary).args(run.split(' ')), RUN_LIMIT)
 }
 
-/// Runs new seeds for `minutes`, every transition with every fault, and new runs of every reserved range.
+/// Runs new seeds for `minutes`, every transition with every fault, and new runs of the reserved ranges with random
+/// faults.
 pub fn run_nightly(minutes: u64) -> Result<()> {
     let (binary, seed) = (build::simulation(&build::LIBRDKAFKA)?, fresh_seed());
     let mut runs = vec![
@@ -65,6 +72,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("profiles --first={seed} --count=12"),
         format!("relays --first={seed} --count=100"),
         format!("round-trips --first={seed} --count=40"),
+        format!("ordered --first={seed} --count=60"),
     ];
     runs.retain(|run| exec::run(Command::new(&binary).args(run.split(' '))).is_err());
     ensure!(runs.is_empty(), "these runs failed: {}", runs.join(", "));

@@ -236,6 +236,7 @@ impl Invariant for CommandsAreDurable {
             | Observation::Owners(..)
             | Observation::ClientLatency(_)
             | Observation::Relay(_)
+            | Observation::StoppedInOrder
             | Observation::Logs(_)
             | Observation::Assessed(..)
             | Observation::Status(_)

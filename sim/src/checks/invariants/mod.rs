@@ -4,6 +4,7 @@
 //! To add one, add a file, an entry in [`all`] and, if it needs new input, an `Observation` variant.
 
 mod ct10_catalog_is_consistent;
+mod ct11_no_work_skipped;
 mod ct1_catalogs_agree;
 mod ct2_epochs_rise;
 mod ct3_no_writes_after_stop;
@@ -75,13 +76,14 @@ pub fn of_one_mirror(is_reversed: bool) -> Vec<Box<dyn Invariant>> {
     all
 }
 
-/// Returns the invariants that hold throughout a round trip, whichever way the topics are mirrored.
-pub fn of_round_trip() -> Vec<Box<dyn Invariant>> {
+/// Returns the invariants that hold throughout a run that stops a whole link, whichever way the topics are mirrored.
+pub fn of_whole_link() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<ct1_catalogs_agree::CatalogsAgree>::default(),
         Box::<ct2_epochs_rise::EpochsRise>::default(),
         Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
         Box::<ct10_catalog_is_consistent::CatalogIsConsistent>::default(),
+        Box::<ct11_no_work_skipped::NoWorkIsSkipped>::default(),
         Box::<ow1_healthy_owners_keep_partitions::HealthyOwnersKeepPartitions>::default(),
     ]
 }

@@ -71,8 +71,8 @@ pub struct World<'a> {
     operator: Operator,
     injector: FaultInjector,
     failback: FailbackModel,
-    /// The checks of a round trip, which replace `failback` and `verifier`.
-    round_trip: Option<EachMirror>,
+    /// The checks of a run that stops a whole link, which replace `failback` and `verifier`.
+    each_mirror: Option<EachMirror>,
     verifier: Verifier,
     /// The faults not yet injected, with the next one last.
     faults: Vec<ScheduledFault>,
@@ -155,9 +155,10 @@ impl World<'_> {
         let verifier = Verifier::default();
         let reader = verifier.clone();
         sim.host(verifier::HOST, move || reader.clone().run());
-        let round_trip = (options.script == Some(ScriptedScene::RoundTrip)).then(EachMirror::default);
+        let each_mirror = matches!(options.script, Some(ScriptedScene::RoundTrip | ScriptedScene::Ordered))
+            .then(EachMirror::default);
         let checker =
-            Checker::new(if round_trip.is_some() { invariants::of_round_trip() } else { invariants::all() });
+            Checker::new(if each_mirror.is_some() { invariants::of_whole_link() } else { invariants::all() });
         if let Some(scenario) = options.busy_destination.clone() {
             scenario.limit_brokers(&injector.destination, &time);
             let checker = checker.clone();
@@ -210,7 +211,7 @@ impl World<'_> {
             operator,
             injector,
             failback: FailbackModel::default(),
-            round_trip,
+            each_mirror,
             verifier,
             faults,
             triggers,
@@ -243,7 +244,7 @@ impl World<'_> {
             self.inject(&fault, now);
         }
         // In a round trip, the topics at north are mirrors at times.
-        if self.round_trip.is_none() {
+        if self.each_mirror.is_none() {
             self.config_admin.alter_if_due(now, &self.injector.source);
         }
         self.fleet.before_step(&mut self.sim, now, now < self.options.busy);
@@ -398,7 +399,7 @@ impl World<'_> {
     }
 
     fn observe_logs(&mut self) {
-        if let Some((mirrors, applied)) = self.round_trip.as_mut().zip(self.fleet.applied.as_ref()) {
+        if let Some((mirrors, applied)) = self.each_mirror.as_mut().zip(self.fleet.applied.as_ref()) {
             return with_logs(&self.injector, self.sim.elapsed(), |logs| {
                 self.checker.observe(Observation::Logs(logs));
                 if let Err(why) = mirrors.check(applied, logs) {

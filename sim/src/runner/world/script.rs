@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::World;
+use crate::checks::checker::Observation;
 use crate::env::disk::Crash;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
@@ -51,6 +52,7 @@ impl World<'_> {
                     };
                     self.insert(ScheduledFault { at, kind });
                 }
+                Effect::StoppedInOrder => self.checker.observe(Observation::StoppedInOrder),
                 Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),
             }
         }

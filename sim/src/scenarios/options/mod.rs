@@ -32,6 +32,7 @@ use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
 use crate::scenarios::leader_restart;
 use crate::scenarios::many_gaps;
+use crate::scenarios::ordered;
 use crate::scenarios::profiles::{self, Case};
 use crate::scenarios::relays;
 use crate::scenarios::round_trip;
@@ -179,8 +180,13 @@ pub struct SimOptions {
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
-        let reserved =
-            [profiles::options_of, relays::options_of, round_trip::options_of, leader_restart::options_of];
+        let reserved = [
+            profiles::options_of,
+            relays::options_of,
+            round_trip::options_of,
+            leader_restart::options_of,
+            ordered::options_of,
+        ];
         if let Some(options) = reserved.iter().find_map(|options_of| options_of(seed)) {
             return options;
         }

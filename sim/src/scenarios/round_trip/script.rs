@@ -196,11 +196,7 @@ impl Script<'_> {
             effects.push(Effect::Fault(kind));
         }
         for effect in effects {
-            let (stage, delay) = (self.stage.clone(), self.milliseconds(within_ms.clone()));
-            tokio::task::spawn_local(async move {
-                sleep(delay).await;
-                stage.cause(effect);
-            });
+            self.stage.cause_after(self.milliseconds(within_ms.clone()), effect);
         }
     }
 

@@ -25,7 +25,7 @@ use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::{Case, Script};
-use crate::scenarios::{leader_restart, relays, round_trip};
+use crate::scenarios::{leader_restart, ordered, relays, round_trip};
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
@@ -71,6 +71,9 @@ pub enum ScriptedScene {
     /// Only the reserved seeds that restart the Raft leader select this.
     #[value(skip)]
     LeaderRestart,
+    /// Only the reserved seeds with ordered offsets select this.
+    #[value(skip)]
+    Ordered,
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -106,13 +109,14 @@ impl ScriptedScene {
             Self::Relay => relays::script::configure(&mut options),
             Self::RoundTrip => round_trip::script::configure(&mut options),
             Self::LeaderRestart => leader_restart::configure(&mut options),
+            Self::Ordered => ordered::script::configure(&mut options),
         }
         options
     }
 
     /// Returns true if the run ends with the script, which makes its own final checks.
     pub fn ends_run(self) -> bool {
-        matches!(self, Self::RoundTrip | Self::LeaderRestart)
+        matches!(self, Self::RoundTrip | Self::LeaderRestart | Self::Ordered)
     }
 
     /// Runs the script on its host and leaves the outcome with the stage.
@@ -129,6 +133,7 @@ impl ScriptedScene {
             Self::Relay => relays::script::run(&stage).await,
             Self::RoundTrip => round_trip::script::run(&stage).await,
             Self::LeaderRestart => leader_restart::run(&stage).await,
+            Self::Ordered => ordered::script::run(&stage).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));
         std::future::pending().await

@@ -48,6 +48,8 @@ pub enum Effect {
     RestartLeader {
         read: oneshot::Sender<()>,
     },
+    /// The checker learns that the result of the link's stop promises ordered offsets.
+    StoppedInOrder,
     Excuse(Excuse),
 }
 
@@ -215,6 +217,14 @@ impl Stage {
 
     pub fn cause(&self, effect: Effect) {
         self.state.lock().effects.push(effect);
+    }
+
+    pub fn cause_after(&self, delay: Duration, effect: Effect) {
+        let stage = self.clone();
+        tokio::task::spawn_local(async move {
+            sleep(delay).await;
+            stage.cause(effect);
+        });
     }
 
     pub fn excuse(&self, excuse: Excuse) {
