@@ -53,7 +53,7 @@ pub struct CommandGenerator {
     pause: Duration,
     client_configs: BTreeMap<String, String>,
     destination_id: &'static str,
-    /// False where the script of a profile decides which mirrors exist at the end.
+    /// False where a script decides which mirrors exist at the end.
     needs_running_mirror: bool,
     /// The configs of the link to the reachable destination.
     link_configs: BTreeMap<String, String>,
@@ -96,7 +96,9 @@ impl CommandGenerator {
             pause: options.busy / u32::try_from(options.commands.max(1)).unwrap_or(u32::MAX),
             client_configs: options.client_configs(),
             destination_id: options.cluster(Side::Destination).id,
-            needs_running_mirror: options.profile.is_none() || options.script.is_none(),
+            needs_running_mirror: options
+                .script
+                .is_none_or(|scene| options.profile.is_none() && !scene.ends_run()),
             link_configs: options.link_configs.clone(),
             topics: (options.topics.iter().map(|topic| topic.name.clone()))
                 .filter(|topic| !is_failback_topic(topic))
