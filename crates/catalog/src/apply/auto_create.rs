@@ -1,24 +1,53 @@
 //! Applies the automatic creation of mirrors. A link does not recreate a mirror that an operator has deleted.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ApplyResult;
 use crate::Feature;
-use crate::command::{CommandError, NewMirror};
+use crate::command::{Action, CommandError, NewMirror};
 use crate::model::{Catalog, Link, LinkId};
 
 /// The maximum number of source topics that one link excludes from auto-creation because their mirrors were
 /// deleted.
 pub const DELETED_MIRRORS_MAX: usize = 20_000;
 
+/// The source topics of consecutive auto-creations on one link that have no mirror. One pass over the link finds them all.
+#[derive(Default)]
+pub(super) struct FreeSources(BTreeSet<Arc<str>>);
+
+impl FreeSources {
+    /// Returns the free sources of the auto-creations with which `actions` begins, and the number of those actions.
+    pub(super) fn of_leading(catalog: &Catalog, actions: &[Action]) -> (Self, usize) {
+        let Some(Action::AutoCreateMirror(first)) = actions.first() else { return Default::default() };
+        let id = &first.mirror.link;
+        let sources = Vec::from_iter(actions.iter().map_while(|action| match action {
+            Action::AutoCreateMirror(new) if new.mirror.link == *id => Some(new.source_topic.clone()),
+            _ => None,
+        }));
+        let (count, mut free) = (sources.len(), BTreeSet::from_iter(sources));
+        for mirror in catalog.links.get(id).into_iter().flat_map(|link| link.mirrors.values()) {
+            free.remove(&mirror.source_topic);
+        }
+        (Self(free), count)
+    }
+}
+
 impl Catalog {
-    pub(super) fn auto_create_mirror(&mut self, new: NewMirror, at_ms: i64) -> ApplyResult {
+    pub(super) fn auto_create_mirror(
+        &mut self,
+        new: NewMirror,
+        at_ms: i64,
+        free: &mut FreeSources,
+    ) -> ApplyResult {
         let id = &new.mirror.link;
         let link = self.links.get(id).ok_or_else(|| CommandError::not_found("link", &id.0))?;
         if !link.auto_creates_mirrors() || link.is_paused() {
             return Err(CommandError::Stale(format!("link '{}'", link.name)));
         }
-        if let Some(mirror) = link.mirrors.values().find(|mirror| mirror.source_topic == new.source_topic) {
+        if !free.0.remove(&new.source_topic)
+            && let Some(mirror) = link.mirrors.values().find(|mirror| mirror.source_topic == new.source_topic)
+        {
             return Err(CommandError::exists("mirror topic", &mirror.name));
         }
         if self.was_mirror_deleted(id, &new.source_topic) {

@@ -120,7 +120,7 @@ impl Catalog {
     /// Applies one action of a larger command. Only that command enters the audit trail.
     pub(super) fn apply_part(&mut self, action: Action, cause: &Cause) -> ApplyResult {
         let pending = self.pending_event(None, &action);
-        let outcome = self.apply_action(action, cause)?;
+        let outcome = self.apply_action(action, cause, &mut Default::default())?;
         if let Some(mut pending) = pending {
             pending.origin.initiator = cause.initiator.clone();
             self.record_event(pending, &outcome, cause.at_ms);

@@ -30,6 +30,7 @@ use crate::model::{
 use crate::relays::Relay;
 
 pub use auto_create::DELETED_MIRRORS_MAX;
+use auto_create::FreeSources;
 pub use fleet::{JOIN_TOKENS_MAX, REMOVED_MAX};
 
 /// The maximum number of partitions in a mirror topic. It is enough for any reasonable Kafka topic, and it
@@ -41,6 +42,22 @@ type ApplyResult = Result<Outcome, CommandError>;
 impl Catalog {
     /// Applies one committed command. On `Err` the catalog is unchanged.
     pub fn apply(&mut self, command: Command) -> ApplyResult {
+        self.apply_with(command, &mut FreeSources::default())
+    }
+
+    fn apply_batch(&mut self, actions: Vec<Action>, at_ms: i64) -> Outcome {
+        let (mut actions, mut results) = (actions.into_iter(), Vec::new());
+        while !actions.as_slice().is_empty() {
+            let (mut free, count) = FreeSources::of_leading(self, actions.as_slice());
+            for action in actions.by_ref().take(count.max(1)) {
+                let result = self.apply_with(Command { at_ms, action }, &mut free);
+                results.push(result.map(|outcome| outcome != Outcome::Unchanged));
+            }
+        }
+        Outcome::Batch(results)
+    }
+
+    fn apply_with(&mut self, command: Command, free: &mut FreeSources) -> ApplyResult {
         let at_ms = command.at_ms;
         let (request, action) = events::unwrap_request(command.action)?;
         let pending_event = self.pending_event(request, &action);
@@ -48,7 +65,7 @@ impl Catalog {
             Action::MirrorStopped { mirror, .. } => Some(mirror.clone()),
             _ => None,
         };
-        let outcome = self.apply_action(action, &events::Cause::of(pending_event.as_ref(), at_ms))?;
+        let outcome = self.apply_action(action, &events::Cause::of(pending_event.as_ref(), at_ms), free)?;
         if let Some(watched) = pending_event {
             self.record_event(watched, &outcome, at_ms);
         }
@@ -59,7 +76,7 @@ impl Catalog {
         Ok(outcome)
     }
 
-    fn apply_action(&mut self, action: Action, cause: &events::Cause) -> ApplyResult {
+    fn apply_action(&mut self, action: Action, cause: &events::Cause, free: &mut FreeSources) -> ApplyResult {
         let at_ms = cause.at_ms;
         self.check_secret_keys(&action)?;
         match action {
@@ -193,7 +210,7 @@ impl Catalog {
                 self.complete_stop(&mirror, (producer, assignment_epoch), (ends, remarks), at_ms)
             }
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
-            Action::AutoCreateMirror(mirror) => self.auto_create_mirror(mirror, at_ms),
+            Action::AutoCreateMirror(mirror) => self.auto_create_mirror(mirror, at_ms, free),
             Action::FailBack(request) => self.fail_back(request, at_ms),
             Action::RestoreWithOffsets { request, offsets } => {
                 self.restore_with_offsets(request, offsets, at_ms)
@@ -248,10 +265,7 @@ impl Catalog {
                 true => Ok(Arc::make_mut(&mut self.relays).set_address(node, address)),
                 false => Err(CommandError::not_found("node", &node.to_string())),
             },
-            Action::Batch { actions } => {
-                let apply = |action| Ok(self.apply(Command { at_ms, action })? != Outcome::Unchanged);
-                Ok(Outcome::Batch(actions.into_iter().map(apply).collect()))
-            }
+            Action::Batch { actions } => Ok(self.apply_batch(actions, at_ms)),
             Action::RecordChange(_) => Ok(Outcome::Done),
             Action::RecordRefusals { node, refusals } => self.record_refusals(node, refusals, at_ms),
             // `apply` has already unwrapped the outer request, so this one is nested.

@@ -188,3 +188,22 @@ fn configs_that_older_members_do_not_support_cannot_be_enabled() {
     }
     assert_eq!(alter(configs(false, &[("client.id", "x")])).level(), 1);
 }
+
+#[test]
+fn a_batch_mirrors_no_source_topic_twice() {
+    let mut batched = catalog();
+    apply_ok(&mut batched, Action::CreateMirror(mirror("a", "a-copy")));
+    let mut single = batched.clone();
+    let actions = vec![
+        auto_create("a"),
+        auto_create("b"),
+        Action::AutoCreateMirror(mirror("b", "b-copy")),
+        Action::CreateMirror(mirror("c", "c-copy")),
+        auto_create("c"),
+        auto_create("d"),
+    ];
+    let results = actions.iter().map(|action| try_apply(&mut single, action.clone()).map(|_| true)).collect();
+    assert_eq!(try_apply(&mut batched, Action::Batch { actions }), Ok(Outcome::Batch(results)));
+    let names: Vec<&str> = batched.links[&link()].mirrors.keys().map(|name| &**name).collect();
+    assert_eq!(names, ["a-copy", "b", "c-copy", "d"]);
+}
