@@ -40,7 +40,13 @@ impl HighestEpochs {
     pub(crate) fn record(&mut self, response: &Metadata, now: Instant) {
         self.sweep(now);
         for topic in response.topics.values().flatten().filter(|topic| !topic.topic_id.is_nil()) {
-            let known = self.topics.get(&topic.topic_id);
+            let known = match self.topics.get_mut(&topic.topic_id) {
+                Some(known) if known.partitions == topic.partitions => {
+                    known.reported_at = now;
+                    continue;
+                }
+                known => known.map(|known| &*known),
+            };
             let is_new = |index: &&i32| known.is_none_or(|known| !known.partitions.contains_key(index));
             let added = topic.partitions.keys().filter(is_new).count();
             if topic.partitions.is_empty() || self.partitions + added > PARTITIONS_MAX {

@@ -17,13 +17,16 @@ use super::{Metadata, TopicMetadata};
 /// 4. Without topic ids, a higher leader epoch is usually newer. It is older if the topic was recreated.
 /// 5. A topic that only one of two brokers knows is more often new than deleted.
 pub(crate) fn newest(responses: &BTreeMap<i32, Metadata>, preferred: Option<i32>) -> Option<i32> {
+    // The brokers nearly always agree, and one pass over the topics shows that.
+    let differ =
+        responses.values().zip(responses.values().skip(1)).any(|(one, next)| one.topics != next.topics);
     let rank = |broker: i32, own: &Metadata| {
         let count = |test: &dyn Fn(&Metadata) -> bool| responses.values().filter(|other| test(other)).count();
         (
-            count(&|other| is_behind(own, other, true)),
+            count(&|other| differ && is_behind(own, other, true)),
             count(&|other| !other.brokers.contains_key(&broker)),
-            count(&|other| !has_same_topics(own, other)),
-            count(&|other| is_behind(own, other, false)),
+            count(&|other| differ && !has_same_topics(own, other)),
+            count(&|other| differ && is_behind(own, other, false)),
             Reverse(own.topics.values().filter(|topic| topic.is_ok()).count()),
             Some(broker) != preferred,
         )
