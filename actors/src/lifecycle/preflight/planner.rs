@@ -24,6 +24,8 @@ struct PlanClients {
     source: Client,
     destination: Client,
     readers: SharedSurvey,
+    /// The source clients whose samples have ended. There is at most one for each concurrent plan.
+    samplers: Mutex<Vec<Client>>,
 }
 
 impl MirrorPlanner {
@@ -54,9 +56,12 @@ impl MirrorPlanner {
         let mut plan = planned?;
         if plan.gaps.is_none() && (request.estimates_gaps || is_compacted(&plan.topic_configs)) {
             // A sample reads many records, which must not delay the requests of other plans.
-            let own = (Arc::strong_count(&clients) > 1)
-                .then(|| source.with_own_connections(source.request_timeout()));
+            let own = (Arc::strong_count(&clients) > 1).then(|| {
+                let idle = clients.samplers.lock().pop();
+                idle.unwrap_or_else(|| source.with_own_connections(source.request_timeout()))
+            });
             plan.gaps = gap_sample::estimate(own.as_ref().unwrap_or(source), destination, &plan).await;
+            clients.samplers.lock().extend(own);
         }
         readers::forecast(destination, &clients.readers, catalog, link, &mut plan).await;
         Ok(plan)
@@ -79,6 +84,7 @@ impl MirrorPlanner {
                 destination: client(&configs.1, &link.destination_cluster_id),
                 configs,
                 readers: SharedSurvey::default(),
+                samplers: Mutex::default(),
             });
             in_use.push(Arc::downgrade(&clients));
             clients
