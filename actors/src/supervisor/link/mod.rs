@@ -6,6 +6,7 @@ pub(crate) mod availability;
 mod availability_check;
 pub(crate) mod idle_check;
 mod jobs;
+mod large_link;
 mod partitions;
 pub mod paused_lag;
 mod periodic_checks;
@@ -26,7 +27,7 @@ use runtime::clock::WallClock;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::clusters::link_clusters::{LinkClusters, LinkTopics};
+use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::LinkSettings;
 use crate::fleet::lease::NodeLease;
 use crate::fleet::release::ReleaseQueue;
@@ -50,6 +51,7 @@ use crate::throttle::governor::Governors;
 use crate::throttle::pacer::LinkPacer;
 
 use acknowledge::Acknowledgements;
+use large_link::{Growth, topics};
 use state_report::LinkStateReporter;
 
 pub use partitions::released;
@@ -140,6 +142,7 @@ pub struct LinkSupervisorState {
     is_reconcile_due: bool,
     /// The duration of the last reconciliation.
     reconcile_duration: Duration,
+    growth: Growth,
     idle_check: Option<CheckRound>,
     lag_check: Option<CheckRound>,
     /// The link's long-running tasks. Like `jobs` and `add_partition_tasks`, they are cancelled when this
@@ -186,7 +189,7 @@ impl Actor for LinkSupervisor {
         );
         // Set the topics before the first metadata refresh, so that its response is enough to start the
         // partitions.
-        clusters.set_topics(topics(&link));
+        clusters.set_topics(topics(&link, node));
         let context = syncs::LinkTaskContext::new(&link, &clusters, &locks, &node_context);
         let (checked_for, watched_for, metadata) =
             (myself.clone(), myself.clone(), clusters.watch_metadata());
@@ -215,6 +218,7 @@ impl Actor for LinkSupervisor {
         }
         myself.cast(LinkMessage::Reconcile)?;
         Ok(LinkSupervisorState {
+            growth: Growth::new(&link, Instant::now()),
             link,
             node_context,
             clusters,
@@ -282,6 +286,7 @@ impl Actor for LinkSupervisor {
                 let begun = Instant::now();
                 named("LinkSupervisor", state.reconcile(&myself)).await;
                 state.reconcile_duration = begun.elapsed();
+                state.growth.record(&state.link, Instant::now());
                 return Ok(());
             }
             LinkMessage::Stop(reply) => state.stop = Some(reply),
@@ -313,7 +318,8 @@ impl LinkSupervisorState {
     /// same time.
     fn schedule_reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
         if !std::mem::replace(&mut self.is_reconcile_due, true) {
-            match (self.reconcile_duration * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX) {
+            let pause = (self.reconcile_duration * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX);
+            match pause.max(self.growth.pause(Instant::now())) {
                 pause if pause < RECONCILE_PAUSE_MIN => drop(myself.cast(LinkMessage::Reconcile)),
                 pause => drop(myself.send_after(pause, || LinkMessage::Reconcile)),
             }
@@ -326,9 +332,9 @@ impl LinkSupervisorState {
             return;
         }
         if self.link.mirrors.values().any(|m| m.status == MirrorStatus::PendingStopped && m.is_fenced()) {
-            self.clusters.set_topics_while_stopping(topics(&self.link));
+            self.clusters.set_topics_while_stopping(topics(&self.link, self.node_context.node));
         } else {
-            self.clusters.set_topics(topics(&self.link));
+            self.clusters.set_topics(topics(&self.link, self.node_context.node));
         }
         let running: RunningEpochs =
             self.partitions.iter().map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
@@ -403,13 +409,5 @@ impl LinkSupervisorState {
         let status_registry = &self.node_context.status_registry;
         status_registry.log_outages(&self.link, &self.availability.outages());
         status_registry.set_link(&self.link.id, Some(self.availability.view()));
-    }
-}
-
-fn topics(link: &Link) -> LinkTopics {
-    let mirrors = || link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped);
-    LinkTopics {
-        source: mirrors().map(|m| m.source_topic.clone()).collect(),
-        destination: mirrors().filter(|m| m.producer.is_some()).map(|m| m.name.clone()).collect(),
     }
 }
