@@ -81,9 +81,11 @@ fn changed_partitions(before: &Catalog, now: &Catalog) -> Vec<PartitionKey> {
     for link in now.links.values() {
         let old = before.links.get(&link.id);
         if !old.is_some_and(|was| Arc::ptr_eq(was, link)) {
+            // Both lists are sorted by name, so one pass merges them.
+            let mut earlier = old.into_iter().flat_map(|was| was.mirrors.values()).peekable();
             let changed = |mirror: &&Arc<MirrorTopic>| {
-                let was = old.and_then(|was| was.mirrors.get(&mirror.name));
-                !was.is_some_and(|was| Arc::ptr_eq(was, mirror))
+                while earlier.next_if(|was| !Arc::ptr_eq(was, mirror) && was.name <= mirror.name).is_some() {}
+                earlier.next_if(|was| Arc::ptr_eq(was, mirror)).is_none()
             };
             link.mirrors
                 .values()

@@ -118,7 +118,7 @@ impl LinkPacer {
     pub fn configure(&self, link: &Link, node: NodeId) {
         self.prioritizes_clients.store(CLIENT_WRITES_FIRST.is_enabled(&link.configs), Ordering::Relaxed);
         let cap = THROUGHPUT_MAX.configured_number(&link.configs).map(i64::unsigned_abs);
-        let (owned, assigned) = assigned(link, node);
+        let (owned, assigned) = if cap.is_some() { assigned(link, node) } else { (0, 0) };
         self.cap.set(share(cap, owned, assigned));
     }
 

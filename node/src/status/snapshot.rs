@@ -365,5 +365,9 @@ pub fn node_name(catalog: &Catalog, node: NodeId) -> String {
 
 /// Returns the nodes that own a partition of the link.
 pub fn link_owners(link: &Link) -> BTreeSet<NodeId> {
-    link.mirrors.values().flat_map(|mirror| owners(mirror)).collect()
+    let partitions = link.mirrors.values().flat_map(|mirror| &mirror.partitions);
+    // `collect` would first sort one entry for each partition.
+    let mut owners = BTreeSet::new();
+    owners.extend(partitions.filter_map(|p| Some(p.assignment.as_ref()?.node)));
+    owners
 }
