@@ -87,7 +87,8 @@ fn lint(root: &Path, file: &Path) -> Result<()> {
             let mut javac = Command::new("javac");
             // The two lints that are off only concern Kafka's jars.
             javac.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-d"]).arg(classes.path());
-            run(javac.arg("-cp").arg(Artifacts::ensure(newest)?.class_path()).arg(&path))
+            let jars = [Artifacts::ensure(newest)?, Artifacts::ensure_streams(newest)?];
+            run(javac.arg("-cp").arg(jars.map(|jars| jars.class_path()).join(":")).arg(&path))
         }
         // Go can only check a whole package.
         Some("go") => run(kfake::go().arg("vet")),
