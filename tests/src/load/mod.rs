@@ -9,6 +9,8 @@ pub mod changelog;
 #[cfg(feature = "witness")]
 pub mod compaction;
 #[cfg(feature = "witness")]
+pub mod ledger;
+#[cfg(feature = "witness")]
 pub mod shapes;
 #[cfg(feature = "witness")]
 pub mod streams;

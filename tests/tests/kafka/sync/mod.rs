@@ -10,4 +10,5 @@ pub(crate) mod missed_deletions;
 pub(crate) mod offset_metadata;
 pub(crate) mod offset_sync;
 pub(crate) mod offsets_kept;
+mod ordered_offsets;
 mod topic_risks;
