@@ -77,7 +77,15 @@ impl OrderedOffsets {
         let applied = context.catalog.read().await.map_err(|error| format!("the catalog: {error}"))?;
         let link = applied.catalog.links.get(&context.link).ok_or("the link was deleted")?;
         let source_ends = ends(Side::Source, context.clusters.group_source(), link).await?;
-        let mirror_ends = ends(Side::Destination, context.clusters.group_destination(), link).await?;
+        let mut mirror_ends = ends(Side::Destination, context.clusters.group_destination(), link).await?;
+        // A mirror that has stopped meanwhile can end in fence markers or in the records of clients.
+        let latest = context.catalog.applied();
+        mirror_ends.retain(|topic, _| {
+            latest
+                .catalog
+                .mirror(&link.key(topic))
+                .is_some_and(|now| now.is_fenced() == link.mirrors[topic].is_fenced())
+        });
         let seen =
             Observation { started_at, positions, link, source_ends, mirror_ends, ended_at: Instant::now() };
         let updates = self.readings.advance(&seen, own);
