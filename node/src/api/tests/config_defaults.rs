@@ -104,6 +104,7 @@ fn setting_a_key_to_its_shown_default_changes_nothing() {
         "source",
         "record",
         "latest",
+        "ordered",
     ];
     for key in link_keys::all().chain(cluster_keys::all()) {
         let Some(default) = key.default_text() else { continue };

@@ -30,7 +30,7 @@ async fn all_stores_what_its_dry_run_reports_unless_a_config_overrides_it() {
     let node = TestNode::with_mirror().await;
     let mut planned = selected(&create_all(&node, "l&validate_only=true", &[]).await);
     assert_eq!(planned.values().filter(|value| *value == "true").count(), 3);
-    assert_eq!(planned.remove("failover.consistency").as_deref(), Some("ordered"));
+    assert_eq!(planned["failover.consistency"], "ordered");
     assert_eq!(planned.remove("mirror.replication.factor").as_deref(), Some("source"));
     let created = create_all(&node, "l", &[("mirror.replication.factor", "2")]).await;
     assert_eq!((&selected(&created), &created["warnings"]), (&planned, &Value::Null));
