@@ -26,7 +26,7 @@ use crate::status::registry::TaskError;
 use crate::sync::SyncWriter;
 use crate::sync::log_starts::{ListedOffset, list_offsets};
 
-/// A longer wait is reported, and delays a promotion. The final sync, which has 10 s, outlasts a shorter one.
+/// Offsets that are held back for longer are reported, and delay a promotion. The final sync can wait this long itself.
 const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// The state between rounds. Losing it only delays the offsets.

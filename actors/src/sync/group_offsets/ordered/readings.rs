@@ -38,7 +38,7 @@ struct Reading {
     at: Instant,
     positions: Positions,
     ends: TopicEnds,
-    /// The updates that make members of the mirrors that were joining.
+    /// The updates from `Joining` to `Member` that are due when this reading is released.
     admissions: Vec<MembershipUpdate>,
     /// True once all compacted mirrors have passed the reading in time.
     has_beaten_compaction: bool,
@@ -119,7 +119,7 @@ impl Observation<'_> {
 }
 
 impl Readings {
-    /// Lowers the known offsets to the source's. A group that was rewound or deleted writes its results anew.
+    /// Lowers the known offsets to the source's. A group that was rewound or deleted writes its results again.
     /// Only a complete read shows that an offset is gone.
     pub fn follow_rewinds(&mut self, current: &Positions, is_complete: bool) {
         let pending = self.pending.iter_mut().map(|reading| &mut reading.positions);
