@@ -26,6 +26,8 @@ pub struct DestinationMirrors {
     /// True if a mirror of this link was failed over. Clients may now depend on the destination's ACLs, and
     /// an ACL that is missing at the source may have been lost instead of revoked.
     pub has_failed_over: bool,
+    /// True if the destination has staging topics, or a link that creates them.
+    pub has_staging: bool,
 }
 
 impl DestinationMirrors {
@@ -33,6 +35,8 @@ impl DestinationMirrors {
         let mut all = Self::default();
         let same = |other: &&Arc<Link>| other.destination_cluster_id == link.destination_cluster_id;
         let links = || catalog.links.values().filter(same);
+        all.has_staging = link.is_transactional()
+            || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
         let records = links().filter_map(|link| catalog.acls.get(&link.id));
         for record in records {
             all.stopped.extend(record.stopped.keys().cloned());

@@ -17,6 +17,7 @@
 //! - `denied_writes`: records the mirrors that a DENY leaves unwritable after their stop.
 //! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
 //! - `prefix`: translates resource names between the clusters.
+//! - `staging`: keeps readers out of the staging topics.
 //! - `round`: runs one sync round.
 //! - `scope`: decides which ACLs to request from the brokers.
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
@@ -42,6 +43,7 @@ mod record;
 mod round;
 mod scope;
 pub mod settings;
+mod staging;
 mod stop_plan;
 mod stop_read;
 #[cfg(test)]

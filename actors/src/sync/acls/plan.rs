@@ -12,6 +12,7 @@ use settings::link_keys;
 use super::deny_overlap::MissingDenies;
 use super::mirrors::{DestinationMirrors, grants_write_by_pattern};
 use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
+use super::staging;
 
 pub type RecordedAcls = BTreeMap<Acl, AclState>;
 
@@ -70,6 +71,8 @@ enum DesiredState {
 }
 
 pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
+    let guarded = input.mirrors.has_staging.then(|| input.with_staging_guards());
+    let input = AclPlanInput { at_source: guarded.as_ref().unwrap_or(input.at_source), ..input };
     let AclPlanInput { at_source, at_destination, recorded, .. } = input;
     let (mut plan, missing) = (AclPlan::default(), input.missing_denies());
     let restricting = input.denies_of_withheld(&missing);
@@ -83,6 +86,9 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
             DesiredState::Absent => plan.remove(input, acl),
             DesiredState::Skipped(why) => plan.skip(input, acl, why),
             DesiredState::Withheld(why) => plan.withhold(input, acl, why),
+            DesiredState::Wanted if input.mirrors.has_staging && staging::opens_to_everyone(acl) => {
+                plan.errors.insert(acl.clone(), staging::OPEN_TO_EVERYONE.into());
+            }
             DesiredState::Wanted => plan.write(input, acl),
         }
     }
@@ -98,7 +104,16 @@ const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not
 
 impl AclPlanInput<'_> {
     fn is_selected(&self, acl: &Acl) -> bool {
-        self.settings.selects(acl) && self.is_syncable(acl)
+        let is_guard =
+            staging::is_guard(acl) && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
+        (is_guard || self.settings.selects(acl)) && self.is_syncable(acl)
+    }
+
+    /// Returns the source's ACLs, and a guard for each ALLOW that the sync may write or has written.
+    fn with_staging_guards(&self) -> BTreeSet<Acl> {
+        let selected = self.at_source.iter().filter(|acl| self.is_selected(acl));
+        let written = self.recorded.keys().filter(|acl| self.at_destination.contains(*acl));
+        selected.chain(written).filter_map(staging::guard).chain(self.at_source.iter().cloned()).collect()
     }
 
     /// Returns true unless the ACL is for one of Lockstep's principals or originates from this destination.

@@ -421,3 +421,37 @@ fn an_acl_written_without_the_prefix_is_deleted() {
     assert_eq!(world.changes(), [line("create", MIRROR)], "an ACL of another client is kept");
     assert_eq!(world.written(&[READ]).changes(), [line("create", MIRROR), line("delete", READ)]);
 }
+
+const GUARD: &str = "DENY User:a ALL TOPIC PREFIXED __lockstep-staging- *";
+
+fn with_staging() -> World {
+    let allows = r#"{"aclFilters":[{"resourceFilter":{},"accessFilter":{"permissionType":"allow"}}]}"#;
+    let mut world = world(&[(link_keys::ACL_FILTERS.name, allows)]);
+    world.mirrors.has_staging = true;
+    world
+}
+
+#[test]
+fn an_allow_that_covers_staging_topics_is_written_after_its_guard_and_deleted_before_it() {
+    for pattern in
+        ["LITERAL *", "PREFIXED _", "PREFIXED __lockstep-staging-1", "LITERAL __lockstep-staging-1"]
+    {
+        let allow = &*format!("ALLOW User:a READ TOPIC {pattern} *");
+        assert_eq!(world(&[]).at_source(&[allow]).plan().create, acls(&[allow]));
+        let plan = with_staging().at_source(&[allow]).plan();
+        assert_eq!(plan.create, acls(&[allow, GUARD]));
+        assert!(plan.blocked(&BTreeSet::new()).contains_key(&acl(allow)));
+        for left in [&[allow, GUARD][..], &[GUARD]] {
+            assert_eq!(with_staging().written(left).at_destination(left).plan().delete, acls(&left[..1]));
+        }
+    }
+}
+
+#[test]
+fn no_guard_locks_lockstep_out_of_the_staging_topics() {
+    let everyone = "ALLOW User:* READ TOPIC LITERAL * *";
+    let plan =
+        with_staging().at_source(&[READ, everyone, "ALLOW User:lockstep READ TOPIC LITERAL * *"]).plan();
+    assert_eq!(plan.create, acls(&[READ]));
+    assert!(plan.errors.contains_key(&acl(everyone)));
+}
