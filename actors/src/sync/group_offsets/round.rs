@@ -144,7 +144,12 @@ async fn all_groups(
     let (ends, errors) = read::log_ends(clusters.group_destination(), &destination, &mirrors, &wanted).await;
     topic_errors.add(errors);
     let limits = match settings.is_ordered {
-        true => cache.ordered.limits((clusters.group_destination(), &destination), &positions, &ends).await,
+        true => {
+            cache
+                .ordered
+                .limits((clusters.group_destination(), &destination), (&mirrors, settings), &positions, &ends)
+                .await
+        }
         false => BTreeMap::new(),
     };
     let now = Instant::now();

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::cuts::SealedTopic;
 use catalog::ordering::CHANGES_MAX;
 use catalog::{Action, Link, MirrorTopic, TopicId};
 use kafka::api::fetch::TopicPartition;
@@ -21,6 +22,7 @@ use super::OffsetSyncContext;
 use super::findings::Findings;
 use super::plan::{self, Limits, MirrorRange};
 use super::read::{Side, cluster_error};
+use super::settings::OffsetSettings;
 use crate::clusters::high_watermarks::{TopicEnds, is_same_topic};
 use crate::status::registry::TaskError;
 use crate::sync::SyncWriter;
@@ -37,6 +39,8 @@ pub struct OrderedOffsets {
     error: Option<String>,
     /// The time at which the source had the offsets of the last round that reached both clusters.
     synced_at: Option<Instant>,
+    /// The same time for the last round in which no group's commit failed. Users see its age.
+    committed_at: Option<Instant>,
     /// True if the last round had to take a reading.
     pub is_busy: bool,
 }
@@ -96,20 +100,29 @@ impl OrderedOffsets {
         Ok(())
     }
 
-    /// Returns how far each group may move. That is its released offset, and at least the mirror's log start.
+    /// Returns how far each group may move. That is its released offset or the cut's, whichever is lower, and at least
+    /// the mirror's log start.
     pub async fn limits(
         &self,
         (client, destination): (&Client, &Metadata),
+        (mirrors, settings): (&[&Arc<MirrorTopic>], &OffsetSettings),
         positions: &Positions,
         ranges: &BTreeMap<TopicPartition, Vec<MirrorRange>>,
     ) -> BTreeMap<String, Limits> {
+        let cuts: BTreeMap<_, _> =
+            mirrors.iter().filter_map(|mirror| Some((&mirror.name, mirror.cut.sealed.as_deref()?))).collect();
         let mut waiting = Vec::new();
         for (group, offsets) in positions {
             for (at, position) in offsets {
                 let released = self.readings.released.get(group).and_then(|offsets| offsets.get(at));
-                if released.is_none_or(|released| released.offset < position.offset) {
-                    waiting
-                        .extend(ranges.get(at).into_iter().flatten().map(|range| (group, range, released)));
+                for range in ranges.get(at).into_iter().flatten() {
+                    let safe = match cuts.get(&range.mirror.topic) {
+                        Some(cut) => within_cut(released, cut, settings.at_source(group), at.partition),
+                        None => released.cloned(),
+                    };
+                    if safe.as_ref().is_none_or(|safe| safe.offset < position.offset) {
+                        waiting.push((group, range, safe));
+                    }
                 }
             }
         }
@@ -117,14 +130,25 @@ impl OrderedOffsets {
         // A partition whose log start is unknown gets no commit, and counts as held.
         let (starts, _) = list_offsets(client, destination, &mirrors, ListedOffset::Start).await;
         let mut limits: BTreeMap<String, Limits> = BTreeMap::new();
-        for (group, range, released) in waiting {
-            let safe = released.cloned().unwrap_or_else(|| GroupOffset::new(0, ""));
+        for (group, range, safe) in waiting {
+            let safe = safe.unwrap_or_else(|| GroupOffset::new(0, ""));
             // A consumer with an offset below the log start would apply `auto.offset.reset`.
             let start = starts.get(&range.mirror).map(|start| range.start_offset.max(*start));
             let limit = start.zip(range.log_end).map(|(start, end)| plan::target(&safe, start, end));
             limits.entry(group.clone()).or_default().insert(range.mirror.clone(), limit);
         }
         limits
+    }
+
+    fn report_age(&mut self, found: &mut Findings) {
+        if !found.report.errors.contains_key("") {
+            self.synced_at = self.readings.released_at;
+        }
+        if found.is_complete() {
+            self.committed_at = self.readings.released_at;
+        }
+        (found.states.synced_at, found.states.is_age_unknown) =
+            (self.committed_at, self.committed_at.is_none());
     }
 
     /// Adds the age of the offsets and the reason for a wait to a round's findings. Returns what delays a promotion.
@@ -134,10 +158,7 @@ impl OrderedOffsets {
         mirrors: &[Arc<MirrorTopic>],
         found: &mut Findings,
     ) -> Option<String> {
-        if !found.report.errors.contains_key("") {
-            self.synced_at = self.readings.released_at;
-        }
-        (found.states.synced_at, found.states.is_age_unknown) = (self.synced_at, self.synced_at.is_none());
+        self.report_age(found);
         let cause = match (&self.error, &self.readings.waits_for) {
             (Some(error), _) => format!("the mirrors cannot be compared with their sources: {error}"),
             (None, Some(topic)) => {
@@ -145,10 +166,12 @@ impl OrderedOffsets {
             }
             (None, None) => "the mirrors were not compared with their sources in time".to_owned(),
         };
+        let is_transactional =
+            context.applied.catalog.links.get(&context.link).is_some_and(|link| link.is_transactional());
         let message = format!(
             "{}={} holds the newest offsets back, because {cause}",
             Link::CONSISTENCY_KEY,
-            Link::ORDERED
+            if is_transactional { Link::TRANSACTIONAL } else { Link::ORDERED }
         );
         if let SyncWriter::Stop(_) = context.writer {
             let groups = found.held.values().flatten();
@@ -167,6 +190,20 @@ impl OrderedOffsets {
             .any(|mirror| mirror.stop.is_some() && found.held.contains_key(&mirror.name))
             .then_some(message)
     }
+}
+
+/// Lowers a released offset to the cut's. Returns `None` unless both exist.
+fn within_cut(
+    released: Option<&GroupOffset>,
+    cut: &SealedTopic,
+    source_group: Option<&str>,
+    partition: i32,
+) -> Option<GroupOffset> {
+    let (released, sealed) = (released?, cut.offsets.get(source_group?)?.get(&(partition as u32))?);
+    Some(match sealed.offset < released.offset {
+        true => GroupOffset::new(sealed.offset, &sealed.metadata),
+        false => released.clone(),
+    })
 }
 
 /// Returns the source's log ends or the mirrors' high watermarks, by mirror topic. A log end includes the records that

@@ -135,3 +135,24 @@ fn a_rewound_group_does_not_get_its_old_offset_back() {
     assert_eq!(case.round(5, &[30], &[10]).0, Some(5));
     assert_eq!(case.round(40, &[40], &[20]).0, Some(5));
 }
+
+#[test]
+fn a_released_offset_does_not_pass_the_cut() {
+    let sealed = catalog::cuts::SealedOffset { offset: 5, metadata: "cut".into() };
+    let cut = SealedTopic { offsets: [("app".into(), [(0, sealed)].into())].into(), ..Default::default() };
+    let limit = |offset, group| within_cut(Some(&GroupOffset::new(offset, "")), &cut, Some(group), 0);
+    assert_eq!(limit(9, "app"), Some(GroupOffset::new(5, "cut")));
+    assert_eq!(limit(3, "app"), Some(GroupOffset::new(3, "")));
+    assert_eq!(limit(9, "other"), None);
+}
+
+#[test]
+fn the_offsets_keep_ageing_while_the_commit_of_one_group_fails() {
+    let (mut ordered, mut found, then) = (OrderedOffsets::default(), Findings::default(), Instant::now());
+    ordered.confirm(then);
+    ordered.report_age(&mut found);
+    ordered.confirm(then + Duration::from_secs(1));
+    found.report.errors.insert("app".into(), TaskError::authorization("grant READ".into()));
+    ordered.report_age(&mut found);
+    assert_eq!(found.states.synced_at, Some(then));
+}
