@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::cuts::STAGING_PREFIX;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::{ErrorCode, Metadata};
 use settings::filters::Filters;
@@ -35,7 +36,7 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
             continue;
         }
         let is_named = named.contains(&**topic);
-        if topic.starts_with(RESERVED) && !is_named {
+        if topic.starts_with(STAGING_PREFIX) || (topic.starts_with(RESERVED) && !is_named) {
             continue;
         }
         let upstream = at_source.get(&**topic);
@@ -116,6 +117,13 @@ mod tests {
             select_topics(&Catalog::default(), &link, &Filters::default(), &found),
             AutoCreatePlan::default()
         );
+    }
+
+    #[test]
+    fn not_even_its_name_selects_a_staging_topic() {
+        let (link, name) = (fixture::link(&[]), "__lockstep-staging-1");
+        let plan = select_topics(&Catalog::default(), &link, &literal(&[name]), &source(&[(name, false)]));
+        assert_eq!(plan, AutoCreatePlan::default());
     }
 
     #[test]

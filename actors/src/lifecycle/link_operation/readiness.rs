@@ -49,8 +49,11 @@ impl Readiness {
             return Err("the writes at the source to be blocked".into());
         }
         let mirrors = link.mirrors.values().map(|mirror| &**mirror);
-        let mirrors: Vec<_> =
-            mirrors.filter(|mirror| link.holds_promotion(&mirror.name) && !mirror.is_fenced()).collect();
+        let mirrors: Vec<_> = mirrors
+            .filter(|mirror| {
+                link.holds_promotion(&mirror.name) && !mirror.is_fenced() && !mirror.is_landing()
+            })
+            .collect();
         if mirrors.is_empty() {
             return Ok(());
         }

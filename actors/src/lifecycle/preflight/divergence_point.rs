@@ -7,6 +7,8 @@
 
 use std::ops::Range;
 
+use catalog::MirrorTopic;
+use catalog::stop::StoppedPartition;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::{Client, TopicMetadata};
@@ -17,6 +19,17 @@ use crate::clusters::log::reader::{CommittedRecord, CommittedRecordReader};
 /// The maximum number of ranges that one probe skips because compaction removed them from only one of the
 /// logs.
 const SKIPPED_RANGES_MAX: usize = 16;
+
+/// Returns true if a failover has turned source records into gaps, so that only a restore makes the logs equal.
+pub(super) fn has_left_out(stopped: &MirrorTopic) -> bool {
+    (0..stopped.partitions.len()).any(|index| !stopped.left_out(index).is_empty())
+}
+
+/// Returns the offset at which the search starts. It runs backwards, and would stop at the equal records after a range
+/// that a failover has left out.
+pub(super) fn copied_end(stopped: &MirrorTopic, partition: usize, ended: &StoppedPartition) -> i64 {
+    stopped.left_out(partition).first().map_or(ended.records_end, |range| range.start)
+}
 
 /// One partition of one of the two topics.
 pub(super) struct ComparedPartition<'a> {
@@ -139,6 +152,8 @@ impl ComparedPartition<'_> {
 mod tests {
     use std::sync::Arc;
 
+    use catalog::cuts::{SealedPartition, SealedTopic};
+    use catalog::stop::{Stop, StopKind};
     use kafka::ClientConfig;
     use kafka::client::TcpDial;
     use kafka::record::filler::{filler_batch, gap_filler_batch};
@@ -223,6 +238,32 @@ mod tests {
     }
 
     const MIRRORED: Step = Writes(10, false);
+
+    #[test]
+    fn the_copy_ends_at_the_first_range_that_a_failover_has_left_out() {
+        let ended = StoppedPartition { records_end: 10, log_end: 10, source_end: Some(10) };
+        let stop = Stop {
+            kind: StopKind::FailOver,
+            requested_at_ms: 1,
+            before: catalog::MirrorStatus::Active,
+            fenced_at_ms: Some(1),
+            ends: vec![ended; 2],
+            remarks: Vec::new(),
+            reversal: None,
+        };
+        let mut stopped =
+            MirrorTopic { stop: Some(stop), partitions: vec![Default::default(); 2], ..Default::default() };
+        assert!(!has_left_out(&stopped));
+        let partitions = [vec![], vec![2..4, 6..8]].map(|left_out| SealedPartition {
+            end: 10,
+            left_out,
+            ..Default::default()
+        });
+        stopped.cut.sealed =
+            Some(Arc::new(SealedTopic { partitions: partitions.into(), ..Default::default() }));
+        assert!(has_left_out(&stopped));
+        assert_eq!([0, 1].map(|partition| copied_end(&stopped, partition, &ended)), [10, 2]);
+    }
 
     #[tokio::test]
     async fn records_written_after_mirroring_ended_are_not_compared() {

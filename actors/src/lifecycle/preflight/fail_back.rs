@@ -19,7 +19,7 @@ use tokio::sync::OnceCell;
 
 use super::capabilities::Destination;
 use super::deleted_offsets::{self, OffsetsPlan};
-use super::divergence_point::{ComparedPartition, PartitionPair};
+use super::divergence_point::{ComparedPartition, PartitionPair, copied_end, has_left_out};
 use super::{
     MirrorPlan, MirrorRequest, PreflightError, describe_configs, source_topic, topic_configs, unreachable,
 };
@@ -174,6 +174,14 @@ pub async fn plan(
     let source_name = format!("cluster '{}'", link.destination);
     let destination_name = format!("cluster '{}'", back.destination);
 
+    if mode == FailbackMode::Reverse && has_left_out(stopped) {
+        return Err(PreflightError::TopicExists {
+            topic: stopped.source_topic.to_string(),
+            cluster: destination_name,
+            message: "it has records that the failover left out, so it cannot be reversed; use truncate-and-restore to \
+                      export those records and mirror the topic again".into(),
+        });
+    }
     let at_destination = Destination::read(destination, &clusters.destination_capabilities, back).await?;
     let new = source_topic(source, &source_name, &stopped.name).await?;
     check_id(&new, stopped.destination_topic_id, &stopped.name, &source_name)?;
@@ -288,7 +296,10 @@ pub(crate) async fn can_reverse(
         read_topic(&clusters.source, &link.destination, &stopped.name, stopped.destination_topic_id).await?;
     let ends: Vec<i64> = old_logs.iter().map(|log| log.end_offset).collect();
     let continues = ends.iter().zip(&new_logs).all(|(end, new)| new.start_offset <= *end);
-    if !continues || stopped.stop.as_ref().is_none_or(|stop| stop.difference(&ends).is_some()) {
+    if !continues
+        || has_left_out(stopped)
+        || stopped.stop.as_ref().is_none_or(|stop| stop.difference(&ends).is_some())
+    {
         return Ok(false);
     }
     let found = [(&old, &old_logs[..]), (&new, &new_logs[..])];
@@ -324,7 +335,8 @@ async fn overlaps(
         let (log_start, log_end) = (log.start_offset, log.end_offset);
         let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
         let mirrored = ended.zip(new_logs.get(index)).map_or(0..0, |(ended, new)| {
-            new.start_offset.max(stopped.start_offset(index))..ended.records_end.min(new.high_watermark)
+            let end = copied_end(stopped, index, ended);
+            new.start_offset.max(stopped.start_offset(index))..end.min(new.high_watermark)
         });
         let side = |name, client, topic, at| ComparedPartition {
             name,

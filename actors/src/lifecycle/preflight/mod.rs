@@ -24,6 +24,7 @@ mod tiered;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::cuts::STAGING_PREFIX;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Capabilities, Catalog, Link, MirrorTopic, TopicId};
 use kafka::api::topics::{self, ConfigValue, TopicAdminError};
@@ -118,6 +119,15 @@ pub async fn plan_mirror_with_clients(
     let source_name = format!("the source of link '{}'", link.name);
     let destination_name = format!("cluster '{}'", link.destination);
 
+    for (field, topic) in
+        [("source_topic_name", &request.source_topic), ("mirror_topic_name", &request.mirror_topic)]
+    {
+        if topic.starts_with(STAGING_PREFIX) {
+            let message =
+                format!("'{topic}' is the name of a staging topic, and staging topics are never mirrored");
+            return Err(PreflightError::Invalid { field: field.into(), message });
+        }
+    }
     let partitions = source_topic(source, &source_name, &request.source_topic).await?.partitions.len();
     let synced = settings::topic::synced_topic_configs(&link.configs);
     let at_source = capabilities::read_source(source, catalog, link).await?;

@@ -145,6 +145,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         risks: Default::default(),
         facts: Default::default(),
         ordering: Default::default(),
+        cut: Default::default(),
         writers: Default::default(),
     }
 }
