@@ -397,3 +397,17 @@ tests:
             exp_annotations:
               summary: Connections to brokers through relay dc1 keep failing.
               runbook_url: docs/operations/runbook.md#locksteprelaydialsfailing
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_link_cut_consistent{job="lockstep",instance="a",link="dr",cluster="west"}
+        values: 1x9 0x90
+    alert_rule_test:
+      - {alertname: LockstepLinkNotConsistent, eval_time: 24m}
+      - alertname: LockstepLinkNotConsistent
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: dr, cluster: west}
+            exp_annotations:
+              summary: A failover of link dr to west would not be consistent.
+              runbook_url: docs/operations/runbook.md#locksteplinknotconsistent

@@ -35,6 +35,16 @@ groups:
           summary: Link {{ $labels.link }} to {{ $labels.cluster }} has not been protected for an hour.
           runbook_url: docs/operations/runbook.md#locksteplinknotprotected
 
+      # A cut that exists and does not advance raises LockstepLinkAtRisk.
+      - alert: LockstepLinkNotConsistent
+        expr: min by (job, link, cluster) (lockstep_link_cut_consistent) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: A failover of link {{ $labels.link }} to {{ $labels.cluster }} would not be consistent.
+          runbook_url: docs/operations/runbook.md#locksteplinknotconsistent
+
       # Set the threshold to your recovery point objective, in seconds.
       - alert: LockstepRecoveryPointExceeded
         expr: max by (job, link, cluster, topic) (lockstep_mirror_lag_seconds) > 60

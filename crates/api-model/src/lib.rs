@@ -59,11 +59,11 @@ pub use mirrors::{
     MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, TopicLayout,
 };
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
-pub use protection::{Protection, ProtectionLevel, Risk, RiskSeverity};
+pub use protection::{Cut, Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use secret_keys::SecretKeyRow;
 pub use selection::Selection;
-pub use stop::StopResult;
+pub use stop::{LeftOutRange, StopResult};
 pub use topic_configs::LeftOutConfig;
 
 /// The body of every error response.

@@ -13,11 +13,42 @@ pub struct Protection {
     pub summary: String,
     pub loss: Loss,
     /// The time since the source had the synced group offsets. A failover repeats the work of that time. Only a running
-    /// link with `failover.consistency=ordered` has it, and only while it is known.
+    /// link with `failover.consistency=ordered` has it, or one with `transactional` that is not consistent, and only while it
+    /// is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsets_age_ms: Option<i64>,
+    /// Present with `failover.consistency=transactional`, except for a promotion and in the row of a running mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub cut: Option<Cut>,
     /// The most severe risk comes first.
     pub risks: Vec<Risk>,
+}
+
+/// States whether a failover keeps each source transaction whole. For a running link, it is the forecast for a
+/// failover of the whole link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Cut {
+    pub consistent: bool,
+    /// A clause that can follow "not consistent, because". Null if `consistent` is true.
+    #[schema(required = true)]
+    pub reason: Option<String>,
+    /// The time from `as_of` until now, or until the failover was requested.
+    #[schema(required = true)]
+    pub age_ms: Option<i64>,
+    /// The cut has every transaction that was committed before this time, in RFC 3339 format. Null without a cut.
+    #[schema(required = true)]
+    pub as_of: Option<String>,
+}
+
+impl Cut {
+    /// Returns `consistent as of TIME` or `not consistent, because REASON`.
+    pub fn verdict(&self) -> String {
+        match self.consistent {
+            true => format!("consistent as of {}", self.as_of.as_deref().unwrap_or("an unknown time")),
+            false => format!("not consistent, because {}", self.reason.as_deref().unwrap_or("it has no cut")),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

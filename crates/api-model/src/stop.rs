@@ -18,4 +18,16 @@ pub struct StopResult {
     pub partitions_inside_transaction: Vec<u32>,
     /// The partitions for which that is not known, because their owner was lost or had not read enough of the source.
     pub partitions_maybe_inside_transaction: Vec<u32>,
+    /// The source records that a failover has turned into gaps, because their transactions are not in its cut.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOutRange>,
+}
+
+/// Offsets below the end of a stopped topic whose records only the source has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LeftOutRange {
+    pub partition: u32,
+    pub first_offset: i64,
+    /// Inclusive.
+    pub last_offset: i64,
 }

@@ -33,10 +33,18 @@ fn risk_field(risk: &Risk) -> (&'static str, String) {
     (label, format!("{}. {}", risk.message, risk.fix))
 }
 
+fn cut_field(protection: Option<&Protection>) -> Option<(&'static str, String)> {
+    Some(("Failover", protection?.cut.as_ref()?.verdict()))
+}
+
 /// Returns the level with the loss, and then each risk with its fix.
 pub fn fields(protection: Option<&Protection>) -> Vec<(&'static str, String)> {
     let risks = protection.iter().flat_map(|protection| &protection.risks).map(risk_field);
-    [("Protection", or_unknown(protection.map(headline)))].into_iter().chain(risks).collect()
+    [("Protection", or_unknown(protection.map(headline)))]
+        .into_iter()
+        .chain(cut_field(protection))
+        .chain(risks)
+        .collect()
 }
 
 /// Prints an assessment before a person confirms a stop.
@@ -52,7 +60,10 @@ pub fn of_links(links: &[LinkRow]) -> String {
         let first =
             ("Protection", format!("link '{}' to '{}' is {state}", link.link_name, link.destination_cluster));
         let risks = protection.into_iter().flat_map(|protection| &protection.risks);
-        [first].into_iter().chain(risks.filter(|risk| risk.severity > RiskSeverity::Notice).map(risk_field))
+        [first]
+            .into_iter()
+            .chain(cut_field(protection))
+            .chain(risks.filter(|risk| risk.severity > RiskSeverity::Notice).map(risk_field))
     });
     output::fields(&lines.collect::<Vec<_>>())
 }

@@ -121,7 +121,7 @@ declare_keys! {
         /// Copies the committed offsets of the groups that match `consumer.offset.group.filters`.
         OFFSET_SYNC_ENABLE = Key::boolean(Link::OFFSET_SYNC_KEY, false).live();
         /// The consumer groups to sync, by their id at the source. Without filters, no group is selected.
-        OFFSET_GROUP_FILTERS = Key::new("consumer.offset.group.filters", ValueType::GroupFilters).live();
+        OFFSET_GROUP_FILTERS = Key::new(Link::GROUP_FILTERS_KEY, ValueType::GroupFilters).live();
         /// The interval between two rounds of the offset sync.
         OFFSET_SYNC_MS = Key::integer("consumer.offset.sync.ms", 1_000, ONE_SECOND_TO_ONE_DAY).live();
         /// `no-rewind` keeps a destination offset that is ahead of the source's, unless Lockstep committed it.
@@ -135,7 +135,15 @@ declare_keys! {
         /// With `partition`, each partition and each group's offsets stop at their own moment in a failover. With
         /// `ordered`, offsets wait until all mirrors of the link have the records that were written before them, so
         /// that a group repeats work instead of skipping it. The offset sync then runs at least every 5 s.
-        FAILOVER_CONSISTENCY = Key::one_of(Link::CONSISTENCY_KEY, &["partition", Link::ORDERED]).live();
+        /// With `transactional`, a failover of the whole link also keeps each transaction whole, with its offsets.
+        FAILOVER_CONSISTENCY =
+            Key::one_of(Link::CONSISTENCY_KEY, &["partition", Link::ORDERED, Link::TRANSACTIONAL]).live();
+        /// With `transactional`, how long a failover may take to write the rest of its cut. After that, the mirrors stop
+        /// where they are, and the result is not consistent.
+        CUT_TIMEOUT_MS = Key::integer("failover.cut.timeout.ms", 90_000, ONE_SECOND_TO_ONE_DAY).live();
+        /// With `transactional`, the most bytes that the staging topics hold for the mirrors. If a backlog exceeds
+        /// them, the link has no cut until its mirrors have caught up.
+        STAGING_MAX_BYTES = Key::integer("failover.staging.max.bytes", 1024 * MIB, (MIB, i64::MAX)).live();
         /// Adds `cluster.link.prefix` to group ids at the destination. It requires that key.
         GROUP_PREFIX_ENABLE = Key::boolean(Link::GROUP_PREFIX_KEY, false).immutable();
     }

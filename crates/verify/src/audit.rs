@@ -4,6 +4,7 @@
 //! memory use. For a mirror that was compacted early, it also holds a bounded number of key hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Instant;
 
 use super::Side;
@@ -28,6 +29,8 @@ pub struct MirrorTopic {
     pub mirror_name: String,
     /// The offset of the last record without a key that the mirror left out, by partition.
     pub last_keyless: BTreeMap<i32, i64>,
+    /// The offsets that a failover has left out because they are not in its cut, each with its partition.
+    pub left_out: Vec<(i32, Range<i64>)>,
     /// True if `gap.fill=cleaner` may have made the destination compact the mirror further than its source.
     pub is_compacted_early: bool,
 }
@@ -119,6 +122,10 @@ impl Audit<'_> {
         row.notes = extent.notes.iter().map(ToString::to_string).collect();
         let mut comparison = Comparison::new(extent.range);
         comparison.last_keyless = topic.last_keyless.get(&row.partition).copied();
+        let left_out = topic.left_out.iter().filter(|(partition, _)| *partition == row.partition);
+        comparison.outside_cut = left_out.map(|(_, range)| range.clone()).collect();
+        row.notes
+            .extend(comparison.outside_cut.iter().map(|range| Note::OutsideCut(range.clone()).to_string()));
         row.from_offset = Some(comparison.position());
         let found = self.compare(topic, row, &mut comparison);
         self.source.stop();
@@ -255,7 +262,7 @@ impl Audit<'_> {
             let found = mirror.as_ref().map(record).transpose()?;
             if let Some(source) = &source
                 && (comparison.skip_filler(source, found.as_ref())
-                    || comparison.skip_keyless(source, found.as_ref())
+                    || comparison.skip_left_out(source, found.as_ref())
                     || (topic.is_compacted_early && defer(source, found.as_ref(), comparison, missing)?))
             {
                 if comparison.is_done() {

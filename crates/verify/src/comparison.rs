@@ -17,6 +17,8 @@ pub struct Comparison {
     pub bytes: u64,
     /// The offset of the last record without a key that the mirror reports as left out.
     pub last_keyless: Option<i64>,
+    /// The offsets that the mirror's failover reports as left out.
+    pub outside_cut: Vec<Range<i64>>,
     /// The number of records without a key that were skipped.
     pub keyless_left_out: u64,
     /// The number of fillers that were skipped at the source.
@@ -44,24 +46,30 @@ impl Comparison {
             records: 0,
             bytes: 0,
             last_keyless: None,
+            outside_cut: Vec::new(),
             keyless_left_out: 0,
             source_fillers: 0,
             mirror_fillers: 0,
         }
     }
 
-    /// Returns whether a record of the source has no key and lies within the offsets that the mirror reports.
-    pub fn may_be_left_out(&self, source: &Record<'_>) -> bool {
-        source.key.is_none() && self.last_keyless.is_some_and(|last| source.offset <= last)
+    fn is_outside_cut(&self, source: &Record<'_>) -> bool {
+        self.outside_cut.iter().any(|range| range.contains(&source.offset))
     }
 
-    /// Skips the source's next record if the mirror left it out because it has no key. Returns true if the
+    /// Returns whether the mirror reports that it has left out this record of the source.
+    pub fn may_be_left_out(&self, source: &Record<'_>) -> bool {
+        self.is_outside_cut(source)
+            || (source.key.is_none() && self.last_keyless.is_some_and(|last| source.offset <= last))
+    }
+
+    /// Skips the source's next record if the mirror has left it out on purpose. Returns true if the
     /// record was skipped. `mirror` is the mirror's next record that is not a filler.
-    pub fn skip_keyless(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
+    pub fn skip_left_out(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
         let is_left_out =
             self.may_be_left_out(source) && mirror.is_none_or(|mirror| mirror.offset > source.offset);
         if is_left_out {
-            self.keyless_left_out += 1;
+            self.keyless_left_out += u64::from(!self.is_outside_cut(source));
             self.position = source.offset + 1;
         }
         is_left_out
@@ -180,6 +188,19 @@ mod tests {
     }
 
     #[test]
+    fn only_the_ranges_that_a_failover_reports_may_be_missing() {
+        let (mut comparison, records) = (Comparison::new(0..9), at(&[3, 4, 5]));
+        comparison.outside_cut.push(3..4);
+        assert!(
+            !comparison.skip_left_out(&records[0], Some(&records[0])),
+            "a record that exists is compared"
+        );
+        assert!(comparison.skip_left_out(&records[0], Some(&records[2])));
+        assert!(!comparison.skip_left_out(&records[1], Some(&records[2])));
+        assert_eq!((comparison.position(), comparison.keyless_left_out), (4, 0));
+    }
+
+    #[test]
     fn equal_records_are_counted() {
         let records = at(&[5, 6, 7]);
         let (comparison, end) = run(5..8, &records, &records);
@@ -228,12 +249,12 @@ mod tests {
     #[test]
     fn only_reported_records_without_a_key_may_be_missing() {
         let [five, six, seven] = [5, 6, 7].map(|offset| at(&[offset]).remove(0));
-        assert!(!Comparison::new(5..8).skip_keyless(&five, None), "the mirror reports none");
+        assert!(!Comparison::new(5..8).skip_left_out(&five, None), "the mirror reports none");
         let mut comparison = Comparison { last_keyless: Some(6), ..Comparison::new(5..8) };
-        assert!(!comparison.skip_keyless(&Record { key: Some(b"key"), ..five.clone() }, None));
-        assert!(!comparison.skip_keyless(&five, Some(&five)), "the mirror has a record to compare");
-        assert!(comparison.skip_keyless(&five, Some(&seven)) && comparison.skip_keyless(&six, None));
-        assert!(!comparison.skip_keyless(&seven, None), "it lies above the reported offsets");
+        assert!(!comparison.skip_left_out(&Record { key: Some(b"key"), ..five.clone() }, None));
+        assert!(!comparison.skip_left_out(&five, Some(&five)), "the mirror has a record to compare");
+        assert!(comparison.skip_left_out(&five, Some(&seven)) && comparison.skip_left_out(&six, None));
+        assert!(!comparison.skip_left_out(&seven, None), "it lies above the reported offsets");
         assert_eq!((comparison.keyless_left_out, comparison.position()), (2, 7));
     }
 

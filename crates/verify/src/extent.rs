@@ -48,6 +48,8 @@ pub enum Note {
     DeletedMeanwhile(Range<i64>),
     /// The mirror lacks this many records without a key, and reports that it left them out.
     KeylessLeftOut(u64),
+    /// A failover reports that it has turned these offsets into gaps.
+    OutsideCut(Range<i64>),
     /// The log on `side` has this many fillers at offsets where the other log has no record.
     Fillers { side: Side, count: u64 },
     /// The mirror lacks this many records that later records or tombstones have replaced.
@@ -113,6 +115,12 @@ impl fmt::Display for Note {
             Self::Behind(offsets) => {
                 write!(f, "the mirror was {offsets} offsets behind; compared up to its log end")
             }
+            Self::OutsideCut(range) => write!(
+                f,
+                "the failover left out offsets {} to {}, whose transactions are not in its cut",
+                range.start,
+                range.end - 1
+            ),
             Self::KeylessLeftOut(count) => {
                 write!(f, "{count} records without a key are left out of the compacted mirror")
             }

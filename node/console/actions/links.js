@@ -59,7 +59,8 @@ export function deleteLink(at) {
         confirm: at.name,
         button: 'Delete link',
         async run() {
-          await send(false);
+          const { warnings } = await send(false);
+          if (warnings?.length) return () => notices('warn', ['The link is deleted.', ...warnings]);
           location.hash = '#/';
         },
       };

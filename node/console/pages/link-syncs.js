@@ -11,6 +11,7 @@ import { doctorReport } from './doctor.js';
 import { filterSection } from './link-filters.js';
 
 const TASKS = {
+  ConsistentCut: 'Consistent cut',
   ConsumerOffsetSync: 'Consumer offsets',
   AclSync: 'ACLs',
   AutoCreateMirror: 'Automatic mirrors',

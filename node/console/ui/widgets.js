@@ -62,10 +62,11 @@ export const facts = rows => h('dl.facts', rows.filter(Boolean).map(([name, valu
 /** Shows the node's sentence about the loss. Without a current assessment, the loss is unknown. */
 export function lossSentence(protection) {
   if (!protection) return h('span.loss', h('strong.unknown', 'The loss of a failover is unknown'));
-  const { summary, loss, level } = protection;
+  const { summary, loss, level, cut } = protection;
   const hasAge = loss.offsets != null && loss.ms != null && level !== 'UNPROTECTED';
   return h('span.loss', h('strong', { class: loss.offsets == null ? 'unknown' : null }, sentence(summary)),
-    hasAge && muted(` (${duration(loss.ms)} behind)`));
+    hasAge && muted(` (${duration(loss.ms)} behind)`),
+    cut && muted(cut.consistent ? ` · Consistent as of ${cut.as_of}` : ' · Not consistent'));
 }
 
 export const riskNotices = ({ risks }) => risks.map(risk =>

@@ -128,6 +128,7 @@ mod tests {
             mirrors: BTreeMap::new(),
             has_used_filler_records: false,
             operations: Default::default(),
+            cuts: Default::default(),
             risks: Default::default(),
         }
     }

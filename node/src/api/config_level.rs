@@ -7,8 +7,8 @@ use catalog::Feature;
 use settings::acl_filters::AclFilters;
 use settings::filters::Filters;
 use settings::link_keys::{
-    ACL_FILTERS, AUTO_CREATE_FILTERS, FAILOVER_CONSISTENCY, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS,
-    OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
+    ACL_FILTERS, AUTO_CREATE_FILTERS, CUT_TIMEOUT_MS, FAILOVER_CONSISTENCY, GAP_FILL_PREFIX,
+    OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR, STAGING_MAX_BYTES,
 };
 
 use crate::api::error::{ApiError, ApiResult};
@@ -22,6 +22,8 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
     for (name, from, feature, is_used) in [
         key(REPLICATION_FACTOR.name, Feature::ReplicationFactorKey.level()),
         key(FAILOVER_CONSISTENCY.name, Feature::OrderedOffsets.level()),
+        key(CUT_TIMEOUT_MS.name, Feature::Cuts.level()),
+        key(STAGING_MAX_BYTES.name, Feature::Cuts.level()),
         key(GAP_FILL_PREFIX.name, Feature::PrefixFillKey.level()),
         key(OFFSET_SYNC_BACK_ENABLE.name, Feature::OffsetSyncOptions.level()),
         (OFFSET_SYNC_POLICY.name, Feature::OffsetSyncOptions.level(), "this setting", keeps_destination),
@@ -95,6 +97,9 @@ mod tests {
         for (key, value) in [
             (OFFSET_SYNC_BACK_ENABLE.name, "true"),
             (FAILOVER_CONSISTENCY.name, "ordered"),
+            (FAILOVER_CONSISTENCY.name, "transactional"),
+            (CUT_TIMEOUT_MS.name, "5000"),
+            (STAGING_MAX_BYTES.name, "2000000"),
             (OFFSET_SYNC_POLICY.name, KEEP_DESTINATION),
         ] {
             let configs = BTreeMap::from([(key.to_owned(), value.to_owned())]);

@@ -10,6 +10,7 @@ use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use api_model::Severity::{self, Error, Warning};
 use catalog::capabilities::Support;
+use catalog::cuts::STAGING_PREFIX;
 use catalog::{Capabilities, Capability, Link};
 use kafka::api::acls::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write,
@@ -116,6 +117,12 @@ pub fn at_source(scope: &Scope<'_>, groups: &[String]) -> Needs {
     for (topic, severity) in mirrored.chain(future_topics(scope, "")) {
         add(&mut needs, &topic, &[Read, Describe, DescribeConfigs], severity, MIRROR);
     }
+    if scope.link.is_transactional() {
+        for topic in ["__transaction_state", "__consumer_offsets"] {
+            let topic = Resource::literal(ResourceType::Topic, topic);
+            add(&mut needs, &topic, &[Read, Describe], Error, "compute consistent cuts");
+        }
+    }
     let syncs_back = OffsetSettings::of(&scope.link.configs).is_some_and(|settings| settings.syncs_back);
     for (group, severity) in synced_groups(scope.link, groups, "") {
         add(&mut needs, &group, &[Describe], severity, SYNC_OFFSETS);
@@ -144,6 +151,10 @@ pub fn at_destination(scope: &Scope<'_>, groups: &[String], capabilities: &Capab
     }
     for (topic, severity) in future_topics(scope, scope.link.prefix()) {
         add_topic(&topic, severity, false);
+    }
+    if scope.link.is_transactional() {
+        let topics = Resource::prefixed(ResourceType::Topic, STAGING_PREFIX);
+        add(&mut needs, &topics, &[Create, Write, Read, Delete, Describe], Error, "stage consistent cuts");
     }
     if !capabilities.lacks(Capability::Transactions) {
         add_transactional_ids(&mut needs, "lockstep.", Error, "set up and fence mirrors");

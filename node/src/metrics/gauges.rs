@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 use actors::status::flow::{Budget, ClientActivity, PacerStatus, ThrottleReason};
 use actors::status::registry::StatusRegistry;
 use api_model::states::{Health, LinkState, MirrorStatus};
-use api_model::{LagRow, MirrorRow, Protection};
+use api_model::{LagRow, MirrorRow, Protection, ProtectionLevel};
 use catalog::{Catalog, Link};
 use consensus::Status;
 use relay::hub::HubStatus;
@@ -131,6 +131,18 @@ fn protection(gauges: &mut Gauges, [link, cluster]: [&str; 2], assessed: &Protec
     gauges.set(table::LINK_PROTECTION, [link, cluster, assessed.level.name()], 1.0);
     for risk in &assessed.risks {
         gauges.set(table::LINK_RISK, [link, cluster, &risk.kind, risk.severity.name()], 1.0);
+    }
+    let cut = assessed.cut.as_ref().filter(|_| assessed.level != ProtectionLevel::Unprotected);
+    if let Some(cut) = cut {
+        gauges.set(table::LINK_CUT_CONSISTENT, [link, cluster], f64::from(u8::from(cut.consistent)));
+    }
+    for (gauge, age_ms) in [
+        (table::LINK_CUT_AGE, cut.and_then(|cut| cut.age_ms)),
+        (table::LINK_OFFSETS_AGE, assessed.offsets_age_ms),
+    ] {
+        if let Some(age_ms) = age_ms {
+            gauges.set(gauge, [link, cluster], age_ms as f64 / 1_000.0);
+        }
     }
     gauges.set(table::LINK_LOSS_MIN, [link, cluster], assessed.loss.offsets_min as f64);
     if let Some(offsets) = assessed.loss.offsets {

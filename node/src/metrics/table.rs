@@ -19,6 +19,12 @@ declare_metrics! {
         "Offsets that a failover of the whole link would lose. A loss that is not exact has no series.";
     LINK_LOSS_MIN: Gauge("lockstep_link_failover_loss_min_offsets", Offsets, [link, cluster])
         "Offsets that a failover of the whole link is known to lose, from current or last known lags.";
+    LINK_OFFSETS_AGE: Gauge("lockstep_link_offsets_age_seconds", Seconds, [link, cluster])
+        "Age of a link's ordered group offsets. An unknown age has no series, and neither has a link with a consistent cut.";
+    LINK_CUT_CONSISTENT: Gauge("lockstep_link_cut_consistent", Boolean, [link, cluster])
+        "1 if a failover of the whole link would land on a consistent cut. Only a running transactional link has a series.";
+    LINK_CUT_AGE: Gauge("lockstep_link_cut_age_seconds", Seconds, [link, cluster])
+        "Age of the cut on which a failover would land. A link without a cut has no series.";
     LINK_NODE_AVAILABLE: Gauge("lockstep_link_node_available", Boolean, [link, cluster, node])
         "1 if the node can use both of the link's clusters, and 0 otherwise.";
     LINK_TASK_COUNT: Gauge("lockstep_link_task_count", Count, [link, cluster, task, state])

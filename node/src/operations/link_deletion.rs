@@ -13,9 +13,10 @@ use catalog::{Action, Catalog, Command, CommandError, Link, LinkId, MirrorStatus
 use consensus::SubmitError;
 use tokio::time::{Instant, timeout_at};
 
-use super::{links, rebuilt_cluster};
+use super::{links, mirror_actions, rebuilt_cluster, staging_topics};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, find_cluster, find_link, views};
+use crate::protection::{RESTART_ADVICE, is_stop_final};
 
 /// The time to wait for all mirror topics to stop. A failover takes seconds if the destination responds.
 /// Clients wait one minute for the response.
@@ -52,6 +53,13 @@ pub async fn delete(
         DeleteOptions { abandon: true, force: true, .. } => {
             Err(ApiError::invalid("abandon", "excludes force; set one of them"))
         }
+        DeleteOptions { abandon: true, .. } if link.is_landing() => Err(ApiError::still_stopping(format!(
+            "a failover of link '{}' is writing the rest of its cut; wait for it, or end it by setting {} to {}, and \
+             repeat the request",
+            link.name,
+            Link::CONSISTENCY_KEY,
+            Link::ORDERED
+        ))),
         DeleteOptions { abandon: true, validate_only, .. } => {
             let row = links::row(api, &applied.catalog, link, false).await;
             if !validate_only {
@@ -73,12 +81,16 @@ pub async fn delete(
             let warnings = preview_force_delete(api, &applied.catalog, link)?;
             let mut row = links::row(api, &applied.catalog, link, false).await;
             row.body.warnings = warnings;
+            row.body.warnings.extend(link.has_cut().then(|| RESTART_ADVICE.to_owned()));
             Ok(row)
         }
         DeleteOptions { force: true, validate_only: false, .. } => {
             force_delete(api, link, STOP_TIMEOUT).await
         }
     }?;
+    if !options.validate_only {
+        row.body.warnings.extend(Box::pin(staging_topics::delete(api, &applied.catalog, link)).await);
+    }
     if let blocked @ 1.. =
         applied.catalog.count_blocks(link, &[BlockState::Intended, BlockState::Placed, BlockState::Lifting])
     {
@@ -178,13 +190,14 @@ fn next_steps(link: &Link) -> Vec<Action> {
     let step = |mirror: &MirrorTopic| {
         let mirror_key = link.key(&mirror.name);
         match (mirror.status, mirror.producer) {
-            _ if mirror.is_fenced() => None,
+            _ if is_stop_final(mirror) => None,
             (MirrorStatus::PendingMirror, _) => Some(Action::PauseMirror { mirror: mirror_key }),
             (_, None) => Some(Action::DeleteMirror { mirror: mirror_key }),
             (_, Some(_)) => Some(Action::FailOverMirror { mirror: mirror_key }),
         }
     };
-    unstopped_mirrors(link).filter_map(step).collect()
+    let landing = mirror_actions::landing(link, link.mirrors.keys().map(|name| &**name));
+    landing.into_iter().chain(unstopped_mirrors(link).filter_map(step)).collect()
 }
 
 async fn wait_until_all_stopped(api: &Api, id: &LinkId) {
@@ -232,9 +245,12 @@ fn preview_force_delete(api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<
             preview.apply(Command { at_ms: api.clock.now_ms(), action })?;
         }
     }
-    let outcome = |mirror: &MirrorTopic| match (mirror.producer.is_some(), mirror.is_fenced()) {
+    let outcome = |mirror: &MirrorTopic| match (mirror.producer.is_some(), is_stop_final(mirror)) {
         (false, _) => format!("mirror topic '{}' is not set up, so its mirror would be deleted", mirror.name),
         (true, true) => format!("mirror topic '{}' is already stopping", mirror.name),
+        (true, false) if mirror.cut.sealed.is_some() => {
+            format!("mirror topic '{}' would be failed over at the link's cut", mirror.name)
+        }
         (true, false) => {
             format!("mirror topic '{}' would be failed over with the records that it has now", mirror.name)
         }

@@ -123,6 +123,7 @@ pub async fn create(
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
         operations: Default::default(),
+        cuts: Default::default(),
         risks: Default::default(),
     };
     selection::check_acl_sync(api, &applied.catalog, &mut link, &mut selected, should_probe).await;

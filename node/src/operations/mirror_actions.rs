@@ -2,11 +2,12 @@
 
 use api_model::AlterMirrors;
 use catalog::stop::StopKind;
-use catalog::{Action, MirrorKey};
+use catalog::{Action, Link, MirrorKey};
 
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, find_link};
+use crate::protection::{is_stop_final, lands_on_cut};
 
 /// The maximum number of actions that a request proposes at once. They share Raft entries, which saves time
 /// because a node scans all of the link's topics after each entry.
@@ -44,6 +45,12 @@ impl MirrorAction {
     }
 }
 
+/// Returns the command that must precede the failovers of these topics, so that they land on the link's cut.
+pub(super) fn landing<'a>(link: &Link, topics: impl Iterator<Item = &'a str>) -> Option<Action> {
+    let has_running = link.mirrors.values().any(|mirror| mirror.producer.is_some() && !is_stop_final(mirror));
+    (has_running && lands_on_cut(link, topics)).then(|| Action::LandOnCut { link: link.id.clone() })
+}
+
 /// Applies `action` to each selected mirror topic.
 pub async fn apply(
     api: &Api,
@@ -56,6 +63,10 @@ pub async fn apply(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     let topics = select_topics(link, selection, true)?;
+    let landing = landing(link, topics.iter().map(String::as_str));
+    if let Some(landing) = landing.filter(|_| action == MirrorAction::FailOver) {
+        api.submit(landing, validate_only).await?;
+    }
     let mut rows = TopicResults::new(api, &applied.catalog, link, validate_only, topics.len());
     let mut actions = topics.into_iter().map(|topic| {
         let action = match link.mirrors.contains_key(topic.as_str()) {

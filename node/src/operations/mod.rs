@@ -31,6 +31,7 @@ mod reverse_link;
 mod reverse_syncs;
 pub mod secret_keys;
 mod selection;
+mod staging_topics;
 pub mod stop_forecast;
 pub mod topic_deletion;
 pub mod topic_results;

@@ -44,6 +44,13 @@ static SYNCS: [LinkSync; 3] = [
     },
 ];
 
+/// Returns the keys of a link's cuts that no sync carries. A Connect source needs cuts without an offset sync.
+fn cut_keys(link: &Link) -> impl Iterator<Item = &'static Key> {
+    let [offsets, ..] = &SYNCS;
+    let consistency = (!offsets.runs_on(link)).then_some(&FAILOVER_CONSISTENCY);
+    consistency.into_iter().chain([&CUT_TIMEOUT_MS, &STAGING_MAX_BYTES]).filter(|_| link.is_transactional())
+}
+
 impl LinkSync {
     fn keys(&self) -> impl Iterator<Item = &'static Key> {
         [self.enable].into_iter().chain(self.filters).chain(self.settings.iter().copied())
@@ -91,7 +98,11 @@ pub fn configs(link: &Link) -> BTreeMap<String, String> {
         .configured(&link.configs)
         .is_some_and(|value| value.trim().parse::<i16>().is_err());
     let others = [&TOPIC_CONFIG_SYNC_INCLUDE, &TOPIC_CONFIG_SYNC_MS, &METADATA_MAX_AGE_MS];
-    let keys = syncs.chain(topics).chain(others).chain(follows_replicas.then_some(&REPLICATION_FACTOR));
+    let keys = syncs
+        .chain(topics)
+        .chain(others)
+        .chain(cut_keys(link))
+        .chain(follows_replicas.then_some(&REPLICATION_FACTOR));
     let values = keys.filter_map(|key| Some((key.name, reverse_value(key, link)?)));
     values
         .chain([(SOURCE_CLUSTER.name, &*link.destination)])
@@ -109,7 +120,8 @@ fn reverse_value<'a>(key: &Key, link: &'a Link) -> Option<&'a str> {
 /// Returns the flags that give a new reverse link the syncs of `link`.
 pub fn create_flags(link: &Link) -> String {
     let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).map(|sync| sync.flags(link));
-    syncs.chain(config_flag(&TOPIC_CONFIG_SYNC_INCLUDE, link)).collect()
+    let others = cut_keys(link).chain([&TOPIC_CONFIG_SYNC_INCLUDE]);
+    syncs.chain(others.filter_map(|key| config_flag(key, link))).collect()
 }
 
 /// Returns a warning for each sync of `link` that the reverse link `back` lacks.
@@ -138,6 +150,12 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
         && link.operations.has_ended_auto_create
     {
         warnings.push(format!("{forward} mirrors new topics and {reverse} does not; select them with 'lockstep link update --topics'"));
+    }
+    if link.is_transactional() && !back.is_transactional() {
+        warnings.push(format!(
+            "{forward} fails over to a consistent cut and {reverse} does not; set its {FAILOVER_CONSISTENCY} to {}",
+            Link::TRANSACTIONAL
+        ));
     }
     let prefixes = [back, link].map(|link| Link::group_prefix(&link.configs)).concat();
     if !prefixes.is_empty() && OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
@@ -176,6 +194,19 @@ mod tests {
         }
         assert!(warnings(&all, &one)[0].contains("may sync fewer consumer offsets"));
         assert!(warnings(&one, &all).is_empty() && warnings(&one, &one).is_empty());
+    }
+
+    #[test]
+    fn the_way_back_keeps_the_cuts_without_an_offset_sync() {
+        let forward = link(&[
+            (&FAILOVER_CONSISTENCY, "transactional"),
+            (&CUT_TIMEOUT_MS, "5000"),
+            (&STAGING_MAX_BYTES, "2000000"),
+        ]);
+        let mut back = configs(&forward);
+        back.remove(SOURCE_CLUSTER.name);
+        assert_eq!(back, forward.configs);
+        assert!(warnings(&forward, &link(&[]))[0].contains("consistent cut"));
     }
 
     #[test]

@@ -12,7 +12,15 @@ use crate::api::error::ApiResult;
 pub fn add_to_creation(body: &mut CreateLinkRequest) -> ApiResult<SelectedConfigs> {
     let Some(selection) = &body.selection else { return Ok(SelectedConfigs::default()) };
     let overridden: Vec<&str> = body.configs.iter().map(|entry| entry.name.as_str()).collect();
-    let selected = selection::for_new_link(selection, &overridden)?;
+    let mut selected = selection::for_new_link(selection, &overridden)?;
+    let configs = body.configs.iter().map(|entry| (entry.name.clone(), entry.value.clone())).collect();
+    if selection.all && Link::is_transactional_by(&configs) {
+        selected.warnings.push(format!(
+            "{}: with {}, the slowest partition holds back every topic of the link, and one node stages them all; \
+             prefer one link for each application",
+            Link::CONSISTENCY_KEY, Link::TRANSACTIONAL
+        ));
+    }
     body.configs.extend(selected.configs.iter().cloned());
     Ok(selected)
 }

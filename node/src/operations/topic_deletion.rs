@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::mirror_deletion::{self, DeleteOptions};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, find_cluster};
+use crate::protection::is_stop_final;
 
 /// The time to wait for a stop that can no longer be canceled. It takes seconds if the destination responds.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
@@ -50,7 +51,7 @@ async fn settle_stop(api: &Api, key: &MirrorKey) -> ApiResult<()> {
         catalog.mirror(key).filter(|mirror| mirror.status == MirrorStatus::PendingStopped).cloned()
     };
     let Some(mirror) = stopping(&api.catalog().catalog) else { return Ok(()) };
-    if !mirror.is_fenced() {
+    if !is_stop_final(&mirror) {
         return api.submit(Action::CancelPromotion { mirror: key.clone() }, false).await;
     }
     let mut watch = api.consensus.watch();

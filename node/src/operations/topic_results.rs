@@ -15,7 +15,7 @@ use regex::RegexBuilder;
 use super::stop_forecast;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, views};
-use crate::protection::Facts;
+use crate::protection::{Facts, RESTART_ADVICE, lands_on_cut};
 
 /// The maximum number of topics in a request that checks each topic against the clusters before it responds.
 const TOPICS_MAX: usize = 1_000;
@@ -161,11 +161,17 @@ impl<'a> TopicResults<'a> {
             let (link, snapshot) =
                 stop_forecast::gather(api, catalog, link, &mirrors_of(link, &outcomes), kind).await;
             let facts = Facts { catalog, link: &link, snapshot: &snapshot };
-            outcomes.protection = Some(facts.of_stop(&mirrors_of(&link, &outcomes), kind).to_row(&link));
+            let mirrors = mirrors_of(&link, &outcomes);
+            let lands =
+                kind == StopKind::FailOver && lands_on_cut(&link, mirrors.iter().map(|mirror| &*mirror.name));
+            let whole = facts.of_stop(&mirrors, kind);
+            outcomes.protection = Some(whole.to_row(&link));
             for row in &mut outcomes.rows {
                 let mirror = link.mirrors.get(row.body.mirror_topic_name.as_str());
-                row.body.protection =
-                    mirror.map(|mirror| facts.of_mirror(mirror).stopped_by(kind).to_row(&link));
+                row.body.protection = mirror.map(|mirror| {
+                    facts.of_mirror_in_stop(mirror, lands, whole.cut.clone()).stopped_by(kind).to_row(&link)
+                });
+                row.body.warnings.extend(whole.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
             }
         }
         outcomes

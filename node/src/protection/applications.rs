@@ -43,7 +43,11 @@ fn known_state(mirror: &MirrorTopic) -> Option<Finding> {
 
 pub(super) fn stateful(application: &str, is_ordered: bool) -> Finding {
     let (verb, cause) = match is_ordered {
-        true => ("repeat", "its offsets are older than its state, even with exactly-once processing"),
+        true => (
+            "repeat",
+            "its offsets are older than its state, even with exactly-once processing; it can also skip work in some \
+             cases that are not detected",
+        ),
         false => ("skip and repeat", "its topics and offsets stop at different moments"),
     };
     Finding::new(

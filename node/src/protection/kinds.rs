@@ -26,12 +26,12 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
     use RiskKind::*;
     match kind {
         TopicNotMirrored | MirrorFailed | LogsDiverged | ForeignConfig | RefusedConfig
-        | MissingPartitions => (Error, Effect::HidesLoss),
+        | MissingPartitions | CutOld => (Error, Effect::HidesLoss),
         RecordsMissing | ExtraPartitions | WritesDenied | UnwritableConfig => (Error, Effect::Incomplete),
         FewerReplicas | SyncError | SyncWithoutFilters | HeldForReaders => (Error, Effect::None),
         MirrorNotReady | StopProblem => (Warning, Effect::HidesLoss),
         NotChecked | MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
-        | GroupOffsetObsolete => (Warning, Effect::Incomplete),
+        | GroupOffsetObsolete | NotConsistent | RecordsLeftOut => (Warning, Effect::Incomplete),
         Stopped | ActiveAtSource | Paused | Behind | GroupNotSyncedBack | StatefulApplication
         | FillersReadable | OffsetsNotOrdered | OffsetsOld => (Warning, Effect::None),
         LateStart => (Notice, Effect::LeavesOut),
@@ -125,6 +125,17 @@ pub fn fix(kind: RiskKind) -> &'static str {
         OffsetsOld => {
             "'lockstep link task list LINK' names the mirror that they wait for. Look for its lag, an offline partition \
              or an open transaction at the source. A paused mirror holds no offsets back."
+        }
+        NotConsistent => {
+            "Remove the cause while the source responds, and use 'lockstep link failover LINK'. After such a failover, \
+             rebuild the applications' state from their input, or check their results."
+        }
+        CutOld => {
+            "Fix the cause, pause the mirror that it names, or fail over. To mirror without a cut, run 'lockstep link \
+             update LINK --config failover.consistency=ordered'."
+        }
+        RecordsLeftOut => {
+            "The applications repeat this work. A failback must restore the topic, and can export these records."
         }
         FillersReadable => {
             "Start consumers after the fillers are gone, or let them skip records with the header __lockstep.filler. \

@@ -33,6 +33,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
         finding.effect = Effect::HidesLoss;
     }
     found.extend(unmirrored(facts));
+    found.extend(link.held_mirrors().find_map(|mirror| super::cut::old(facts, mirror)));
     let without_filters = syncs_without_filters(&link.configs);
     found.extend(without_filters.values().map(|warning| Finding::new(SyncWithoutFilters, warning)));
     if !OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {

@@ -1,8 +1,10 @@
 //! Counts the offsets that a mirror topic lacks, and says whether that number is exact.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use api_model::{LagRow, Loss};
+use catalog::cuts::SealedPartition;
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::{Link, MirrorTopic, NodeId};
 
@@ -48,25 +50,51 @@ fn from_row(partition: &MirrorPartition, row: &LagRow, is_source_readable: bool)
 }
 
 /// Returns the loss of a mirror that has not stopped. Only the report of a partition's owner counts.
-pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapshot) -> Loss {
+/// `lands` is true if the stop also writes the rest of the link's cut.
+pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapshot, lands: bool) -> Loss {
     let key = link.key(&mirror.name);
     let is_source_readable = !snapshot.unreadable_sources.contains(&key);
-    let mut reported: BTreeMap<(NodeId, u32), Loss> = BTreeMap::new();
+    let mut reported: BTreeMap<(NodeId, u32), (Loss, Option<i64>)> = BTreeMap::new();
     for (node, report) in snapshot.mirrors.get(&key).into_iter().flatten() {
+        let mut ends = report.healthy_ends.iter().copied();
         for (index, (lag, ms)) in report.healthy.iter().zip(&report.healthy_lags) {
-            reported.insert((*node, *index), Loss::of_partition(*lag, *ms));
+            reported.insert((*node, *index), (Loss::of_partition(*lag, *ms), ends.next().flatten()));
         }
         for row in &report.partitions {
             let Some(partition) = mirror.partitions.get(row.partition as usize) else { continue };
-            reported.insert((*node, row.partition), from_row(partition, row, is_source_readable));
+            reported.insert(
+                (*node, row.partition),
+                (from_row(partition, row, is_source_readable), row.mirror_end_offset),
+            );
         }
     }
     let each = (0..).zip(&mirror.partitions).map(|(index, partition)| {
         let from_owner =
             partition.assignment.as_ref().and_then(|owner| reported.remove(&(owner.node, index)));
-        from_owner.unwrap_or_else(|| from_catalog(partition, None))
+        let observed_end = partition.last_seen.map(|seen| seen.mirror_end);
+        let (lag, mirror_end) = from_owner.unwrap_or_else(|| (from_catalog(partition, None), observed_end));
+        match mirror.sealed_partition(index as usize).filter(|_| lands) {
+            Some(sealed) => after_landing(lag, mirror_end, sealed),
+            None => lag,
+        }
     });
     each.fold(before_the_end(mirror), Loss::plus)
+}
+
+/// Turns a lag into the loss that remains once the partition has its staged records.
+fn after_landing(lag: Loss, mirror_end: Option<i64>, sealed: &SealedPartition) -> Loss {
+    let staged = (sealed.end - mirror_end.unwrap_or(sealed.limit())).max(0);
+    let offsets_min = (lag.offsets_min - staged).max(0) + count(&sealed.left_out);
+    Loss { offsets: lag.offsets.and(Some(offsets_min)), offsets_min, ..lag }
+}
+
+fn count(ranges: &[Range<i64>]) -> i64 {
+    ranges.iter().map(|range| range.end - range.start).sum()
+}
+
+/// Returns the number of source offsets that a failover has turned into gaps in a partition.
+pub fn left_out_offsets(mirror: &MirrorTopic, partition: usize) -> i64 {
+    count(&mirror.left_out(partition))
 }
 
 pub(super) fn of_stopped(mirror: &MirrorTopic) -> Loss {
@@ -80,7 +108,9 @@ pub(super) fn of_stopped(mirror: &MirrorTopic) -> Loss {
 
 /// Returns the offsets that are missing below the mirror's log end.
 fn before_the_end(mirror: &MirrorTopic) -> Loss {
-    let missing = deleted_early(mirror).saturating_add_unsigned(keyless(mirror));
+    let stopped_partitions = mirror.stop.as_ref().map_or(0, |stop| stop.ends.len());
+    let left_out: i64 = (0..stopped_partitions).map(|index| left_out_offsets(mirror, index)).sum();
+    let missing = (deleted_early(mirror) + left_out).saturating_add_unsigned(keyless(mirror));
     let offsets_expired = if mirror.is_repartition_topic() { 0 } else { expired(mirror) };
     Loss { offsets: Some(missing), offsets_min: missing, offsets_expired, ..Loss::NONE }
 }

@@ -73,7 +73,21 @@ pub(super) fn of_stopped(mirror: &MirrorTopic, stop: &Stop) -> Vec<Finding> {
     let mut found = missing_records(mirror);
     found.extend(unverified(mirror, stop));
     found.extend(recorded(mirror, |kind| {
-        !matches!(kind, HeldForReaders | StopProblem) && (kind != LogsDiverged || is_failover)
+        !matches!(kind, HeldForReaders | StopProblem)
+            && (!matches!(kind, LogsDiverged | OffsetsNotOrdered) || is_failover)
+    }));
+    // Another mirror has withdrawn the promise, so this topic's log ends say nothing about its groups.
+    for finding in found.iter_mut().filter(|finding| finding.kind == OffsetsNotOrdered) {
+        finding.effect = Effect::Incomplete;
+    }
+    let indexes = 0..mirror.partitions.len() as u32;
+    let with_gaps: Vec<u32> =
+        indexes.filter(|index| loss::left_out_offsets(mirror, *index as usize) > 0).collect();
+    found.extend(format_partition_list(&with_gaps).map(|named| {
+        Finding::new(
+            RecordsLeftOut,
+            format!("records of transactions after the cut were left out of {named}"),
+        )
     }));
     found.extend(fillers(mirror));
     found.extend(applications::of_mirror(mirror).filter(|_| is_failover));
@@ -96,7 +110,7 @@ fn partitions_where(mirror: &MirrorTopic, is_match: impl Fn(&MirrorPartition) ->
 }
 
 /// Returns each difference between the mirror and its source before the end of the log.
-fn missing_records(mirror: &MirrorTopic) -> Vec<Finding> {
+pub(super) fn missing_records(mirror: &MirrorTopic) -> Vec<Finding> {
     let mut found = Vec::new();
     // Nobody can recover these records, so an error would leave the mirror DEGRADED permanently.
     let lasting = |detail: String| Finding::new(RecordsMissing, detail).with_severity(Warning);

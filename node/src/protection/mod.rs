@@ -5,9 +5,11 @@
 //!
 //! - `loss` counts the missing offsets.
 //! - `mirror`, `link` and `applications` find the risks, and `finding` merges similar ones.
+//! - `cut` decides whether a failover is consistent.
 //! - `kinds` has the severity and the fix of each kind of risk.
 
 mod applications;
+mod cut;
 mod finding;
 mod kinds;
 mod link;
@@ -18,15 +20,16 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-pub use api_model::{Loss, Protection, ProtectionLevel, RiskSeverity};
+pub use api_model::{Cut, Loss, Protection, ProtectionLevel, RiskSeverity};
 use catalog::link_operation::LinkOperation;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 
+pub use self::cut::{RESTART_ADVICE, lands_on_cut};
 pub use self::finding::Finding;
 pub use self::kinds::Effect;
-pub use self::loss::{lags_without_foreign_records, last_known_lag};
+pub use self::loss::{lags_without_foreign_records, last_known_lag, left_out_offsets};
 use crate::status::FleetSnapshot;
 
 /// A mirror counts as behind from the lag at which its health starts to report waits.
@@ -45,6 +48,7 @@ pub struct Facts<'a> {
 pub struct Assessment {
     pub loss: Loss,
     pub findings: Vec<Finding>,
+    pub cut: Option<Cut>,
     offsets_age_ms: Option<i64>,
     subject: Subject,
 }
@@ -66,8 +70,22 @@ fn completed_stop(mirror: &MirrorTopic) -> Option<&Stop> {
     mirror.stop.as_ref().filter(|_| mirror.status == MirrorStatus::Stopped)
 }
 
-/// Assesses what a stop has left. Returns `None` until the mirror has stopped.
+/// Returns true if the mirror has stopped, or if its stop can no longer be cancelled.
+pub fn is_stop_final(mirror: &MirrorTopic) -> bool {
+    mirror.is_fenced() || mirror.is_landing()
+}
+
+/// Assesses what a stop has left in one topic. Returns `None` until the mirror has stopped.
 pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
+    Some(without_verdict(mirror)?.with_cut(cut::of_stopped(mirror, None)))
+}
+
+/// Works like [`of_stopped`]. The result is not consistent if another topic of the link lacks something.
+pub fn of_stopped_in(link: &Link, mirror: &MirrorTopic) -> Option<Assessment> {
+    Some(without_verdict(mirror)?.with_cut(cut::of_stopped(mirror, Some(link))))
+}
+
+fn without_verdict(mirror: &MirrorTopic) -> Option<Assessment> {
     let findings = mirror::of_stopped(mirror, completed_stop(mirror)?);
     Some(Assessment::of_topic(loss::of_stopped(mirror), findings, Subject::StoppedMirror))
 }
@@ -84,7 +102,7 @@ pub fn of_link_stop(
     let active = facts.link.risks.get_key_value(&RiskKind::ActiveAtSource);
     findings.extend(active.map(|(kind, risk)| Finding::recorded(*kind, risk)));
     for mirror in stopped {
-        let Some(assessed) = of_stopped(mirror) else { continue };
+        let Some(assessed) = without_verdict(mirror) else { continue };
         loss = loss.plus(assessed.loss);
         findings.extend(
             assessed
@@ -93,28 +111,49 @@ pub fn of_link_stop(
                 .map(|finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding }),
         );
     }
-    Assessment { loss, findings, offsets_age_ms: None, subject: Subject::StoppedLink }
+    let cut = cut::result(facts, &findings);
+    Assessment { loss, findings, cut: None, offsets_age_ms: None, subject: Subject::StoppedLink }
+        .with_cut(cut)
 }
 
 impl Facts<'_> {
     /// Assesses the whole link.
     pub fn of_link(self) -> Assessment {
-        self.of_selection(&self.link.mirrors.values().map(|mirror| &**mirror).collect::<Vec<_>>())
+        self.of_selection(
+            &self.link.mirrors.values().map(|mirror| &**mirror).collect::<Vec<_>>(),
+            StopKind::FailOver,
+        )
     }
 
     /// Assesses one mirror topic.
     pub fn of_mirror(self, mirror: &MirrorTopic) -> Assessment {
-        of_stopped(mirror).unwrap_or_else(|| {
-            let mut assessed = self.of_running(mirror);
-            assessed.findings.extend(link::sync_errors_of(self, mirror));
-            assessed.findings.extend(link::not_checked(self));
+        of_stopped_in(self.link, mirror).unwrap_or_else(|| {
+            let mut assessed = self.with_link_risks(mirror, mirror.is_landing());
+            // The link's assessment says whether its cut protects applications.
+            assessed.findings.retain(|finding| mirror.cut.sealed.is_none() || !cut::rules_out(finding));
             assessed
         })
     }
 
+    /// Assesses one mirror of a stop with the verdict `cut`. `lands` is true if that stop lands on the link's cut.
+    pub fn of_mirror_in_stop(self, mirror: &MirrorTopic, lands: bool, cut: Option<Cut>) -> Assessment {
+        of_stopped_in(self.link, mirror).unwrap_or_else(|| self.with_link_risks(mirror, lands).with_cut(cut))
+    }
+
+    fn with_link_risks(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
+        let mut assessed = self.of_running(mirror, lands);
+        assessed.findings.extend(cut::old(self, mirror));
+        assessed.findings.extend(link::sync_errors_of(self, mirror));
+        assessed.findings.extend(link::not_checked(self));
+        assessed
+    }
+
     /// Assesses a stop of these mirrors, for a person who is about to request it.
     pub fn of_stop(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
-        let mut assessed = self.of_selection(mirrors).stopped_by(kind);
+        let mut assessed = self.of_selection(mirrors, kind).stopped_by(kind);
+        if assessed.is_consistent() {
+            return assessed;
+        }
         if matches!(assessed.subject, Subject::Forecast(_)) {
             // The groups of these mirrors can have their results in any other.
             let selected: BTreeSet<_> = mirrors.iter().map(|mirror| &mirror.name).collect();
@@ -143,6 +182,7 @@ impl Facts<'_> {
     /// Returns the message of the first risk that lowers the health of a mirror that has not stopped.
     pub fn mirror_error(self, mirror: &MirrorTopic) -> Option<String> {
         first_error(&mirror::of_running(self.link, mirror, self.snapshot))
+            .or_else(|| Some(cut::old(self, mirror)?.message()))
     }
 
     /// Returns the message of the first risk that lowers the link's health and belongs to none of its mirrors.
@@ -150,8 +190,12 @@ impl Facts<'_> {
         first_error(&link::risks(self))
     }
 
-    fn of_running(self, mirror: &MirrorTopic) -> Assessment {
-        let loss = loss::of_running(self.link, mirror, self.snapshot);
+    fn of_running(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
+        let mut loss = loss::of_running(self.link, mirror, self.snapshot, lands);
+        if cut::old(self, mirror).is_some() {
+            // A held mirror does not compare itself with the source.
+            loss = Loss { ms: None, ..loss.at_least() };
+        }
         let mut findings = mirror::of_running(self.link, mirror, self.snapshot);
         if loss.ms >= Some(BEHIND_FROM_MS) && self.link.is_mirroring(mirror) {
             findings.push(Finding::new(RiskKind::Behind, "the mirror is more than a minute behind"));
@@ -159,7 +203,9 @@ impl Facts<'_> {
         Assessment::of_topic(loss, findings, Subject::Forecast(StopKind::FailOver))
     }
 
-    fn of_selection(self, mirrors: &[&MirrorTopic]) -> Assessment {
+    fn of_selection(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
+        let is_failover = kind == StopKind::FailOver;
+        let lands = is_failover && lands_on_cut(self.link, mirrors.iter().map(|mirror| &*mirror.name));
         let is_running = |mirror: &MirrorTopic| completed_stop(mirror).is_none();
         let running = mirrors.iter().filter(|mirror| is_running(mirror)).count();
         let is_whole_link = running == self.link.mirrors.values().filter(|mirror| is_running(mirror)).count();
@@ -173,7 +219,7 @@ impl Facts<'_> {
             let own = match completed_stop(mirror) {
                 Some(stop) => vec![link::stopped(self.link, stop.kind)],
                 None => {
-                    let assessed = self.of_running(mirror);
+                    let assessed = self.of_running(mirror, lands);
                     loss = loss.plus(assessed.loss);
                     assessed.findings
                 }
@@ -196,7 +242,9 @@ impl Facts<'_> {
             loss = Loss { ms: None, ..loss.at_least() };
             findings.retain(|finding| finding.kind != RiskKind::SyncOff);
         }
-        Assessment { loss, findings, offsets_age_ms: age_ms.filter(|_| running > 0), subject }
+        let cut = cut::of_link(self, &findings, lands).filter(|_| is_failover);
+        Assessment { loss, findings, cut: None, offsets_age_ms: age_ms.filter(|_| running > 0), subject }
+            .with_cut(cut)
     }
 }
 
@@ -213,9 +261,34 @@ impl Assessment {
         Self {
             loss: if hides_loss(&findings) { loss.at_least() } else { loss },
             findings,
+            cut: None,
             offsets_age_ms: None,
             subject,
         }
+    }
+
+    fn with_cut(mut self, cut: Option<Cut>) -> Self {
+        self.cut = cut;
+        if self.is_consistent() {
+            self.findings.retain(|finding| !cut::rules_out(finding));
+            self.offsets_age_ms = None;
+        } else {
+            self.findings
+                .extend(self.describe_cut().map(|detail| Finding::new(RiskKind::NotConsistent, detail)));
+        }
+        self
+    }
+
+    pub fn is_consistent(&self) -> bool {
+        self.cut.as_ref().is_some_and(|cut| cut.consistent)
+    }
+
+    pub fn describe_cut(&self) -> Option<String> {
+        let start = match self.subject {
+            Subject::Forecast(_) | Subject::NoMirrors => "the failover would be",
+            _ => "the failover is",
+        };
+        Some(format!("{start} {}", self.cut.as_ref()?.verdict()))
     }
 
     /// Adapts a forecast to the kind of stop. A promotion waits for a quiet source and catches up with it.
@@ -263,9 +336,6 @@ impl Assessment {
         if let expired @ 1.. = self.loss.offsets_expired {
             text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
         }
-        text.extend(
-            self.offsets_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)),
-        );
         text
     }
 
@@ -282,6 +352,9 @@ impl Assessment {
         };
         let mut text = format!("{start} {}", self.describe_loss());
         text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));
+        text.extend(
+            self.offsets_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)),
+        );
         text
     }
 
@@ -298,6 +371,7 @@ impl Assessment {
             summary: self.summary(link),
             loss: self.loss.clone(),
             offsets_age_ms: self.offsets_age_ms,
+            cut: self.cut.clone(),
             risks,
         }
     }

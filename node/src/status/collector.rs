@@ -172,8 +172,9 @@ impl StatusCollector {
         nodes: BTreeSet<NodeId>,
         question: &StatusRequest,
     ) -> FleetSnapshot {
-        let mut snapshot =
-            FleetSnapshot { taken_at_ms: WallClock::system().now_ms(), ..FleetSnapshot::default() };
+        let taken_at_ms =
+            self.registry.get().map_or_else(|| WallClock::system().now_ms(), |registry| registry.now_ms());
+        let mut snapshot = FleetSnapshot { taken_at_ms, ..FleetSnapshot::default() };
         let links = question.links.iter().filter_map(|id| catalog.links.get(id));
         snapshot.link_owners = links.map(|link| (link.id.clone(), link_owners(link))).collect();
         let name =

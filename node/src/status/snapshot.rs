@@ -100,6 +100,9 @@ pub struct ObservedMirror {
     pub healthy: Vec<u32>,
     /// The lag of each of these partitions, in offsets and in milliseconds. An older node sends none.
     pub healthy_lags: Vec<(i64, Option<i64>)>,
+    /// The log ends of those mirror partitions. An older node sends none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub healthy_ends: Vec<Option<i64>>,
     /// The condition that the mirror is waiting for, if any.
     pub waiting_for: Option<String>,
     /// `None` if this node has not checked the topic's configs.
@@ -160,6 +163,7 @@ impl StatusResponse {
                 partitions: others.into_iter().map(views::observed).collect(),
                 healthy: healthy.iter().map(|view| view.partition).collect(),
                 healthy_lags: healthy.iter().filter_map(|view| Some((view.lag?, view.lag_ms))).collect(),
+                healthy_ends: healthy.iter().map(|view| view.mirror_end_offset).collect(),
                 waiting_for: registry.waiting_for(key),
                 configs_left_out: registry
                     .left_out(key)

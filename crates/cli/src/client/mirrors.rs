@@ -125,7 +125,11 @@ impl Client {
         dry_run: bool,
     ) -> Result<MirrorResults, Failure> {
         let mut rows = Vec::new();
-        for batch in topics.chunks(TOPICS_MAX) {
+        // Only one request for all mirrors lands on a cut. A node that knows cuts accepts any number of names.
+        let has_cut = topics.len() > TOPICS_MAX
+            && matches!(action, MirrorAction::Failover)
+            && self.link(link)?.protection.as_ref().is_some_and(|assessed| assessed.cut.is_some());
+        for batch in topics.chunks(if has_cut { topics.len() } else { TOPICS_MAX }) {
             let body =
                 AlterMirrors { mirror_topic_names: Some(batch.to_vec()), mirror_topic_name_pattern: None };
             match self.alter_mirrors(link, action, &body, dry_run) {

@@ -76,6 +76,7 @@ impl Delete {
         // Ask for failovers even if all topics are STOPPED, because a new mirror topic may have been created in
         // the meantime.
         let found = client.delete_link(&link, deletion, false)?;
+        output::warn(&found.warnings);
         print_message(&format!("Deleted link '{name}'."));
         output::show(remote.output, &found.json, String::new)
     }
@@ -96,6 +97,7 @@ fn abandon(
         let effect = "Nothing is failed over. If the cluster returns, its topics have the configs and ACLs of mirrors.";
         output::confirm(&format!("Delete {what}? {effect}"), yes)?;
         found = client.delete_link(link, LinkDeletion::AbandonMirrors, false)?;
+        output::warn(&found.warnings);
     }
     print_message(&format!("{} {what}.", if dry_run { "Would delete" } else { "Deleted" }));
     output::show(remote.output, &found.json, String::new)

@@ -176,7 +176,11 @@ fn choose(link: &str, mirrors: &[MirrorRow], names: &[String]) -> Result<Vec<Mir
         let row = known.get(name).ok_or_else(missing)?;
         let skipped = row.keyless_records_skipped.iter();
         let last_keyless = skipped.map(|skipped| (skipped.partition as i32, skipped.last_offset)).collect();
+        let left_out = row.stop_result.iter().flat_map(|result| &result.left_out);
         Ok(MirrorTopic {
+            left_out: left_out
+                .map(|range| (range.partition as i32, range.first_offset..range.last_offset + 1))
+                .collect(),
             source_name: row.source_topic_name.clone(),
             mirror_name: name.to_owned(),
             last_keyless,

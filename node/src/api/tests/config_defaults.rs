@@ -32,6 +32,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
         operations: Default::default(),
+        cuts: Default::default(),
         risks: Default::default(),
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
@@ -46,6 +47,8 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
             link_keys::GAP_FILL_PREFIX.keyword(configs),
             link_keys::GAP_FILL_CLEANER_SEGMENT_MS.number(configs),
             log_starts::is_enabled(configs),
+            link_keys::CUT_TIMEOUT_MS.number(configs),
+            link_keys::STAGING_MAX_BYTES.number(configs),
         ),
         (
             link.is_paused(),
@@ -114,6 +117,7 @@ fn setting_a_key_to_its_shown_default_changes_nothing() {
             // The key is only compared with the source's relay when a link is created.
             "connection.mode" => continue,
             "request.timeout.ms" | "connections.max.idle.ms" => &["70000"],
+            "failover.staging.max.bytes" => &["2000000"],
             "security.protocol" => &["SSL"],
             "ssl.endpoint.identification.algorithm" => &["none"],
             "sasl.oauthbearer.assertion.algorithm" => &["ES256"],

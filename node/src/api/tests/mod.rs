@@ -6,6 +6,7 @@ mod authorities;
 mod config_defaults;
 mod configs;
 mod confluent;
+mod cuts;
 mod errors;
 mod events;
 mod fail_back;

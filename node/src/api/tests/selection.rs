@@ -63,3 +63,11 @@ async fn an_alter_returns_the_configs_that_its_selection_has_set() {
     assert_eq!(reply.body["data"].as_array().map(Vec::len), Some(2), "{reply:?}");
     assert_eq!(stored(&node, "east-west")["consumer.offset.sync.enable"], "true");
 }
+
+#[tokio::test]
+async fn all_warns_about_one_cut_for_every_topic() {
+    let node = TestNode::with_mirror().await;
+    let created = create_all(&node, "l", &[("failover.consistency", "transactional")]).await;
+    assert!(created["warnings"].to_string().contains("one link for each application"), "{created}");
+    assert_eq!(stored(&node, "l")["failover.consistency"], "transactional");
+}

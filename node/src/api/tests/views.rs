@@ -74,6 +74,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         risks: Default::default(),
         facts: Default::default(),
         ordering: Default::default(),
+        cut: Default::default(),
         writers: Default::default(),
     };
     let parent = Link {
@@ -87,6 +88,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
         operations: Default::default(),
+        cuts: Default::default(),
         risks: Default::default(),
     };
     let mut catalog = Catalog::default();

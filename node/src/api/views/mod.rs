@@ -242,8 +242,11 @@ pub fn mirror(
         (row.lag, row.last_known_lag) = protection::lags_without_foreign_records(partition, &row);
         let end = mirror.stop.as_ref().and_then(|stop| stop.ends.get(index as usize));
         if let Some(end) = end {
-            (row.lag, row.source_end_offset, row.mirror_end_offset) =
-                (end.lost(), end.source_end, Some(end.records_end));
+            (row.lag, row.source_end_offset, row.mirror_end_offset) = (
+                end.lost().map(|lost| lost + protection::left_out_offsets(mirror, index as usize)),
+                end.source_end,
+                Some(end.records_end),
+            );
         }
         if (end.is_some() || row.last_known_lag.is_none())
             && let Some((lag, at_ms)) = protection::last_known_lag(partition, row.mirror_end_offset)
@@ -312,7 +315,8 @@ pub fn mirror(
         keyless_records_skipped: super::views::omissions::keyless_records(mirror),
         source_without_topic_id: mirror.source_topic_id.is_none(),
         waiting_for: waiting_for.map(|reason| with_blocking_error(reason, &lags)),
-        promotion_waits: (mirror.status == MirrorStatus::PendingStopped).then(|| !mirror.is_fenced()),
+        promotion_waits: (mirror.status == MirrorStatus::PendingStopped)
+            .then(|| !protection::is_stop_final(mirror)),
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status,
@@ -328,7 +332,7 @@ pub fn mirror(
         set_up_failed: failure.is_some() && mirror.producer.is_none(),
         state_time_ms: mirror.status_since_ms.max(link_since_ms.unwrap_or_default()),
         mirror_state_transition_errors: transition_errors(mirror),
-        stop_result: stop_result::of(mirror),
+        stop_result: stop_result::of(link, mirror),
     };
     resource("KafkaMirrorData", mirror_path(link, &mirror.name), row)
 }

@@ -1,6 +1,6 @@
 //! Builds the rows for records that the source has and a mirror lacks.
 
-use api_model::{DeletedEarlyRow, KeylessRecordsRow};
+use api_model::{DeletedEarlyRow, KeylessRecordsRow, LeftOutRange};
 use catalog::MirrorTopic;
 
 pub fn deleted_early(mirror: &MirrorTopic) -> Vec<DeletedEarlyRow> {
@@ -23,4 +23,15 @@ pub fn keyless_records(mirror: &MirrorTopic) -> Vec<KeylessRecordsRow> {
             last_offset: records.last,
         })
         .collect()
+}
+
+pub fn left_out(mirror: &MirrorTopic) -> Vec<LeftOutRange> {
+    let of_partition = |index: usize| {
+        mirror.left_out(index).into_iter().map(move |range| LeftOutRange {
+            partition: index as u32,
+            first_offset: range.start,
+            last_offset: range.end - 1,
+        })
+    };
+    (0..mirror.partitions.len()).flat_map(of_partition).collect()
 }

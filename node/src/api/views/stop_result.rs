@@ -2,31 +2,32 @@
 
 use actors::sync::group_offsets::share_groups;
 use api_model::StopResult;
-use catalog::MirrorTopic;
 use catalog::model::MirrorPartition;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
 use catalog::writers::FenceDecision;
+use catalog::{Link, MirrorTopic};
 
 use crate::api::views::format_partition_list;
 use crate::protection::{self, Finding};
 
 /// Returns `None` until the mirror has stopped.
-pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
-    let (assessed, stop) = (protection::of_stopped(mirror)?, mirror.stop.as_ref()?);
+pub fn of(link: &Link, mirror: &MirrorTopic) -> Option<StopResult> {
+    let (assessed, stop) = (protection::of_stopped_in(link, mirror)?, mirror.stop.as_ref()?);
     let with_ends = || (0..).zip(mirror.partitions.iter().zip(&stop.ends));
     let partitions_where = |expected| -> Vec<u32> {
         let matching = with_ends().filter(|(_, (p, end))| ends_inside_transaction(stop, p, end) == expected);
-        matching.map(|(index, _)| index).collect()
+        matching.map(|(index, _)| index).filter(|_| !assessed.is_consistent()).collect()
     };
     let (inside, maybe_inside) = (partitions_where(Some(true)), partitions_where(None));
+    let left_out = super::omissions::left_out(mirror);
     let complete = assessed.is_complete();
     let mut sentences = vec![match total_lost(&stop.ends) {
         Some(0) if complete => "the topic has all records that the source had".to_owned(),
         Some(0) if stop.ends.iter().any(StoppedPartition::is_ahead) => {
             "the topic ends after the source".to_owned()
         }
-        Some(0) => "the topic ends at the same offsets as the source".to_owned(),
+        Some(0) if left_out.is_empty() => "the topic ends at the same offsets as the source".to_owned(),
         Some(_) => {
             let verb = if assessed.loss.offsets_min == 1 { "is" } else { "are" };
             format!("{} of the source {verb} missing from the topic", assessed.loss.amount("offset"))
@@ -34,6 +35,7 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         None => "the source did not respond, so the number of missing offsets is unknown".to_owned(),
     }];
     sentences.extend(assessed.loss.last_known_sentence());
+    sentences.extend(assessed.describe_cut().filter(|_| assessed.is_consistent()));
     // The stop's own problems are listed in `mirror_state_transition_errors`.
     let risks = assessed.findings.iter().filter(|finding| finding.kind != RiskKind::StopProblem);
     sentences.extend(risks.map(Finding::message));
@@ -57,12 +59,14 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
     sentences.extend(
         stop.remarks.iter().filter(|remark| share_groups::is_remark(remark)).map(ToString::to_string),
     );
+    sentences.extend(assessed.cut.is_some().then(|| protection::RESTART_ADVICE.to_owned()));
     Some(StopResult {
         complete,
         summary: sentences.join("; "),
         fence_reason,
         partitions_inside_transaction: inside,
         partitions_maybe_inside_transaction: maybe_inside,
+        left_out,
     })
 }
 
@@ -86,6 +90,10 @@ mod tests {
     use catalog::{Failure, Fill, LostOffsets, MirrorError, MirrorStatus, NodeId, TopicId};
 
     use super::*;
+
+    fn of(mirror: &MirrorTopic) -> Option<StopResult> {
+        super::of(&Link::default(), mirror)
+    }
 
     fn stopped(kind: StopKind, source_end: Option<i64>) -> MirrorTopic {
         let stop = Stop {
@@ -117,6 +125,7 @@ mod tests {
             risks: Default::default(),
             facts: Default::default(),
             ordering: Default::default(),
+            cut: Default::default(),
             writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
         }
     }

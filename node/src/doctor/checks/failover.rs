@@ -64,7 +64,11 @@ pub fn forecast(scope: &Scope<'_>, facts: &LinkFacts, protection: &Protection) -
         lost_offsets: loss.offsets,
         lost_offsets_min: loss.offsets_min,
         partitions_with_unknown_loss: loss.partitions_unknown as usize,
-        remarks: risks.iter().map(|risk| risk.message.clone()).chain(remarks(scope, facts)).collect(),
+        remarks: risks
+            .iter()
+            .map(|risk| risk.message.clone())
+            .chain(remarks(scope, facts, protection))
+            .collect(),
     })
 }
 
@@ -123,13 +127,16 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
 }
 
 /// Returns what only the doctor's own requests to the brokers show.
-fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
+fn remarks(scope: &Scope<'_>, facts: &LinkFacts, protection: &Protection) -> Vec<String> {
     let mut found = Vec::new();
     // The sync's last round knows the share groups even while the source is down.
     let compared = facts.offsets.iter().flatten().flat_map(|report| &report.remarks);
     let observed = facts.observed.iter().filter_map(|link| link.remarks.get(TASK)?.get(""));
     found.extend(compared.chain(observed).find(|remark| share_groups::is_remark(remark)).cloned());
+    let cut = protection.cut.as_ref().filter(|cut| cut.consistent);
+    found.extend(cut.map(|cut| format!("the failover would be {}", cut.verdict())));
     match &facts.offsets {
+        _ if cut.is_some() => {}
         _ if OffsetSettings::of(&scope.link.configs).is_none() => {}
         Some(Ok(report)) if report.errors.is_empty() && report.groups == 0 => {
             found.push("no synced group has offsets in these topics".to_owned());

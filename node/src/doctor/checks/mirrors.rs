@@ -14,7 +14,7 @@ use settings::filters::Filters;
 use super::{NAMES_MAX, count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::doctor::shell::flag;
-use crate::protection::BEHIND_FROM_MS;
+use crate::protection::{BEHIND_FROM_MS, is_stop_final};
 use crate::status::snapshot::ObservedLink;
 
 const MIRRORS: &str = "mirrors";
@@ -31,6 +31,9 @@ pub fn why_unmirrored(
     let remark = observed.and_then(|link| link.remarks.get(auto_create::TASK)?.get(topic));
     let errors = observed.and_then(|link| link.tasks.get(auto_create::TASK));
     match (filters, remark) {
+        _ if topic.starts_with(catalog::cuts::STAGING_PREFIX) => {
+            "staging topics are never mirrored".to_owned()
+        }
         (None, _) => "the link does not create mirrors automatically".to_owned(),
         (Some(filters), _) if !filters.includes(topic) => {
             "the link's topic filters do not select it".to_owned()
@@ -222,7 +225,7 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     }
     let short: Vec<_> = scope
         .running()
-        .filter(|mirror| !mirror.is_fenced() && missing_partitions(facts, mirror) > 0)
+        .filter(|mirror| !is_stop_final(mirror) && missing_partitions(facts, mirror) > 0)
         .collect();
     if !short.is_empty() {
         let missing = count(short.iter().map(|mirror| missing_partitions(facts, mirror)).sum(), "partition");

@@ -17,7 +17,7 @@ use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::views::link_operation::{Plan, source_name};
 use crate::operations::{reverse_link, stop_forecast};
-use crate::protection::{BEHIND_FROM_MS, Facts};
+use crate::protection::{BEHIND_FROM_MS, Facts, is_stop_final};
 
 const BLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -76,7 +76,7 @@ async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOp
     let mut plan = Plan::new(OperationKind::Promotion { blocks_writes: false });
     plan.is_cancellation = true;
     for (name, mirror) in &link.mirrors {
-        match mirror.is_fenced() {
+        match is_stop_final(mirror) {
             true => plan.topics.set(name, TopicOutcome::Stopped, "the stop is final"),
             false => plan.topics.set(name, TopicOutcome::Unchanged, "mirroring continues"),
         }
@@ -87,7 +87,7 @@ async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOp
 /// Refuses the mirrors that cannot catch up, because their source cannot be read.
 fn check_sources(plan: &mut Plan, Facts { link, snapshot, .. }: Facts<'_>) {
     let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available);
-    for (name, _) in link.mirrors.iter().filter(|(_, mirror)| !mirror.is_fenced()) {
+    for (name, _) in link.mirrors.iter().filter(|(_, mirror)| !is_stop_final(mirror)) {
         if is_down || snapshot.unreadable_sources.contains(&link.key(name)) {
             plan.topics.set(
                 name,
@@ -101,7 +101,7 @@ fn check_sources(plan: &mut Plan, Facts { link, snapshot, .. }: Facts<'_>) {
 /// Refuses a block that would lock out readers, or that would keep the writers waiting for long.
 async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<()> {
     let Facts { catalog, link, .. } = facts;
-    let running = || link.mirrors.values().filter(|mirror| !mirror.is_fenced());
+    let running = || link.mirrors.values().filter(|mirror| !is_stop_final(mirror));
     let topics: BTreeSet<_> = running().map(|mirror| mirror.source_topic.clone()).collect();
     let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
     let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());

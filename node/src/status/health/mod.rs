@@ -16,7 +16,7 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::released_text;
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
-use crate::protection::Facts;
+use crate::protection::{Facts, is_stop_final};
 pub use partition::of_view;
 
 /// Adds a reason to a health value.
@@ -104,7 +104,7 @@ pub fn of_mirror(
         topic = more_urgent(topic, degraded);
     }
     if topic.health != Health::Off
-        && !mirror.is_fenced()
+        && !is_stop_final(mirror)
         && let Some(risk) = (Facts { catalog, link, snapshot }).mirror_error(mirror)
     {
         topic = more_urgent(topic, Health::Degraded.because(risk));
@@ -141,8 +141,8 @@ fn of_partition(
         return OFF;
     }
     // A failover is the usual remedy for a failure or a source outage, and neither delays the failover.
-    let is_fenced = mirror.status == MirrorStatus::PendingStopped && mirror.is_fenced();
-    if let Some(failure) = partition.failure.as_ref().filter(|_| !is_fenced) {
+    let is_final = mirror.status == MirrorStatus::PendingStopped && is_stop_final(mirror);
+    if let Some(failure) = partition.failure.as_ref().filter(|_| !is_final) {
         let (error, offset) = (failure.error.name(), failure.offset);
         return Health::Failed.because(format!("{error} at offset {offset}: {}", failure.message));
     }
@@ -159,7 +159,7 @@ fn of_partition(
         None => snapshot.link_view(link),
     };
     let outage = view.and_then(|(node, view)| outage(catalog, node, view));
-    if let Some(outage) = outage.filter(|outage| !is_fenced || outage.health != Health::SourceUnavailable) {
+    if let Some(outage) = outage.filter(|outage| !is_final || outage.health != Health::SourceUnavailable) {
         return outage;
     }
     let Some(owner) = owner else { return unassigned(catalog, snapshot) };
@@ -177,11 +177,11 @@ fn of_partition(
     }
 }
 
-/// Returns true while a mirror is being set up or stopped. A paused link still completes a fenced stop.
+/// Returns true while a mirror is being set up or stopped. A paused link still completes a final stop.
 fn is_in_transition(link: &Link, mirror: &MirrorTopic) -> bool {
     match mirror.status {
         MirrorStatus::PendingMirror => !link.is_paused(),
-        MirrorStatus::PendingStopped => !link.is_paused() || mirror.is_fenced(),
+        MirrorStatus::PendingStopped => !link.is_paused() || is_stop_final(mirror),
         _ => false,
     }
 }

@@ -145,6 +145,7 @@ impl TestFleet {
             risks: Default::default(),
             facts: Default::default(),
             ordering: Default::default(),
+            cut: Default::default(),
             writers: Default::default(),
         };
         let link = Link {
@@ -158,6 +159,7 @@ impl TestFleet {
             mirrors: [("orders".into(), Arc::new(mirror))].into(),
             has_used_filler_records: false,
             operations: Default::default(),
+            cuts: Default::default(),
             risks: Default::default(),
         };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };

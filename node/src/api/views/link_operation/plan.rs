@@ -13,7 +13,7 @@ use settings::link_keys::ACL_SYNC_ENABLE;
 use super::outcomes::{Outcomes, describe_lost};
 use super::{NAMED_MAX, kind_row, source_name};
 use crate::api::views::truncate_list;
-use crate::protection::Facts;
+use crate::protection::{Facts, RESTART_ADVICE, is_stop_final};
 
 pub struct Plan {
     pub kind: OperationKind,
@@ -37,11 +37,14 @@ impl Plan {
         let mirrors: Vec<_> = facts.link.mirrors.values().map(|mirror| &**mirror).collect();
         for mirror in &mirrors {
             let (outcome, message) = match kind {
-                _ if mirror.is_fenced() => (TopicOutcome::Unchanged, "the mirror was stopped before"),
+                _ if is_stop_final(mirror) => (TopicOutcome::Unchanged, "the mirror was stopped before"),
                 _ if mirror.producer.is_none() => (
                     TopicOutcome::Lost,
                     describe_lost(mirror.former_source.is_some() || mirror.adopted.is_some()),
                 ),
+                StopKind::FailOver if mirror.cut.sealed.is_some() => {
+                    (TopicOutcome::Stopped, "the mirror gets the rest of the link's cut, and then stops")
+                }
                 StopKind::FailOver => {
                     (TopicOutcome::Stopped, "the mirror stops now, with the records that it has")
                 }
@@ -65,6 +68,7 @@ impl Plan {
                 ),
             }
         }
+        self.warnings.extend(assessed.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
         self.protection = Some(assessed.to_row(facts.link));
     }
 

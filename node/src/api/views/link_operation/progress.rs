@@ -10,7 +10,7 @@ use api_model::{
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::stop::total_lost;
 use catalog::write_blocks::BlockState;
-use catalog::{MirrorKey, MirrorTopic};
+use catalog::{Link, MirrorKey, MirrorTopic};
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
 use super::{source_name, summary};
@@ -28,7 +28,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         let (outcome, message) = match (catalog.topic_state(link, operation, (name, topic)), &topic.failback)
         {
             (TopicState::Done, Some(method)) => describe_failback(method, &source),
-            (TopicState::Done, None) => describe_stop(mirror),
+            (TopicState::Done, None) => describe_stop(link, mirror),
             (TopicState::Unchanged, _) => (TopicOutcome::Unchanged, "mirroring continues".into()),
             (TopicState::Lost { had_topic }, _) => (TopicOutcome::Lost, describe_lost(had_topic).into()),
             (TopicState::Failed(why), _) => (TopicOutcome::Failed, why.to_string()),
@@ -56,6 +56,8 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
             .iter()
             .map(|assessed| format!(" '{}' lacks {}.", link.destination, assessed.describe_loss())),
     );
+    let cut = assessed.as_ref().and_then(|assessed| assessed.cut.as_ref());
+    total.extend(cut.map(|cut| format!(" The result is {}.", cut.verdict())));
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
         total.push_str(&format!(" It deleted {deleted} offsets that only '{source}' held."));
@@ -91,9 +93,9 @@ fn state_phrase(state: &OperationState) -> &'static str {
     }
 }
 
-fn describe_stop(mirror: Option<&MirrorTopic>) -> (TopicOutcome, String) {
+fn describe_stop(link: &Link, mirror: Option<&MirrorTopic>) -> (TopicOutcome, String) {
     let Some((mirror, stop, result)) =
-        mirror.and_then(|mirror| Some((mirror, mirror.stop.as_ref()?, stop_result::of(mirror)?)))
+        mirror.and_then(|mirror| Some((mirror, mirror.stop.as_ref()?, stop_result::of(link, mirror)?)))
     else {
         return (TopicOutcome::Stopped, "the mirror has stopped, and was deleted or reversed since".into());
     };
@@ -113,7 +115,9 @@ fn describe_stop(mirror: Option<&MirrorTopic>) -> (TopicOutcome, String) {
     }
     let mut message = match lost {
         Some(0) if result.complete => "the topic has all records that the source had",
-        Some(0) => "the topic has reached the source's last offset, but it has a risk",
+        Some(0) if result.left_out.is_empty() => {
+            "the topic has reached the source's last offset, but it has a risk"
+        }
         Some(_) => "the topic lacks the source's last records",
         None => "the source did not respond, so the number of missing records is unknown",
     }
@@ -186,6 +190,9 @@ fn next_steps(
         }
         OperationState::Done => {}
         _ => return steps,
+    }
+    if operation.kind == OperationKind::Failover && link.is_transactional() {
+        steps.push(format!("First {}.", protection::RESTART_ADVICE));
     }
     if operation.kind != OperationKind::Failback {
         steps.push(format!(

@@ -1,5 +1,7 @@
 //! Tests the assessment that follows from given facts.
 
+mod cuts;
+
 use std::sync::Arc;
 
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
@@ -87,7 +89,7 @@ impl Case {
             remarks: Vec::new(),
             reversal: None,
         });
-        views::stop_result::of(mirror).unwrap().complete
+        views::stop_result::of(&Link::default(), mirror).unwrap().complete
     }
 
     fn snapshot(&self) -> FleetSnapshot {
@@ -249,7 +251,7 @@ fn health_the_forecast_and_the_stop_agree_on_an_observed_risk() {
         case.record(kind, false);
         case.check(AtRisk, "DEGRADED", offsets);
         assert_eq!(case.stop(StopKind::Promote), is_complete, "{kind:?}");
-        assert!(views::stop_result::of(case.first()).unwrap().summary.ends_with("; why"));
+        assert!(views::stop_result::of(&Link::default(), case.first()).unwrap().summary.ends_with("; why"));
     }
 }
 
@@ -323,6 +325,14 @@ fn a_mirror_that_is_no_member_withdraws_the_promise_of_ordered_offsets() {
             assert_eq!(assessed.has(RiskKind::OffsetsNotOrdered), membership != Membership::Member);
         }
     }
+}
+
+#[test]
+fn a_failover_is_not_complete_if_another_mirror_has_withdrawn_the_promise() {
+    let mut case = Case::new(&["a"], &[]);
+    case.record(RiskKind::OffsetsNotOrdered, false);
+    assert!(!case.stop(StopKind::FailOver));
+    assert!(of_stopped(case.first()).unwrap().has(RiskKind::OffsetsNotOrdered));
 }
 
 #[test]
