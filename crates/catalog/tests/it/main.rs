@@ -5,6 +5,7 @@ mod apply;
 mod audit;
 mod auto_create;
 mod capabilities;
+mod cuts;
 mod events;
 mod fail_back;
 mod fillers;

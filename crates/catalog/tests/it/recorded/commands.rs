@@ -21,6 +21,23 @@ fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }
 }
 
+fn seal() -> cuts::Seal {
+    let partition = cuts::SealedPartition {
+        end: 9,
+        left_out: vec![1..2, 3..4],
+        leader_epoch: 5,
+        terms: [(6, 2)].into(),
+        staging_end: 7,
+    };
+    let offset = cuts::SealedOffset { offset: 8, metadata: "m".into() };
+    let topic = cuts::SealedTopic {
+        partitions: vec![partition],
+        offsets: [("g".into(), [(0, offset)].into())].into(),
+    };
+    let uncovered = cuts::Uncovered { topics: ["u".into()].into(), groups: Default::default() };
+    cuts::Seal { round: 3, as_of_ms: 4, uncovered, changed: [("t".into(), topic.into())].into() }
+}
+
 fn new_link(source: &str) -> NewLink {
     NewLink {
         id: mirror().link,
@@ -290,6 +307,9 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
             link: LinkId("l".into()),
             updates: vec![ordering::MembershipUpdate { topic: "t".into(), producer: None, replaced_revision: 2, membership: ordering::Membership::Member }],
         },
+        Action::AdvanceCuts { link: LinkId("l".into()), term: 2, step: cuts::CutStep::Seal(seal()) },
+        Action::LandOnCut { link: LinkId("l".into()) },
+        Action::MirrorLanded { mirror: mirror(), producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 }, problem: Some("p".into()) },
     ]
 }
 

@@ -1,0 +1,200 @@
+//! Tests the sealing of cuts, and the failover that lands on one.
+
+use std::sync::Arc;
+
+use catalog::command::{Move, NewLink};
+use catalog::cuts::*;
+use catalog::link_operation::OperationRequest;
+use catalog::stop::StoppedPartition;
+use catalog::*;
+
+use crate::support::*;
+
+const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 5, producer_epoch: 0 };
+const TOPICS: [&str; 2] = ["a", "b"];
+const CONSISTENT: Option<Verdict> = Some(Verdict::Consistent { as_of_ms: 7 });
+
+/// A transactional link whose mirrors `a` and `b` are part of a sealed cut.
+struct Case(Catalog);
+
+fn seal(round: u64) -> Seal {
+    let partition = SealedPartition { end: 10, left_out: vec![2..4, 6..8], ..Default::default() };
+    let sealed = Arc::new(SealedTopic { partitions: vec![partition], ..Default::default() });
+    let changed = TOPICS.map(|topic| (topic.into(), sealed.clone())).into();
+    Seal { round, as_of_ms: 7, uncovered: Uncovered::default(), changed }
+}
+
+fn land() -> Action {
+    Action::LandOnCut { link: new_link().id }
+}
+
+fn landed(topic: &str, problem: Option<&str>) -> Action {
+    Action::MirrorLanded { mirror: key(topic), producer: PRODUCER, problem: problem.map(Into::into) }
+}
+
+impl Case {
+    fn new() -> Self {
+        let mut case = Self(founded(fleet::LEVEL, &["east", "west"]));
+        let configs = [(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into())].into();
+        case.ok(Action::CreateLink(NewLink { configs, ..new_link() }));
+        case.ok(case.step(CutStep::Begin));
+        for topic in TOPICS {
+            case.ok(Action::CreateMirror(new_mirror(topic, 1)));
+            case.ok(Action::Assign {
+                moves: vec![Move { mirror: key(topic), partition: 0, node: NODE, expected_epoch: None }],
+            });
+            case.ok(Action::MirrorReady {
+                mirror: key(topic),
+                destination_topic_id: TopicId([2; 16]),
+                producer: PRODUCER,
+            });
+            let staging_topic = format!("{STAGING_PREFIX}{topic}").into();
+            let hold = Hold { topic: topic.into(), producer: Some(PRODUCER), partitions: 1, staging_topic };
+            case.ok(case.step(CutStep::Hold(vec![hold])));
+        }
+        assert!(!case.link().has_cut());
+        case.ok(case.step(CutStep::Seal(seal(1))));
+        assert_eq!(case.link().cut_defect(), None);
+        case
+    }
+
+    fn link(&self) -> &Link {
+        &self.0.links[&new_link().id]
+    }
+
+    fn step(&self, step: CutStep) -> Action {
+        Action::AdvanceCuts { link: new_link().id, term: self.link().cuts.term, step }
+    }
+
+    fn setting(&self, key: &str, value: &str) -> Action {
+        let (expected, mut configs) = (self.link().configs.clone(), self.link().configs.clone());
+        configs.insert(key.into(), value.into());
+        Action::AlterLinkConfigs { link: new_link().id, expected, configs }
+    }
+
+    #[track_caller]
+    fn ok(&mut self, action: Action) {
+        apply(&mut self.0, action).expect("the action is valid");
+    }
+
+    #[track_caller]
+    fn refuses(&mut self, action: Action) {
+        apply(&mut self.0, action).expect_err("the action is refused");
+    }
+
+    fn fail_over(&mut self) {
+        [land(), landed("a", None), landed("b", None)].into_iter().for_each(|action| self.ok(action));
+    }
+
+    fn stop(&mut self, topic: &str, records_end: i64) {
+        let assignment_epoch = self.link().mirrors[topic].first_assignment().expect("an owner").epoch;
+        let ends = vec![StoppedPartition { records_end, log_end: records_end, source_end: None }];
+        self.ok(Action::MirrorStopped {
+            mirror: key(topic),
+            producer: PRODUCER,
+            assignment_epoch,
+            ends,
+            remarks: vec![],
+        });
+    }
+
+    #[track_caller]
+    fn assert_inconsistent(&self, topic: &str, expected: &str) {
+        let mirror = &self.link().mirrors[topic];
+        let has_reason =
+            matches!(&mirror.cut.verdict, Some(Verdict::Inconsistent(why)) if why.contains(expected));
+        assert!(mirror.is_fenced() && has_reason, "{:?}", mirror.cut);
+    }
+}
+
+#[test]
+fn a_seal_needs_the_current_term_and_a_newer_round() {
+    let mut case = Case::new();
+    case.refuses(case.step(CutStep::Seal(seal(1))));
+    let late = case.step(CutStep::Seal(seal(2)));
+    case.ok(case.step(CutStep::Begin));
+    case.refuses(late);
+    case.ok(case.step(CutStep::Obstacle("why".into())));
+    assert_eq!(case.link().cut_defect(), None, "the last cut stays valid");
+    case.ok(case.step(CutStep::Seal(seal(1))));
+    assert_eq!(case.link().cuts.obstacle, None);
+}
+
+#[test]
+fn no_mirror_is_fenced_before_all_have_landed() {
+    for start in
+        [land(), Action::RequestOperation { link: new_link().id, request: OperationRequest::FailOver }]
+    {
+        let mut case = Case::new();
+        case.ok(start);
+        case.refuses(case.step(CutStep::Seal(seal(2))));
+        case.refuses(Action::CancelPromotion { mirror: key("a") });
+        for action in [landed("a", None), Action::FailOverMirror { mirror: key("b") }, land()] {
+            case.ok(action);
+            assert!(case.link().mirrors.values().all(|mirror| mirror.is_landing() && !mirror.is_fenced()));
+        }
+        case.ok(landed("b", None));
+        TOPICS.iter().for_each(|topic| case.stop(topic, 10));
+        assert!(case.link().mirrors.values().all(|mirror| mirror.cut.verdict == CONSISTENT));
+        assert_eq!(case.link().mirrors["a"].left_out(0), [2..4, 6..8]);
+    }
+}
+
+#[test]
+fn the_problem_of_one_mirror_is_the_verdict_of_all() {
+    let mut case = Case::new();
+    [land(), landed("a", None), landed("b", Some("too slow"))].into_iter().for_each(|action| case.ok(action));
+    case.assert_inconsistent("a", "too slow");
+}
+
+#[test]
+fn a_fence_that_finds_another_end_withdraws_the_verdict() {
+    let mut case = Case::new();
+    case.fail_over();
+    case.stop("a", 10);
+    case.stop("b", 7);
+    case.assert_inconsistent("a", "b[0] ends at offset 7");
+    assert_eq!(case.link().mirrors["b"].left_out(0), [2..4, 6..7]);
+}
+
+#[test]
+fn whatever_is_outside_the_cut_makes_the_failover_inconsistent() {
+    let start = Case::new();
+    let uncovered = Uncovered { topics: ["other".into()].into(), ..Default::default() };
+    for (action, reason) in [
+        (Action::PauseMirror { mirror: key("b") }, "'b' is paused"),
+        (Action::FailOverMirror { mirror: key("b") }, "'b' has stopped on its own"),
+        (Action::CreateMirror(new_mirror("c", 1)), "'c' has not joined"),
+        (start.setting(Link::GROUP_FILTERS_KEY, "{}"), "groups have changed"),
+        (start.step(CutStep::Seal(Seal { uncovered, ..seal(2) })), "topic 'other'"),
+        (
+            start.step(CutStep::Release { topics: TOPICS.map(Into::into).into(), reason: "full".into() }),
+            "no cut: full",
+        ),
+    ] {
+        let mut case = Case::new();
+        case.ok(action);
+        case.fail_over();
+        case.assert_inconsistent("a", reason);
+    }
+}
+
+#[test]
+fn the_failover_of_one_mirror_leaves_nothing_out() {
+    let mut case = Case::new();
+    case.ok(Action::FailOverMirror { mirror: key("a") });
+    case.assert_inconsistent("a", PARTIAL_FAILOVER);
+    assert!(case.link().mirrors["a"].left_out(0).is_empty());
+}
+
+#[test]
+fn another_consistency_releases_the_mirrors_and_ends_a_landing() {
+    let mut case = Case::new();
+    case.ok(case.setting(Link::CONSISTENCY_KEY, Link::ORDERED));
+    assert_eq!(case.link().held_mirrors().count(), 0);
+    assert_eq!(apply(&mut case.0, land()), Ok(Outcome::Unchanged));
+    let mut case = Case::new();
+    case.ok(land());
+    case.ok(case.setting(Link::CONSISTENCY_KEY, Link::ORDERED));
+    case.assert_inconsistent("a", "changed during the failover");
+}
