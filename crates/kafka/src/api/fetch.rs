@@ -163,14 +163,27 @@ async fn fetch_sessionless(
         response_bytes_max: bytes_max,
         partition_bytes_max: bytes_max,
     };
-    let mut session = FetchSession { epoch: SESSIONLESS, ..FetchSession::default() };
     let wanted = BTreeMap::from([(partition.clone(), position)]);
-    let body = session.start(connection, &wanted, limits).await?.wait().await?;
-    let fetched = session.finish(connection, body)?.into_iter().find(|s| s.partition == *partition);
+    let fetched =
+        fetch_many(connection, &wanted, limits).await?.into_iter().find(|s| s.partition == *partition);
     fetched.ok_or_else(|| Error::Protocol {
         address: connection.address().to_owned(),
         reason: format!("Fetch response without {}[{}]", partition.topic, partition.partition),
     })
+}
+
+/// Fetches once from several partitions, without a session. A throttled response has no partition.
+///
+/// # Errors
+/// Returns the same errors as [`fetch_once`].
+pub async fn fetch_many(
+    connection: &Connection,
+    wanted: &BTreeMap<TopicPartition, FetchPosition>,
+    limits: FetchLimits,
+) -> Result<Vec<FetchedPartition>, Error> {
+    let mut session = FetchSession { epoch: SESSIONLESS, ..FetchSession::default() };
+    let body = session.start(connection, wanted, limits).await?.wait().await?;
+    session.finish(connection, body)
 }
 
 /// The session epoch of a request that does not use a session.

@@ -138,6 +138,42 @@ pub async fn offsets(
     queries: &[OffsetQuery<'_>],
     stable: bool,
 ) -> Result<BTreeMap<String, Result<GroupOffsets, ErrorCode>>, Error> {
+    let whole = |found: StableOffsets| {
+        if found.pending.is_empty() { Ok(found.offsets) } else { Err(UNSTABLE_OFFSET_COMMIT) }
+    };
+    let by_group = fetch_offsets(connection, queries, stable).await?;
+    Ok(by_group.into_iter().map(|(group, found)| (group, found.and_then(whole))).collect())
+}
+
+const UNSTABLE_OFFSET_COMMIT: ErrorCode = ErrorCode(88);
+
+#[derive(Debug, Default)]
+pub struct StableOffsets {
+    pub offsets: GroupOffsets,
+    /// The partitions in which a transaction has a pending commit.
+    pub pending: Vec<TopicPartition>,
+}
+
+/// Works like [`offsets`] with `stable`, but a pending commit concerns only its partition.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`], or [`Error::Protocol`] if the broker cannot report pending commits.
+pub async fn stable_offsets(
+    connection: &Connection,
+    queries: &[OffsetQuery<'_>],
+) -> Result<BTreeMap<String, Result<StableOffsets, ErrorCode>>, Error> {
+    if connection.version(&OFFSET_FETCH)?.0 < REQUIRE_STABLE_VERSION {
+        let reason = format!("stable offsets need OffsetFetch version {REQUIRE_STABLE_VERSION}");
+        return Err(Error::Protocol { address: connection.address().to_owned(), reason });
+    }
+    fetch_offsets(connection, queries, true).await
+}
+
+async fn fetch_offsets(
+    connection: &Connection,
+    queries: &[OffsetQuery<'_>],
+    stable: bool,
+) -> Result<BTreeMap<String, Result<StableOffsets, ErrorCode>>, Error> {
     let version = connection.version(&OFFSET_FETCH)?.0;
     let request =
         OffsetFetchRequest::default().with_require_stable(stable && version >= REQUIRE_STABLE_VERSION);
@@ -206,12 +242,16 @@ pub async fn offsets(
 fn collect_offsets<'a>(
     error_code: i16,
     partitions: impl Iterator<Item = (&'a str, (i32, i64, i32, Option<&'a str>, i16))>,
-) -> Result<GroupOffsets, ErrorCode> {
+) -> Result<StableOffsets, ErrorCode> {
     if let Some(code) = ErrorCode::of(error_code) {
         return Err(code);
     }
-    let mut offsets = GroupOffsets::new();
+    let (mut offsets, mut pending) = (GroupOffsets::new(), Vec::new());
     for (topic, (partition, offset, leader_epoch, metadata, code)) in partitions {
+        if code == UNSTABLE_OFFSET_COMMIT.0 {
+            pending.push(TopicPartition { topic: topic.into(), partition });
+            continue;
+        }
         if let Some(code) = ErrorCode::of(code) {
             return Err(code);
         }
@@ -222,7 +262,7 @@ fn collect_offsets<'a>(
             offsets.insert(TopicPartition { topic: topic.into(), partition }, committed);
         }
     }
-    Ok(offsets)
+    Ok(StableOffsets { offsets, pending })
 }
 
 /// Returns true if commits on this connection set their own retention time. Otherwise the broker's
