@@ -61,6 +61,8 @@ pub enum Feature {
     Batches,
     /// A link still knows the ACLs that it wrote for a stopped and deleted mirror.
     AclOwnershipKept,
+    /// A failover can land on a consistent cut.
+    Cuts,
     /// A whole link can be failed over, promoted and failed back.
     LinkOperations,
     /// Every node can sync offsets back, and knows the policy that keeps the destination's offsets.
@@ -107,6 +109,7 @@ impl Feature {
             Self::Batches
             | Self::AclExactName
             | Self::AclOwnershipKept
+            | Self::Cuts
             | Self::LinkOperations
             | Self::OffsetSyncOptions
             | Self::OrderedOffsets

@@ -18,6 +18,7 @@
 //! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`ordering`]: the mirrors for which group offsets wait.
+//! - [`cuts`]: the consistent cut on which a failover lands.
 //! - [`link_operation`] and [`write_blocks`]: operations on a whole link, and the ACLs of a cut-over.
 //! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
@@ -38,6 +39,7 @@ pub mod audit;
 pub mod capabilities;
 pub mod codec;
 pub mod command;
+pub mod cuts;
 pub mod events;
 pub mod fail_back;
 mod feature;

@@ -215,8 +215,9 @@ impl Link {
     /// Returns true if the latest operation is of this kind, and is running or has left nothing to do.
     pub fn has_operation(&self, kind: OperationKind, reverses: bool) -> bool {
         let Some(latest) = &self.operations.latest else { return false };
-        let covers =
-            |mirror: &Arc<MirrorTopic>| mirror.is_fenced() && latest.topics.contains_key(&mirror.name);
+        let covers = |mirror: &Arc<MirrorTopic>| {
+            (mirror.is_fenced() || mirror.is_landing()) && latest.topics.contains_key(&mirror.name)
+        };
         let covers_link = self.operations.has_ended_auto_create && self.mirrors.values().all(covers);
         (latest.kind, latest.back.is_some()) == (kind, reverses)
             && match latest.phase {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::risks::{ObservedRisk, RiskChange, RiskKind};
 use crate::{Link, MirrorStatus, MirrorTopic, ProducerIdentity};
 
 /// The maximum number of changes that a node puts into one command.
@@ -88,9 +89,22 @@ impl Link {
 
     pub fn orders_offsets_by(configs: &BTreeMap<String, String>) -> bool {
         crate::model::is_enabled(configs, Self::OFFSET_SYNC_KEY)
-            && configs
-                .get(Self::CONSISTENCY_KEY)
-                .is_some_and(|value| value.trim().eq_ignore_ascii_case(Self::ORDERED))
+            && configs.get(Self::CONSISTENCY_KEY).is_some_and(|value| {
+                [Self::ORDERED, Self::TRANSACTIONAL]
+                    .iter()
+                    .any(|name| value.trim().eq_ignore_ascii_case(name))
+            })
+    }
+
+    /// Returns the risk that a failover of this topic has because of another mirror, which may hold its results.
+    pub(crate) fn unordered_beside(&self, topic: &str) -> Option<RiskChange> {
+        let mirror =
+            self.mirrors.get(topic).filter(|mirror| mirror.ordering.membership == Membership::Member)?;
+        let other = &self.mirrors.values().find(|other| other.ordering.withdraws_promise())?.name;
+        let detail = format!(
+            "a group can skip work after this failover, because its offsets did not wait for mirror topic '{other}'"
+        );
+        Some(RiskChange::of_mirror(mirror, RiskKind::OffsetsNotOrdered, Some(ObservedRisk::new(detail))))
     }
 
     /// Resets the memberships if these new configs turn the ordering on or off.

@@ -86,6 +86,12 @@ pub enum RiskKind {
     OffsetsNotOrdered,
     /// The synced group offsets are old, so a failover would repeat much work.
     OffsetsOld,
+    /// The link asks for a consistent cut, but a failover would not land on one, or has not.
+    NotConsistent,
+    /// No newer cut can be sealed, so the mirrors do not advance.
+    CutOld,
+    /// A failover has turned the records of unfinished transactions into gaps.
+    RecordsLeftOut,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

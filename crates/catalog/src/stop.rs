@@ -22,7 +22,8 @@ pub struct Stop {
     /// The status before the stop. It is restored if the promotion is cancelled.
     pub before: MirrorStatus,
     /// The time from which the owners must stop and the producer identity may be fenced. `None` while a
-    /// promotion is catching up, which is the only time at which it can be cancelled.
+    /// promotion is catching up, which is the only time at which it can be cancelled, and while a failover
+    /// lands on a cut.
     pub fenced_at_ms: Option<i64>,
     /// The final offsets, indexed by partition. Empty until the mirror is STOPPED.
     pub ends: Vec<StoppedPartition>,

@@ -172,6 +172,13 @@ impl Catalog {
                  truncate-and-restore to list and export those records and mirror the topic again"
             )));
         }
+        if mode == FailbackMode::Reverse
+            && (0..stop.ends.len()).any(|index| !stopped.left_out(index).is_empty())
+        {
+            return Err(stopped.illegal(
+                "cannot be reversed because its failover left out records that the source has; use truncate-and-restore",
+            ));
+        }
         let key = new.mirror.clone();
         if self.mirror(&key).is_some_and(|before| is_failed_attempt(before, &of)) {
             self.unassign_all(&key)?;

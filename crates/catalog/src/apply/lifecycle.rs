@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::ApplyResult;
 use crate::Feature;
 use crate::command::{CommandError, Outcome};
+use crate::cuts::{PARTIAL_FAILOVER, Verdict};
 use crate::fail_back::FailbackMode;
 use crate::model::{
     Catalog, Divergence, Failure, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity, TopicId,
@@ -62,6 +63,10 @@ impl Catalog {
             partition.divergence = Divergence::from_failure(&failure).or(partition.divergence);
         }
         partition.failure = Some(failure);
+        if mirror.is_landing() {
+            return Ok(Outcome::Done);
+        }
+        mirror.release();
         let was_promoting = mirror.stop.is_some();
         mirror.set_failed(at_ms);
         if was_promoting { self.on_promotion_dropped(key, at_ms) } else { Ok(Outcome::Done) }
@@ -88,6 +93,7 @@ impl Catalog {
             MirrorStatus::Paused => Ok(Outcome::Unchanged),
             MirrorStatus::Active | MirrorStatus::PendingMirror => {
                 mirror.set_status(MirrorStatus::Paused, at_ms);
+                mirror.release();
                 Ok(Outcome::Done)
             }
             MirrorStatus::Failed => {
@@ -203,7 +209,7 @@ impl Catalog {
     pub(super) fn cancel_promotion(&mut self, key: &MirrorKey, at_ms: i64) -> ApplyResult {
         let mirror = self.mirror_mut(key)?;
         match &mirror.stop {
-            Some(Stop { fenced_at_ms: None, before, .. }) => {
+            Some(Stop { kind: StopKind::Promote, fenced_at_ms: None, before, .. }) => {
                 let before = *before;
                 mirror.stop = None;
                 mirror.set_status(before, at_ms);
@@ -218,22 +224,23 @@ impl Catalog {
     }
 
     pub(super) fn fail_over(&mut self, key: &MirrorKey, at_ms: i64) -> ApplyResult {
+        let is_transactional = self.links.get(&key.link).is_some_and(|link| link.is_transactional());
         let mirror = self.mirror_mut(key)?;
-        match (mirror.status, &mut mirror.stop) {
-            (MirrorStatus::Stopped, _) => Ok(Outcome::Unchanged),
-            (_, Some(Stop { fenced_at_ms: Some(_), .. })) => Ok(Outcome::Unchanged),
-            (_, Some(stop)) => {
+        if mirror.status == MirrorStatus::Stopped || mirror.is_fenced() || mirror.is_landing() {
+            return Ok(Outcome::Unchanged);
+        }
+        match &mut mirror.stop {
+            Some(stop) => {
                 (stop.kind, stop.requested_at_ms, stop.fenced_at_ms) =
                     (StopKind::FailOver, at_ms, Some(at_ms));
                 stop.reversal = None;
-                Ok(Outcome::Done)
             }
-            _ if mirror.producer.is_none() => Err(mirror.illegal(NOT_SET_UP)),
-            _ => {
-                mirror.begin_stop(StopKind::FailOver, at_ms);
-                Ok(Outcome::Done)
-            }
+            None if mirror.producer.is_none() => return Err(mirror.illegal(NOT_SET_UP)),
+            None => mirror.begin_stop(StopKind::FailOver, at_ms),
         }
+        mirror.release();
+        mirror.cut.verdict = is_transactional.then(|| Verdict::Inconsistent(PARTIAL_FAILOVER.into()));
+        Ok(Outcome::Done)
     }
 
     /// Records that the promotion has caught up. No more records are appended from now on.
@@ -255,10 +262,13 @@ impl Catalog {
                 Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)))
             }
             Some(Stop { fenced_at_ms: Some(_), .. }) => Ok(Outcome::Unchanged),
-            // The proposer's copy of the catalog did not show these fillers yet.
-            Some(_) if has_fillers => Err(CommandError::Stale(format!("mirror topic '{}'", key.topic))),
+            // The proposer's copy of the catalog did not show these fillers, or this failover, yet.
+            Some(stop) if has_fillers || stop.kind == StopKind::FailOver => {
+                Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)))
+            }
             Some(stop) => {
                 stop.fenced_at_ms = Some(at_ms);
+                mirror.release();
                 Ok(Outcome::Done)
             }
             // The promotion was cancelled, or a partition has failed.
@@ -290,6 +300,7 @@ impl Catalog {
         stop.ends = ends;
         stop.remarks = remarks;
         mirror.set_status(MirrorStatus::Stopped, at_ms);
+        self.link_mut(&key.link)?.check_landed_ends(&key.topic);
         self.unassign_all(key)?;
         Ok(Outcome::Done)
     }
@@ -328,7 +339,7 @@ impl MirrorTopic {
             Some(_) if self.status == MirrorStatus::Stopped => {
                 "has STOPPED: its topic is now an ordinary topic"
             }
-            Some(Stop { fenced_at_ms: None, .. }) => {
+            Some(Stop { kind: StopKind::Promote, fenced_at_ms: None, .. }) => {
                 "is being promoted: cancel the promotion first, or fail it over"
             }
             _ => "is stopping, and the stop cannot be cancelled",

@@ -58,6 +58,7 @@ impl Catalog {
             }
             self.end_operation(&other, Phase::Ended { at_ms: cause.at_ms }, &interrupted)?;
         }
+        self.land_on_cut(&link.id, cause)?;
         for (name, mirror) in &link.mirrors {
             let state = if mirror.producer.is_some() {
                 self.apply_part(Action::FailOverMirror { mirror: link.key(name) }, cause)?;
@@ -253,7 +254,9 @@ impl Catalog {
         let promotion = latest.filter(|latest| matches!(latest.kind, OperationKind::Promotion { .. }));
         let promotion = promotion.ok_or_else(|| illegal(link, "is not being promoted as a whole"))?;
         let mirrors = promotion.topics.keys().filter_map(|name| link.mirrors.get(name));
-        let waiting: Vec<_> = mirrors.filter(|mirror| mirror.stop.is_some() && !mirror.is_fenced()).collect();
+        let waiting: Vec<_> = mirrors
+            .filter(|mirror| mirror.stop.is_some() && !mirror.is_fenced() && !mirror.is_landing())
+            .collect();
         match promotion.phase {
             Phase::Cancelled { .. } => return Ok(Outcome::Unchanged),
             Phase::Held => {

@@ -6,6 +6,7 @@ mod adoption;
 mod audit;
 mod auto_create;
 mod capabilities;
+mod cuts;
 mod events;
 mod fail_back;
 mod fillers;
@@ -65,9 +66,17 @@ impl Catalog {
             Action::MirrorStopped { mirror, .. } => Some(mirror.clone()),
             _ => None,
         };
+        let failed_over_alone = match &action {
+            Action::FailOverMirror { mirror } => Some(mirror.clone()),
+            _ => None,
+        };
         let outcome = self.apply_action(action, &events::Cause::of(pending_event.as_ref(), at_ms), free)?;
         if let Some(watched) = pending_event {
             self.record_event(watched, &outcome, at_ms);
+        }
+        if let Some(mirror) = failed_over_alone.filter(|_| outcome == Outcome::Done) {
+            let link = self.link_mut(&mirror.link)?;
+            link.record_risks(link.unordered_beside(&mirror.topic), at_ms);
         }
         if let Some(mirror) = stopped_mirror {
             self.restored_offsets.remove(&mirror);
@@ -114,6 +123,7 @@ impl Catalog {
                 link.operations.has_ended_auto_create &=
                     was_on || !is_on || link.running_operation().is_some();
                 link.prepare_ordering(&configs);
+                link.prepare_cuts(&configs, at_ms);
                 let outcome = replace(&mut link.configs, configs);
                 if !self.tracks_deleted_mirrors(&id) {
                     self.deleted_mirrors.remove(&id);
@@ -185,6 +195,11 @@ impl Catalog {
             Action::UpdateMemberships { link, updates } => {
                 let has_changed = self.link_mut(&link)?.update_memberships(updates);
                 Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
+            }
+            Action::AdvanceCuts { link, term, step } => self.advance_cuts(&link, term, step),
+            Action::LandOnCut { link } => self.land_on_cut(&link, cause),
+            Action::MirrorLanded { mirror, producer, problem } => {
+                self.mirror_landed(&mirror, producer, problem, at_ms)
             }
             Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
@@ -359,6 +374,7 @@ impl Catalog {
             mirrors: Default::default(),
             has_used_filler_records: false,
             operations: Default::default(),
+            cuts: Default::default(),
             risks: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
@@ -436,6 +452,7 @@ impl Catalog {
             risks: Default::default(),
             facts: Default::default(),
             ordering: crate::ordering::MirrorOrdering::new(is_ordered),
+            cut: Default::default(),
             writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
@@ -500,7 +517,7 @@ impl Catalog {
 
     fn add_partitions(&mut self, key: &MirrorKey, partitions: u32) -> ApplyResult {
         let mirror = self.mirror_mut(key)?;
-        if mirror.is_fenced() {
+        if mirror.is_fenced() || mirror.is_landing() {
             return Err(CommandError::Stale(format!("mirror topic '{}'", mirror.name)));
         }
         let current = mirror.partitions.len();
@@ -514,6 +531,7 @@ impl Catalog {
             std::cmp::Ordering::Equal => Ok(Outcome::Unchanged),
             std::cmp::Ordering::Greater => {
                 mirror.partitions.resize_with(partitions as usize, MirrorPartition::default);
+                mirror.release();
                 Ok(Outcome::Done)
             }
         }

@@ -451,6 +451,21 @@ pub enum Action {
         link: LinkId,
         updates: Vec<crate::ordering::MembershipUpdate>,
     },
+    AdvanceCuts {
+        link: LinkId,
+        term: u64,
+        step: crate::cuts::CutStep,
+    },
+    /// Fails over all mirrors of a link with `failover.consistency=transactional`. It leaves other links unchanged.
+    LandOnCut {
+        link: LinkId,
+    },
+    /// Reports that a topic has the cut's records and offsets, or why it does not. The last report fences all mirrors.
+    MirrorLanded {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+        problem: Option<Arc<str>>,
+    },
 }
 
 impl Action {

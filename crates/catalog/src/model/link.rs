@@ -26,6 +26,7 @@ pub struct Link {
     /// The observed risks that concern no single mirror topic.
     pub risks: crate::risks::Risks,
     pub operations: crate::link_operation::Operations,
+    pub cuts: crate::cuts::LinkCuts,
 }
 
 impl Link {
@@ -90,7 +91,7 @@ impl Link {
 
     /// Returns true if the mirror's healthy partitions should be running now.
     pub fn is_mirroring(&self, mirror: &MirrorTopic) -> bool {
-        !self.is_paused() && mirror.is_mirrored()
+        (!self.is_paused() && mirror.is_mirrored()) || mirror.is_landing()
     }
 
     pub fn key(&self, topic: &Arc<str>) -> MirrorKey {

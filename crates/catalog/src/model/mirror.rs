@@ -94,6 +94,7 @@ pub struct MirrorTopic {
     pub facts: Arc<crate::topic_checks::TopicFacts>,
     /// Whether the link's group offsets wait for this mirror.
     pub ordering: crate::ordering::MirrorOrdering,
+    pub cut: crate::cuts::MirrorCut,
 }
 
 impl MirrorTopic {

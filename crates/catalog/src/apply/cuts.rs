@@ -1,0 +1,175 @@
+//! Holds mirrors, seals cuts, and lands a failover on the last cut (ADR 26).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::ApplyResult;
+use super::events::Cause;
+use crate::cuts::{CutStep, Hold, MirrorCut, Seal, Verdict};
+use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, ProducerIdentity};
+use crate::{Action, CommandError, Outcome};
+
+impl Catalog {
+    pub(super) fn advance_cuts(&mut self, id: &LinkId, term: u64, step: CutStep) -> ApplyResult {
+        let link = self.link_mut(id)?;
+        let is_allowed = match &step {
+            CutStep::Begin | CutStep::Forget(_) => true,
+            CutStep::Seal(seal) => seal.round > link.cuts.round,
+            _ => link.is_transactional(),
+        };
+        if term != link.cuts.term || link.is_landing() || !is_allowed {
+            return Err(CommandError::Stale(format!("the cut of link '{}'", link.name)));
+        }
+        match step {
+            CutStep::Begin => link.end_term(),
+            CutStep::Reserve(topics) => link.cuts.staging_topics.extend(topics),
+            CutStep::Hold(holds) => {
+                holds.into_iter().for_each(|hold| link.hold(hold));
+                link.end_term();
+            }
+            CutStep::Seal(seal) => link.seal(seal),
+            CutStep::Release { topics, reason } => {
+                link.held_mut().filter(|mirror| topics.contains(&mirror.name)).for_each(MirrorTopic::release);
+                link.cuts.obstacle = Some(reason);
+                link.end_term();
+            }
+            CutStep::Forget(topics) => link.cuts.staging_topics.retain(|topic| !topics.contains(topic)),
+            CutStep::Obstacle(reason) => link.cuts.obstacle = Some(reason),
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Fails over all mirrors of a transactional link. Those that are part of its cut are not fenced yet.
+    pub(super) fn land_on_cut(&mut self, id: &LinkId, cause: &Cause) -> ApplyResult {
+        let link = self.link_mut(id)?;
+        if !link.is_transactional() || link.is_landing() {
+            return Ok(Outcome::Unchanged);
+        }
+        link.end_term();
+        let (before, defect) = (link.clone(), link.cut_defect().map(Arc::<str>::from));
+        // The failover of a link deletes the mirrors that are not set up, so this defect may not show later.
+        link.cuts.obstacle.clone_from(&defect);
+        for old in before.mirrors.values().filter(|mirror| mirror.producer.is_some() && !mirror.is_fenced()) {
+            let key = before.key(&old.name);
+            self.apply_part(Action::FailOverMirror { mirror: key.clone() }, cause)?;
+            let mirror = self.mirror_mut(&key)?;
+            match mirror.stop.as_mut().filter(|_| old.cut.sealed.is_some()) {
+                Some(stop) => (stop.fenced_at_ms, mirror.cut) = (None, old.cut.clone()),
+                None => mirror.cut.verdict = defect.clone().map(Verdict::Inconsistent),
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn mirror_landed(
+        &mut self,
+        key: &MirrorKey,
+        producer: ProducerIdentity,
+        problem: Option<Arc<str>>,
+        at_ms: i64,
+    ) -> ApplyResult {
+        let as_of_ms = self.link_mut(&key.link)?.cuts.as_of_ms;
+        let mirror = self.mirror_with_producer(key, producer)?;
+        if !mirror.is_landing() || mirror.cut.verdict.is_some() {
+            return Ok(Outcome::Unchanged);
+        }
+        mirror.cut.verdict = Some(problem.map_or(Verdict::Consistent { as_of_ms }, Verdict::Inconsistent));
+        let link = self.link_mut(&key.link)?;
+        if link.held_mirrors().all(|mirror| mirror.cut.verdict.is_some()) {
+            let reported = link.held_mirrors().find_map(|mirror| match &mirror.cut.verdict {
+                Some(Verdict::Inconsistent(reason)) => Some(reason.clone()),
+                _ => None,
+            });
+            let defect =
+                reported.or(link.cuts.obstacle.clone()).or_else(|| link.cut_defect().map(Into::into));
+            link.end_landing(&defect.map_or(Verdict::Consistent { as_of_ms }, Verdict::Inconsistent), at_ms);
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Link {
+    fn held_mut(&mut self) -> impl Iterator<Item = &mut MirrorTopic> {
+        self.mirrors.values_mut().filter(|mirror| mirror.cut.staging_topic.is_some()).map(Arc::make_mut)
+    }
+
+    fn end_term(&mut self) {
+        (self.cuts.term, self.cuts.round) = (self.cuts.term + 1, 0);
+    }
+
+    fn hold(&mut self, Hold { topic, producer, partitions, staging_topic }: Hold) {
+        if let Some(mirror) = self.mirrors.get_mut(&topic)
+            && mirror.may_be_held()
+            && (mirror.producer, mirror.partitions.len()) == (producer, partitions as usize)
+        {
+            Arc::make_mut(mirror).cut.staging_topic = Some(staging_topic);
+        }
+    }
+
+    fn seal(&mut self, Seal { round, as_of_ms, uncovered, changed }: Seal) {
+        for (topic, sealed) in changed {
+            if let Some(mirror) =
+                self.mirrors.get_mut(&topic).filter(|mirror| mirror.cut.staging_topic.is_some())
+            {
+                Arc::make_mut(mirror).cut.sealed = Some(sealed);
+            }
+        }
+        let cuts = &mut self.cuts;
+        (cuts.round, cuts.as_of_ms, cuts.uncovered) = (round, as_of_ms, uncovered);
+        (cuts.has_outdated_groups, cuts.obstacle) = (false, None);
+    }
+
+    fn end_landing(&mut self, verdict: &Verdict, at_ms: i64) {
+        for mirror in self.held_mut() {
+            (mirror.cut.staging_topic, mirror.cut.verdict) = (None, Some(verdict.clone()));
+            mirror.stop.iter_mut().for_each(|stop| stop.fenced_at_ms = Some(at_ms));
+        }
+        (self.cuts.obstacle, self.cuts.uncovered) = Default::default();
+    }
+
+    /// Withdraws the verdict of all mirrors that landed with this one, if its fence has found another end.
+    pub(super) fn check_landed_ends(&mut self, topic: &str) {
+        let Some(mirror) = self.mirrors.get(topic).cloned() else { return };
+        let (Some(Verdict::Consistent { .. }), Some(stop)) = (&mirror.cut.verdict, &mirror.stop) else {
+            return;
+        };
+        let Some(reason) = stop.ends.iter().enumerate().find_map(|(index, ends)| {
+            let (found, end) = (ends.records_end, mirror.sealed_partition(index)?.end);
+            (found != end).then(|| format!("{topic}[{index}] ends at offset {found}, and the cut at {end}"))
+        }) else {
+            return;
+        };
+        for other in self.mirrors.values_mut().filter(|other| other.cut.verdict == mirror.cut.verdict) {
+            Arc::make_mut(other).cut.verdict = Some(Verdict::Inconsistent(reason.as_str().into()));
+        }
+    }
+
+    /// Gives up the cut if these new configs no longer ask for one, and notes a change of the groups.
+    pub(super) fn prepare_cuts(&mut self, configs: &BTreeMap<String, String>, at_ms: i64) {
+        if !self.is_transactional() {
+            return;
+        }
+        if !Self::is_transactional_by(configs) {
+            if self.is_landing() {
+                let reason = format!("{} was changed during the failover", Self::CONSISTENCY_KEY);
+                self.end_landing(&Verdict::Inconsistent(reason.into()), at_ms);
+            }
+            self.held_mut().for_each(MirrorTopic::release);
+            (self.cuts.obstacle, self.cuts.uncovered) = Default::default();
+            self.end_term();
+        } else if [Self::OFFSET_SYNC_KEY, Self::GROUP_FILTERS_KEY]
+            .iter()
+            .any(|key| self.configs.get(*key) != configs.get(*key))
+        {
+            self.cuts.has_outdated_groups = true;
+            self.end_term();
+        }
+    }
+}
+
+impl MirrorTopic {
+    /// Takes the mirror out of its link's cut.
+    pub(super) fn release(&mut self) {
+        self.cut = MirrorCut::default();
+    }
+}
