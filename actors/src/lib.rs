@@ -12,8 +12,8 @@
 //!    ├─ node tasks                   catalog watch, partition release, lag recorder
 //!    ├─ governors                    one for each destination cluster
 //!    └─ LinkSupervisor               one for each link; owns LinkClusters, Pipeline and SyncLocks
-//!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create, link operations
-//!       ├─ topic jobs                set-up, adding partitions, catch-up, fence
+//!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create, link operations, cuts
+//!       ├─ topic jobs                set-up, adding partitions, catch-up, landing, fence
 //!       └─ PartitionMirror           one for each partition that this node owns
 //! ```
 //!
@@ -33,6 +33,7 @@
 //! | `supervisor/` | Starts and stops everything below, as the catalog changes. |
 //! | `lifecycle/` | Creates, extends and stops mirror topics, and checks commands beforehand. |
 //! | `partition/` | Runs one mirror partition: finds its resume point and handles its errors. |
+//! | `cuts/` | Stages a link's records, and computes the consistent cuts on which a failover lands. |
 //! | `sync/` | Copies topic configs, committed offsets, ACLs and log starts. |
 //! | `pipeline/` | Moves record batches from source brokers to destination brokers. |
 //! | `throttle/` | Decides when an appender may send. |
@@ -47,6 +48,7 @@
 
 pub mod clusters;
 pub mod config;
+pub mod cuts;
 pub mod fleet;
 pub mod lifecycle;
 mod partition;

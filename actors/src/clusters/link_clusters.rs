@@ -63,6 +63,9 @@ impl LinkTopics {
 /// The timeout of a request to a group coordinator. A stop has to wait for commits in flight.
 const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The most that the buffers for reading staging topics keep between reads, because no credit covers them then.
+const STAGING_FRAME_BYTES: usize = 4 * 1024 * 1024;
+
 /// A link's access to its source and destination. All tasks and partitions of the link on this node share it.
 pub struct LinkClusters {
     metrics: LinkMetrics,
@@ -79,6 +82,8 @@ pub struct LinkClusters {
     /// Separate clients for group offsets and other slow requests, so that those requests delay nothing else.
     group_source: Client,
     group_destination: Client,
+    /// The client with which held mirrors read their staging topics.
+    staging: Client,
     pub(crate) source_reads: SourceReads,
     pub(crate) readers: SharedSurvey,
 }
@@ -94,10 +99,13 @@ impl LinkClusters {
         clock: WallClock,
         lease: Arc<NodeLease>,
     ) -> Arc<Self> {
+        let staging = destination.with_own_connections(GROUP_REQUEST_TIMEOUT);
+        staging.frames().set_limit(STAGING_FRAME_BYTES);
         Arc::new(Self {
             limits: Mutex::new(BrokerLimits::assumed(&destination)),
             group_source: source.with_own_connections(GROUP_REQUEST_TIMEOUT),
             group_destination: destination.with_own_connections(GROUP_REQUEST_TIMEOUT),
+            staging,
             metrics,
             source,
             destination,
@@ -130,6 +138,10 @@ impl LinkClusters {
 
     pub fn group_destination(&self) -> &Client {
         &self.group_destination
+    }
+
+    pub fn staging(&self) -> &Client {
+        &self.staging
     }
 
     pub fn lease(&self) -> &Arc<NodeLease> {

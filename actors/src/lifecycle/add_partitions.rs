@@ -156,6 +156,7 @@ mod tests {
             risks: Default::default(),
             facts: Default::default(),
             ordering: Default::default(),
+            cut: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -169,6 +170,7 @@ mod tests {
             mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
             has_used_filler_records: false,
             operations: Default::default(),
+            cuts: Default::default(),
             risks: Default::default(),
         }
     }

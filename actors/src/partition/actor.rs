@@ -16,11 +16,13 @@ use tokio_util::task::AbortOnDrop;
 use crate::config::timeouts::AMBIGUITY_WAIT;
 use crate::fleet::lease::LeaseGeneration;
 use crate::partition::arguments::PartitionArguments;
+use crate::partition::lost_offsets::LossReporter;
 use crate::partition::machine::{PartitionEffect, PartitionEvent, PartitionStateMachine, ReportedPhase};
 use crate::partition::messages::{Feeder, PartitionMessage, Resumed};
 use crate::partition::prefix::Feed;
 use crate::partition::resume::task::{self, ResumeTask};
 use crate::partition::resume_point::ResumePoint;
+use crate::partition::staged::StagedFeed;
 use crate::partition::{cleaning, error_policy, leader, logging, prefix_trim, readers, tasks};
 use crate::pipeline::RunObserver;
 use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStopReason};
@@ -249,26 +251,8 @@ impl PartitionActorState {
         };
         let from = lost.start.max(self.loss_reported_to);
         self.loss_reported_to = lost.end;
-        let PartitionArguments { mirror, partition, metrics, catalog, .. } = &self.arguments;
-        let (topic, last) = (&mirror.topic, lost.end - 1);
-        if catalog.applied().catalog.mirror(mirror).is_some_and(|mirror| mirror.is_repartition_topic()) {
-            tracing::info!(%topic, partition, "Kafka Streams purged the consumed offsets {from} to {last} before they were mirrored");
-        } else {
-            tracing::error!(
-                %topic,
-                partition,
-                "retention at the source deleted offsets {from} to {last} before they were mirrored; they are lost \
-                 and will be filled as a gap"
-            );
-            metrics.lost_to_retention.increment((lost.end - from) as u64);
-        }
-        let offsets = from..lost.end;
-        self.submit_in_background(|mirror, partition, assignment_epoch| Action::RecordLostOffsets {
-            mirror,
-            partition,
-            assignment_epoch,
-            offsets,
-        });
+        let reporter = LossReporter::of(&self.arguments);
+        tokio::spawn(async move { reporter.report(from..lost.end).await });
     }
 
     /// Submits an action in the background, and retries until the catalog accepts or rejects it. The catalog
@@ -314,7 +298,10 @@ impl PartitionActorState {
         let queue = AppendQueue::new(resume_point.queue_start);
         stats.guarded.store(queue.is_guarded(clusters.now_ms()), Ordering::Relaxed);
         stats.fetch_offset.store(position, Ordering::Relaxed);
-        stats.record_log_ends(position, resume_point.source_high_watermark, clusters.now_ms());
+        match feeder {
+            Feeder::Staged(..) => stats.mirror_end.store(position, Ordering::Relaxed),
+            _ => stats.record_log_ends(position, resume_point.source_high_watermark, clusters.now_ms()),
+        }
         self.last_end = position;
         let handle = Arc::new(PartitionHandle(myself.clone()));
         let writes_cleaner_fillers = queue.writes_cleaner_fillers();
@@ -337,8 +324,8 @@ impl PartitionActorState {
         appender.send(AppenderCommand::Open(Box::new(open))).await;
         let owner = FetchOwner::new(handle, run);
         let (appender, stats, key) = (appender.clone(), stats.clone(), queue_key);
-        let fetcher = match (feeder, resume_point.feed) {
-            (Feeder::Fetcher(fetcher), Feed::Source) => fetcher,
+        match (&mut *feeder, resume_point.feed) {
+            (Feeder::Fetcher(_) | Feeder::Staged(..), Feed::Source) => {}
             (Feeder::Filler(task), Feed::Filler { to } | Feed::Markers { to }) => {
                 let uses_markers = matches!(resume_point.feed, Feed::Markers { .. });
                 *watch_task = (!uses_markers).then(|| readers::watch(&self.arguments, myself, run));
@@ -367,7 +354,7 @@ impl PartitionActorState {
                 return;
             }
             _ => unreachable!("the feeder always matches the resume point's feed"),
-        };
+        }
         *trim_task = prefix_trim::maintain_trim(&self.arguments, resume_point)
             .map(|task| AbortOnDrop::new(tasks::spawn("PrefixCut", myself.clone(), task)));
         *watch_task = cleaning::start(&self.arguments, myself, (run, resume_point), self.cleanings);
@@ -395,7 +382,13 @@ impl PartitionActorState {
             is_requested: false,
             fills_gaps: false,
         };
-        fetcher.send(FetcherCommand::Assign(Box::new(assignment))).await;
+        if let Feeder::Fetcher(fetcher) = feeder {
+            fetcher.send(FetcherCommand::Assign(Box::new(assignment))).await;
+        } else if let Feeder::Staged(topic, task) = feeder {
+            let credit = pipeline.broker_credit(resume_point.destination_leader);
+            let feed = StagedFeed::new(&self.arguments, topic, assignment, credit);
+            *task = Some(AbortOnDrop::new(tasks::spawn("StagedFeed", myself.clone(), feed.run())));
+        }
     }
 
     /// Stops the fetch or the filler task of the run that has ended. The state machine may already be at the
@@ -406,7 +399,9 @@ impl PartitionActorState {
                 let (source, key) = (resume_point.source.clone(), self.queue_key());
                 fetcher.send(FetcherCommand::Remove { source, queue_key: key, run: *run }).await;
             }
-            Some(CurrentRun { feeder: Feeder::Filler(Some(task)), .. }) => task.abort(),
+            Some(CurrentRun {
+                feeder: Feeder::Filler(Some(task)) | Feeder::Staged(_, Some(task)), ..
+            }) => task.abort(),
             _ => {}
         }
     }

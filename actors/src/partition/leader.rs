@@ -71,14 +71,8 @@ pub(super) async fn connect_both(
     context: &ResumeContext,
 ) -> Result<(ConnectedLeader, ConnectedLeader), ResumeError> {
     let known = clusters.metadata();
-    let side = ClusterSide {
-        name: "destination",
-        changed: MirrorError::DestinationTopicChanged,
-        missing: known.destination_error.is_none().then_some(MirrorError::DestinationTopicChanged),
-        missing_partition: None,
-    };
-    let mirror_topic = (&context.mirror, context.destination_topic_id);
-    let destination = connect_leader(clusters.destination(), &known.destination, mirror_topic, side).await?;
+    let destination =
+        connect_destination(clusters, context, &known.destination, known.destination_error.is_none()).await?;
     let side = ClusterSide {
         name: "source",
         changed: MirrorError::SourceTopicIdChanged,
@@ -87,6 +81,23 @@ pub(super) async fn connect_both(
     };
     let source_topic = (&context.source, context.source_topic_id);
     Ok((connect_leader(clusters.source(), &known.source, source_topic, side).await?, destination))
+}
+
+/// Returns the mirror partition's leader. Only current metadata can show that its topic is missing.
+pub(super) async fn connect_destination(
+    clusters: &LinkClusters,
+    context: &ResumeContext,
+    metadata: &Metadata,
+    is_current: bool,
+) -> Result<ConnectedLeader, ResumeError> {
+    let side = ClusterSide {
+        name: "destination",
+        changed: MirrorError::DestinationTopicChanged,
+        missing: is_current.then_some(MirrorError::DestinationTopicChanged),
+        missing_partition: None,
+    };
+    connect_leader(clusters.destination(), metadata, (&context.mirror, context.destination_topic_id), side)
+        .await
 }
 
 /// Confirms the source topic's id before offsets are filled or the partition fails. The resume check

@@ -1,5 +1,7 @@
 //! The messages that a partition's actor receives.
 
+use std::sync::Arc;
+
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDrop;
@@ -41,6 +43,8 @@ pub(crate) enum Feeder {
     Fetcher(Fetcher),
     /// The handle is set when the run begins.
     Filler(Option<AbortOnDrop>),
+    /// The reader of this staging topic.
+    Staged(Arc<str>, Option<AbortOnDrop>),
 }
 
 impl std::fmt::Debug for Resumed {

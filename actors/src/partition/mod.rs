@@ -15,6 +15,7 @@ pub(crate) mod keyless;
 mod late_write;
 mod leader;
 mod logging;
+mod lost_offsets;
 pub mod machine;
 mod message_size;
 mod messages;
@@ -25,6 +26,7 @@ pub(crate) mod readers;
 pub(crate) mod resume;
 mod resume_error;
 mod resume_point;
+mod staged;
 mod tasks;
 mod trim_age;
 

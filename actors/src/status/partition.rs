@@ -230,6 +230,14 @@ impl PartitionStats {
         self.progress.fetched(self.mirror_end.load(Ordering::Relaxed), now_ms);
     }
 
+    /// Records that the source has reached this offset since its last response, if it has responded at all.
+    pub(crate) fn raise_source_end(&self, end: i64) {
+        if self.source_high_watermark.load(Ordering::Relaxed) != UNSET {
+            self.source_high_watermark.fetch_max(end, Ordering::Relaxed);
+            self.source_last_stable_offset.fetch_max(end, Ordering::Relaxed);
+        }
+    }
+
     /// Records a throttled fetch response. Such a response is empty whatever the source holds (KIP-219).
     pub fn source_throttled(&self, throttle_ms: i64, now_ms: i64) {
         self.progress.throttled(throttle_ms, now_ms);

@@ -134,6 +134,10 @@ pub(super) struct Inner {
 }
 
 impl StatusRegistry {
+    pub fn now_ms(&self) -> i64 {
+        self.clock.now_ms()
+    }
+
     pub fn new(clock: runtime::clock::WallClock, lease: Arc<dyn LeaseStatus>) -> Self {
         Self { clock, lease, inner: Mutex::default(), outages: Mutex::default() }
     }

@@ -29,6 +29,8 @@ pub enum TopicJob {
     SetUp,
     /// Waits until a mirror that is being promoted has caught up.
     CatchUp,
+    /// Completes the topic's part of a consistent cut in a failover.
+    Land,
     /// Fences the topic and records its end offsets.
     Fence,
 }
@@ -121,6 +123,7 @@ fn jobs(link: &Link, node: NodeId) -> BTreeSet<(Arc<str>, TopicJob)> {
     let job = |m: &catalog::MirrorTopic| match m.status {
         MirrorStatus::PendingMirror if m.producer.is_none() && !link.is_paused() => Some(TopicJob::SetUp),
         MirrorStatus::PendingStopped if m.is_fenced() => Some(TopicJob::Fence),
+        MirrorStatus::PendingStopped if m.is_landing() => m.cut.verdict.is_none().then_some(TopicJob::Land),
         MirrorStatus::PendingStopped => Some(TopicJob::CatchUp),
         _ => None,
     };
@@ -198,6 +201,7 @@ mod tests {
             risks: Default::default(),
             facts: Default::default(),
             ordering: Default::default(),
+            cut: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -211,6 +215,7 @@ mod tests {
             mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
             has_used_filler_records: false,
             operations: Default::default(),
+            cuts: Default::default(),
             risks: Default::default(),
         }
     }

@@ -329,8 +329,10 @@ impl ReconcilerState {
 fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
     let owners = || link.mirrors.values().flat_map(|m| &m.partitions).filter_map(|p| p.assignment.as_ref());
     catalog.nodes.get(&node).is_some_and(|node| node.state == NodeState::Active)
-// The Raft leader runs these, also while it is drained.
-|| link.running_operation().is_some() || write_block::has_unsettled(catalog, link)
+        // The Raft leader runs these three, also while it is drained.
+        || link.running_operation().is_some()
+        || write_block::has_unsettled(catalog, link)
+        || !link.cuts.staging_topics.is_empty()
         || owners().any(|a| a.node == node)
         || sync::link_task_owner(catalog, link) == Some(node)
         || plan::receives(catalog, link, node)

@@ -40,6 +40,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         risks: Default::default(),
         facts: Default::default(),
         ordering: Default::default(),
+        cut: Default::default(),
         writers: Default::default(),
     };
     Link {
@@ -53,6 +54,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         mirrors: topics.iter().map(|topic| (topic.0.into(), Arc::new(mirror(topic)))).collect(),
         has_used_filler_records: false,
         operations: Default::default(),
+        cuts: Default::default(),
         risks: Default::default(),
     }
 }

@@ -1,10 +1,12 @@
 //! The locks and signals through which a link's syncs, stops and partitions coordinate on this node.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use runtime::batch::Batcher;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
+use tokio::time::Instant;
 
 use crate::sync::group_offsets::at_stop::SourceConsumers;
 use crate::sync::group_offsets::ledger::Ledger;
@@ -30,6 +32,7 @@ pub struct SyncLocks {
     adoption_checks: Semaphore,
     group_sync_error: watch::Sender<Option<String>>,
     commit_ledger: Mutex<Ledger>,
+    commits_in_doubt_until: Mutex<Option<Instant>>,
     /// Joins the steps that mirrors have in common when they stop together.
     pub(crate) batcher: Batcher,
     pub(crate) timed_steps: Semaphore,
@@ -51,6 +54,7 @@ impl SyncLocks {
             adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
             group_sync_error: watch::Sender::default(),
             commit_ledger: Mutex::default(),
+            commits_in_doubt_until: Mutex::default(),
             batcher: Batcher::default(),
             timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
             acl_retries: Semaphore::new(CONCURRENT_ACL_RETRIES),
@@ -89,6 +93,16 @@ impl SyncLocks {
     /// Returns the record of this node's group commits. The offset sync and the last sync of a promotion share it.
     pub(crate) fn commit_ledger(&self) -> MutexGuard<'_, Ledger> {
         self.commit_ledger.lock()
+    }
+
+    /// Notes that a commit of the offset sync may still reach the destination within `wait`.
+    pub(crate) fn doubt_commits(&self, wait: Duration) {
+        let mut until = self.commits_in_doubt_until.lock();
+        *until = (*until).max(Some(Instant::now() + wait));
+    }
+
+    pub(crate) fn has_commits_in_doubt(&self) -> bool {
+        self.commits_in_doubt_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Returns the semaphore that limits how many partitions are compared with their source for adoption.

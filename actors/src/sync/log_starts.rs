@@ -312,6 +312,10 @@ impl PartitionOffsets {
             return None;
         }
         let to = lowest_committed.map_or(self.source_start, |held| held.min(self.source_start));
+        // A failover would commit the offsets of the sealed cut.
+        let sealed = self.topic.cut.sealed.iter().flat_map(|sealed| sealed.offsets.values());
+        let sealed = sealed.filter_map(|offsets| offsets.get(&(self.mirror.partition as u32)));
+        let to = sealed.map(|committed| committed.offset).fold(to, i64::min);
         (to > self.start).then_some(to)
     }
 }
@@ -329,7 +333,7 @@ fn lowest_committed_offsets<'a>(
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum ListedOffset {
+pub(crate) enum ListedOffset {
     Start,
     HighWatermark,
     End,
@@ -337,7 +341,7 @@ pub(super) enum ListedOffset {
 
 /// Lists an offset of each partition with one request per partition leader. Returns the offsets and the
 /// errors of the failed requests.
-pub(super) async fn list_offsets(
+pub(crate) async fn list_offsets(
     client: &Client,
     metadata: &Metadata,
     wanted: &BTreeSet<&TopicPartition>,
@@ -399,6 +403,7 @@ mod tests {
             risks: Default::default(),
             facts: Default::default(),
             ordering: Default::default(),
+            cut: Default::default(),
             writers: Default::default(),
         }
     }

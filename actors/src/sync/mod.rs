@@ -82,7 +82,7 @@ impl SyncWriter {
 
 /// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.
 pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    link.is_mirroring(mirror) && mirror.is_managed_by(node)
+    link.is_mirroring(mirror) && !mirror.is_landing() && mirror.is_managed_by(node)
 }
 
 /// Returns true if `node` runs the checks of the topic that only read. They go on during a pause.

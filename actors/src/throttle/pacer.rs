@@ -23,6 +23,8 @@ const WAIT_MAX: Duration = Duration::from_millis(50);
 /// The limits that all appenders of a link share, and the time that the appenders have waited for each limit.
 pub struct LinkPacer {
     cap: ThroughputCap,
+    /// One node stages the whole link, so staging has the whole cap.
+    staging_cap: ThroughputCap,
     /// The link's registration with the governor. It is `None` for a pipeline that sends no records.
     registration: Option<Registration>,
     /// True if the destination's own clients have priority over mirroring.
@@ -41,6 +43,7 @@ struct ThroughputCap {
 /// The pacer of one appender.
 pub struct Pacer {
     link: Arc<LinkPacer>,
+    is_staging: bool,
     _active_broker: Option<ActiveBrokerGuard>,
     /// The time until which the broker reads no requests from this connection.
     muted_until: Option<Instant>,
@@ -107,6 +110,7 @@ impl LinkPacer {
         let prioritizes_clients = AtomicBool::new(true);
         Arc::new(Self {
             cap: ThroughputCap::default(),
+            staging_cap: ThroughputCap::default(),
             registration,
             prioritizes_clients,
             throttled_us: Default::default(),
@@ -116,8 +120,13 @@ impl LinkPacer {
 
     /// Applies the link's configs, and updates the share of the cap that belongs to `node`.
     pub fn configure(&self, link: &Link, node: NodeId) {
-        self.prioritizes_clients.store(CLIENT_WRITES_FIRST.is_enabled(&link.configs), Ordering::Relaxed);
-        let cap = THROUGHPUT_MAX.configured_number(&link.configs).map(i64::unsigned_abs);
+        // Applications wait while a failover writes the rest of its cut.
+        let is_limited = !link.is_landing();
+        self.prioritizes_clients
+            .store(is_limited && CLIENT_WRITES_FIRST.is_enabled(&link.configs), Ordering::Relaxed);
+        let cap =
+            THROUGHPUT_MAX.configured_number(&link.configs).filter(|_| is_limited).map(i64::unsigned_abs);
+        self.staging_cap.set(cap);
         let (owned, assigned) = if cap.is_some() { assigned(link, node) } else { (0, 0) };
         self.cap.set(share(cap, owned, assigned));
     }
@@ -158,12 +167,22 @@ impl Pacer {
             link.registration.as_ref().map(|registration| registration.governor().track_broker(broker));
         Self {
             link,
+            is_staging: false,
             _active_broker,
             muted_until: None,
             yields_until: None,
             was_stalled: false,
             waiting: None,
         }
+    }
+
+    /// Creates the pacer for the writes to the staging topics on `broker`.
+    pub fn for_staging(link: Arc<LinkPacer>, broker: i32) -> Self {
+        Self { is_staging: true, ..Self::new(link, broker) }
+    }
+
+    fn cap(&self) -> &ThroughputCap {
+        if self.is_staging { &self.link.staging_cap } else { &self.link.cap }
     }
 
     /// Returns the time until which an appender with `in_flight` requests must wait, or `None` if it may send
@@ -178,7 +197,7 @@ impl Pacer {
         let waits = [
             (left(self.muted_until), ThrottleReason::Quota),
             (left(self.yields_until), ThrottleReason::Clients),
-            (self.link.cap.wait().map(|wait| wait.min(WAIT_MAX)), ThrottleReason::Cap),
+            (self.cap().wait().map(|wait| wait.min(WAIT_MAX)), ThrottleReason::Cap),
             (self.link.governor().and_then(|governor| governor.wait(in_flight)), ThrottleReason::Clients),
         ];
         let (wait, reason) = waits.into_iter().max_by_key(|(wait, _)| *wait)?;
@@ -200,7 +219,7 @@ impl Pacer {
 
     /// Records that a produce request with `bytes` of records is sent.
     pub fn on_request_sent(&self, bytes: usize) {
-        self.link.cap.consume(bytes);
+        self.cap().consume(bytes);
         if let Some(governor) = self.link.governor() {
             governor.on_request_sent(bytes);
         }

@@ -19,7 +19,7 @@ impl StopJob {
     /// the promotion waits for.
     pub(super) async fn read_log_ends(&self, mirror: &MirrorTopic) -> Result<LogEndReading, String> {
         let unsettled = |p: &catalog::model::MirrorPartition| p.prefix.is_some_and(|prefix| !prefix.settled);
-        if self.is_link_paused() {
+        if self.link().is_paused() {
             return Err("the link to be resumed".into());
         }
         if mirror.partitions.iter().any(unsettled) {

@@ -8,6 +8,7 @@
 //! - [`catch_up`] decides when a promotion may proceed.
 //! - `source_producers` names the producers that still write to the source.
 //! - `confirm` checks that other brokers agree on the leaders and coordinators that were read.
+//! - `landing` completes a consistent cut before the fence of a failover.
 //! - `fence_decision` waits for the catalog to decide whether a fence is needed.
 //! - [`fence`] keeps late writes out.
 //! - `log_ends` reads the log ends of both topics.
@@ -21,6 +22,7 @@ pub mod configs;
 mod confirm;
 pub mod fence;
 mod fence_decision;
+mod landing;
 mod last_records;
 mod log_ends;
 mod log_starts;
@@ -35,7 +37,7 @@ use std::time::Duration;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::{StopKind, StoppedPartition, total_lost};
 use catalog::writers::FenceDecision;
-use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
+use catalog::{Action, Link, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 use runtime::backoff::ExponentialBackoff;
@@ -105,9 +107,9 @@ impl StopJob {
         })
     }
 
-    fn is_link_paused(&self) -> bool {
-        let watch = self.catalog.watch();
-        watch.borrow().catalog.links.get(&self.key.link).is_some_and(|link| link.is_paused())
+    /// Returns the link as this node has applied it. A deleted link is empty.
+    fn link(&self) -> Arc<Link> {
+        self.catalog.applied().catalog.links.get(&self.key.link).cloned().unwrap_or_default()
     }
 
     /// Runs until every partition has caught up with its source, or until the caller drops the future.
@@ -136,13 +138,8 @@ impl StopJob {
             };
             // This copy of the catalog may be stale, so the catalog also rejects the fence while fillers remain.
             let progress = progress.and_wait_for(fillers::wait_reason(&mirror, self.clusters.now_ms()));
-            let is_held = self
-                .catalog
-                .applied()
-                .catalog
-                .links
-                .get(&self.key.link)
-                .is_some_and(|link| link.holds_promotion(&self.key.topic));
+            let progress = progress.and_wait_for(self.wait_for_current_cut(&mirror));
+            let is_held = self.link().holds_promotion(&self.key.topic);
             let progress =
                 progress.and_wait_for(is_held.then(|| "the other topics and the groups of the link".into()));
             match (progress, mirror.producer, &mirror.stop) {

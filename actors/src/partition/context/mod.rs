@@ -39,6 +39,8 @@ pub struct ResumeContext {
     pub source_topic_id: TopicId,
     pub mirror: TopicPartition,
     pub destination_topic_id: TopicId,
+    /// Set if the mirror is held, and reads this topic instead of its source. The actor restarts when that changes.
+    pub staging_topic: Option<Arc<str>>,
     pub producer: ProducerIdentity,
     pub in_flight_expiry: InFlightExpiry,
     /// The writes that may arrive until `in_flight_expiry`.
@@ -160,6 +162,7 @@ pub(crate) mod tests {
             source_topic_id: TopicId::NONE,
             mirror: partition,
             destination_topic_id: TopicId::NONE,
+            staging_topic: None,
             producer: ProducerIdentity { producer_id: 7, producer_epoch: 0 },
             in_flight_expiry: InFlightExpiry::At(Instant::now()),
             late_writes: LateWrites::NONE,

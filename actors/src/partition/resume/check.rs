@@ -6,6 +6,7 @@
 use catalog::Prefix;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
+use kafka::api::producers::ProducerState;
 use kafka::record::batch::RawBatch;
 use kafka::record::filler_timestamp::{self, NO_TIMESTAMP};
 use tokio::time::Instant;
@@ -64,34 +65,19 @@ pub async fn find_resume_point(
     let source_ends =
         offsets::log_ends(&source.connection, source_topic, *source_partition, source.epoch).await;
     let source_ends = source_ends.map_err(|e| on_error(&e, "source"))?;
-    let position = mirror_ends.known_end().ok_or_else(|| {
-        tracing::trace!(mark = "log-end-not-replicated");
-        let (end, high_watermark) = (mirror_ends.end_offset, mirror_ends.high_watermark);
-        retry(format!("the mirror's log end {end} is not replicated yet (high watermark {high_watermark})"))
-    })?;
+    let position = replicated_end(mirror_ends)?;
     findings.ends = Some((position, source_ends.high_watermark));
 
     // Check the last writer first, because a foreign write also makes the log end and the producer state
     // disagree.
     let tail = own_tail(&destination, context, mirror_ends, &producers).await?;
-    let queue_start = producer_state::build_queue_start(
+    let queue_start = permitted_start(
+        clusters,
         context,
-        position,
-        &producers,
-        clusters.limits(),
-        in_flight_expires_at,
+        findings,
+        (position, &producers),
+        (started_at, in_flight_expires_at),
     )?;
-    let queue_start =
-        QueueStart { is_end_read_after_expiry: started_at >= in_flight_expires_at, ..queue_start };
-    findings.guarded = AppendQueue::new(queue_start).is_guarded(clusters.now_ms());
-    // For a new mirror, the append queue decides whether the first batch may be sent.
-    let is_unguarded = !queue_start.is_new() && !findings.guarded;
-    if is_unguarded && !context.has_lease {
-        return Err(ResumeError::NoLease);
-    }
-    if is_unguarded && Instant::now() < in_flight_expires_at {
-        return Err(ResumeError::AmbiguityWait { until: in_flight_expires_at });
-    }
     let is_unsettled = context.prefix.is_some_and(|prefix| !prefix.settled);
     let must_keep_all = context.is_compact_only && prefix::has_only_prefix(position, context.prefix);
     let first_batch = match must_keep_all && is_unsettled {
@@ -169,10 +155,6 @@ pub async fn find_resume_point(
         _ => NO_TIMESTAMP,
     };
     let records_end = context.proven_records_end(last_records.as_ref(), destination.epoch);
-    let late_writes = match queue_start.is_end_read_after_expiry {
-        true => LateWrites::NONE,
-        false => queue_start.late_writes.after_read(started_at, position, records_end),
-    };
     Ok(ResumePoint {
         feed,
         prefix,
@@ -183,7 +165,7 @@ pub async fn find_resume_point(
         is_compacted: policy.is_compacted,
         filler_timestamp_ms,
         keyless_below: 0,
-        queue_start: QueueStart { late_writes, ..queue_start },
+        queue_start: with_late_writes(queue_start, started_at, records_end),
         marker_epoch: producer_state::marker_epoch(context, &producers),
         source: context.source.clone(),
         source_topic_id: source.topic_id,
@@ -197,6 +179,56 @@ pub async fn find_resume_point(
         has_mirrored,
         had_readable_fillers,
     })
+}
+
+pub(super) fn replicated_end(mirror_ends: offsets::LogEnds) -> Result<i64, ResumeError> {
+    mirror_ends.known_end().ok_or_else(|| {
+        tracing::trace!(mark = "log-end-not-replicated");
+        let (end, high_watermark) = (mirror_ends.end_offset, mirror_ends.high_watermark);
+        retry(format!("the mirror's log end {end} is not replicated yet (high watermark {high_watermark})"))
+    })
+}
+
+/// Returns the start of the append queue, unless an unguarded partition must wait.
+pub(super) fn permitted_start(
+    clusters: &LinkClusters,
+    context: &ResumeContext,
+    findings: &mut ResumeFindings,
+    (position, producers): (i64, &[ProducerState]),
+    (started_at, in_flight_expires_at): (Instant, Instant),
+) -> Result<QueueStart, ResumeError> {
+    let queue_start = producer_state::build_queue_start(
+        context,
+        position,
+        producers,
+        clusters.limits(),
+        in_flight_expires_at,
+    )?;
+    let queue_start =
+        QueueStart { is_end_read_after_expiry: started_at >= in_flight_expires_at, ..queue_start };
+    findings.guarded = AppendQueue::new(queue_start).is_guarded(clusters.now_ms());
+    // For a new mirror, the append queue decides whether the first batch may be sent.
+    let is_unguarded = !queue_start.is_new() && !findings.guarded;
+    if is_unguarded && !context.has_lease {
+        return Err(ResumeError::NoLease);
+    }
+    if is_unguarded && Instant::now() < in_flight_expires_at {
+        return Err(ResumeError::AmbiguityWait { until: in_flight_expires_at });
+    }
+    Ok(queue_start)
+}
+
+/// Rules out the late writes that a read of the log, which began at `started_at`, shows to be impossible.
+pub(super) fn with_late_writes(
+    queue_start: QueueStart,
+    started_at: Instant,
+    records_end: Option<i64>,
+) -> QueueStart {
+    let late_writes = match queue_start.is_end_read_after_expiry {
+        true => LateWrites::NONE,
+        false => queue_start.late_writes.after_read(started_at, queue_start.position, records_end),
+    };
+    QueueStart { late_writes, ..queue_start }
 }
 
 /// Returns true if the mirror has held source records. A mirror emptied by its own retention has, and a

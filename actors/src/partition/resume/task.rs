@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use catalog::{Action, Prefix};
+use catalog::{Action, MirrorKey, Prefix};
 use ractor::ActorRef;
 use tokio::task::AbortHandle;
 
@@ -17,6 +17,7 @@ use crate::partition::messages::{Feeder, PartitionMessage, Resumed};
 use crate::partition::prefix::Feed;
 use crate::partition::readers::risks::ReaderRisks;
 use crate::partition::resume::check::{self, ResumeFindings};
+use crate::partition::resume::held;
 use crate::partition::resume_error::ResumeError;
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::{cleaning, gaps, keyless, message_size, readers, tasks};
@@ -106,7 +107,7 @@ pub(crate) fn start(
             let mut resumed = resume_and_connect(
                 &pipeline,
                 &locks,
-                &*catalog,
+                (&*catalog, mirror),
                 &context,
                 &mut findings,
                 lease_generation,
@@ -175,19 +176,30 @@ async fn record_skip(
 async fn resume_and_connect(
     pipeline: &Pipeline,
     locks: &SyncLocks,
-    catalog: &dyn CatalogPort,
+    (catalog, mirror): (&dyn CatalogPort, &MirrorKey),
     context: &ResumeContext,
     findings: &mut ResumeFindings,
     lease_generation: Option<LeaseGeneration>,
     set_prefix: impl FnOnce(i64) -> Action,
 ) -> Result<Resumed, ResumeError> {
     let clusters = pipeline.clusters();
+    let retry = |e: kafka::Error| ResumeError::Action(ErrorAction::Retry { message: e.to_string() });
+    if let Some(staging_topic) = &context.staging_topic {
+        let resume_point =
+            Box::pin(held::find_resume_point(clusters, (catalog, mirror), context, findings)).await?;
+        let appender = pipeline.appender(resume_point.destination_leader).await.map_err(retry)?;
+        return Ok(Resumed {
+            resume_point,
+            feeder: Feeder::Staged(staging_topic.clone(), None),
+            appender,
+            lease_generation,
+        });
+    }
     let resume_point =
         check::find_resume_point(clusters, locks, context, findings, async |prefix: Prefix| {
             catalog.submit_with_retry(set_prefix(prefix.log_start)).await.map_err(|e| e.to_string())
         })
         .await?;
-    let retry = |e: kafka::Error| ResumeError::Action(ErrorAction::Retry { message: e.to_string() });
     let appender = pipeline.appender(resume_point.destination_leader).await.map_err(retry)?;
     let feeder = match resume_point.feed {
         Feed::Source => {

@@ -14,14 +14,13 @@ use crate::pipeline::credit::{BrokerCredit, FrameCredit};
 use crate::status::registry::{FetchedRange, LateGap};
 
 /// Splits one partition's fetched data into batches and gaps, and forwards them to the appender.
-pub(super) async fn split_and_forward(
+pub async fn split_and_forward(
     assignment: &mut FetchAssignment,
     fetched: &FetchedPartition,
     credit: (&BrokerCredit, &Arc<FrameCredit>),
     now_ms: i64,
 ) -> Option<FetchStopReason> {
     let stats = &assignment.stats;
-    stats.record_fetch_response(fetched.high_watermark, fetched.last_stable_offset, now_ms);
     let from = assignment.next_offset.max(assignment.visible_from);
     let mut split_result =
         split::split_with(&fetched.records, from, fetched.aborted.clone(), assignment.split_options);
@@ -64,7 +63,7 @@ pub(super) async fn split_and_forward(
 
 /// Sends the pieces, if there are any, to the partition's appender. Returns a stop reason if the appender has
 /// ended.
-pub(super) async fn send_to_appender(
+pub async fn send_to_appender(
     assignment: &mut FetchAssignment,
     pieces: Vec<Piece>,
     credit: (&BrokerCredit, &Arc<FrameCredit>),

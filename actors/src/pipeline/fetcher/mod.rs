@@ -41,7 +41,7 @@ pub use assignment::{FetchAssignment, FetchOwner, FetchStopReason, FetcherComman
 pub use continuity::Continuity;
 use empty_reads::EmptyReads;
 use follower::Routing;
-use forward::{send_to_appender, split_and_forward};
+pub use forward::{send_to_appender, split_and_forward};
 use read_ahead::ReadAhead;
 use slow_network::SlowNetwork;
 
@@ -342,7 +342,14 @@ impl FetcherTask {
             let redirect = || self.routing.redirect(entry, fetched.preferred_read_replica?);
             let stop = match fetched.error.map(FetchStopReason::Rejected).or_else(redirect) {
                 Some(stop) => Some(stop),
-                None => split_and_forward(entry, fetched, (&self.credit, frame), now_ms).await,
+                None => {
+                    entry.stats.record_fetch_response(
+                        fetched.high_watermark,
+                        fetched.last_stable_offset,
+                        now_ms,
+                    );
+                    split_and_forward(entry, fetched, (&self.credit, frame), now_ms).await
+                }
             };
             if let Some(stop) = stop {
                 self.end_run(&key, &stop);

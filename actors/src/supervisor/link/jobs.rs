@@ -32,6 +32,9 @@ impl LinkSupervisorState {
                     TopicJob::CatchUp => {
                         StopJob { clusters, locks, catalog, node_status, reports, key }.catch_up().await
                     }
+                    TopicJob::Land => {
+                        Box::pin(StopJob { clusters, locks, catalog, node_status, reports, key }.land()).await
+                    }
                     TopicJob::Fence => {
                         StopJob { clusters, locks, catalog, node_status, reports, key }.fence().await
                     }
@@ -41,6 +44,7 @@ impl LinkSupervisorState {
         let name = match job {
             TopicJob::SetUp => "MirrorSetUp",
             TopicJob::CatchUp => "MirrorCatchUp",
+            TopicJob::Land => "MirrorLanding",
             TopicJob::Fence => "MirrorFence",
         };
         // After its restart, the job replaces this message with its own wait reason.

@@ -29,6 +29,7 @@ use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::LinkSettings;
+use crate::cuts;
 use crate::fleet::lease::NodeLease;
 use crate::fleet::release::ReleaseQueue;
 use crate::lifecycle::add_partitions::{self, PartitionIncrease};
@@ -117,6 +118,7 @@ struct RunningPartition {
     actor: ActorRef<PartitionMessage>,
     stats: Arc<PartitionStats>,
     assignment_epoch: u64,
+    staging_topic: Option<Arc<str>>,
     stopping: bool,
 }
 
@@ -342,7 +344,7 @@ impl LinkSupervisorState {
         if !plan.is_empty() {
             tracing::info!(link = %self.link.name, "plan: {plan}");
         }
-        for key in &plan.stops {
+        for key in plan.stops.iter().chain(&self.with_outdated_feed()) {
             self.stop_partition(myself, key);
         }
         for start in plan.starts {
@@ -358,6 +360,11 @@ impl LinkSupervisorState {
         self.node_context.releases.add(released);
         self.remove_stale_state();
         self.acknowledge_stops();
+        if cuts::is_needed(&self.link) && !self.tasks.contains(&cuts::TASK) {
+            let context =
+                syncs::LinkTaskContext::new(&self.link, &self.clusters, &self.locks, &self.node_context);
+            self.tasks.start(cuts::TASK, context.cuts(self.pipeline.clone()));
+        }
         self.jobs.retain(|job| plan.jobs.contains(job));
         for (topic, job) in plan.jobs {
             self.start_job(topic, job);

@@ -43,6 +43,7 @@ impl LinkSupervisorState {
             source_topic_id: mirror.source_topic_id,
             mirror: topic_partition(topic, *partition),
             destination_topic_id: mirror.destination_topic_id,
+            staging_topic: mirror.cut.staging_topic.clone(),
             producer,
             in_flight_expiry: InFlightExpiry::At(Instant::now()),
             late_writes: LateWrites::NONE,
@@ -94,7 +95,13 @@ impl LinkSupervisorState {
         });
         match Actor::spawn_linked(None, PartitionMirror, arguments, myself.get_cell()).await {
             Ok((actor, _)) => {
-                let running = RunningPartition { actor, stats, assignment_epoch, stopping: false };
+                if unclean && *partition == 0 {
+                    // The former owner also ran the topic's offset sync.
+                    self.locks.doubt_commits(TAKEOVER_WAIT);
+                }
+                let staging_topic = mirror.cut.staging_topic.clone();
+                let running =
+                    RunningPartition { actor, stats, assignment_epoch, staging_topic, stopping: false };
                 self.partitions.insert(key, running);
             }
             Err(error) => {
@@ -104,6 +111,16 @@ impl LinkSupervisorState {
                 }
             }
         }
+    }
+
+    /// Returns the running partitions whose mirrors were held or released since they started.
+    pub(super) fn with_outdated_feed(&self) -> Vec<LinkPartitionKey> {
+        let is_transactional = self.link.is_transactional();
+        let outdated = self.partitions.iter().filter(|((topic, _), running)| {
+            let mirror = is_transactional.then(|| self.link.mirrors.get(topic)).flatten();
+            running.staging_topic.as_ref() != mirror.and_then(|mirror| mirror.cut.staging_topic.as_ref())
+        });
+        outdated.map(|(key, _)| key.clone()).collect()
     }
 
     pub(super) fn stop_partition(&mut self, myself: &ActorRef<LinkMessage>, key: &LinkPartitionKey) {

@@ -8,9 +8,11 @@ use kafka::client::Dial;
 
 use super::NodeContext;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::cuts::{self, CutTask};
 use crate::lifecycle::auto_create::{self, AutoCreate};
 use crate::lifecycle::link_operation::{self, OperationRunner, source_activity};
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
+use crate::pipeline::Pipeline;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
@@ -105,6 +107,13 @@ impl LinkTaskContext {
             self.internal(link_operation::BLOCK_TASK, |context| context.operation_runner().write_blocks()),
             self.internal(source_activity::TASK, |context| context.operation_runner().watch_source()),
         ]
+    }
+
+    /// Returns the task that seals consistent cuts. It starts when the link first needs it.
+    pub fn cuts(&self, pipeline: Arc<Pipeline>) -> TaskSpec {
+        self.internal(cuts::TASK, move |Self { link, catalog, status_registry: registry, .. }| {
+            CutTask { link, catalog, pipeline: pipeline.clone(), registry }.run()
+        })
     }
 
     fn operation_runner(self) -> OperationRunner {

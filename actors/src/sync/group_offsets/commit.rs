@@ -17,10 +17,11 @@ use super::plan::{self, Author, CommitPlan, Limits, OffsetSyncPolicy, Rules, Tar
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
+use crate::config::timeouts::AMBIGUITY_WAIT;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
-use crate::sync::ExpectedProducers;
 use crate::sync::round_report::Errors;
+use crate::sync::{ExpectedProducers, SyncWriter};
 
 /// The error codes that show that a group is in use. While a group has members, a commit by a non-member gets
 /// ILLEGAL_GENERATION (22), UNKNOWN_MEMBER_ID (25), REBALANCE_IN_PROGRESS (27) or STALE_MEMBER_EPOCH (113,
@@ -207,6 +208,11 @@ impl GroupBatch {
             locks.commit_ledger().on_send(group, at, position, Instant::now());
         }
         let sent = groups::commit_batch(connection, group, batch, Some(self.gate_for(batch))).await;
+        if matches!(self.context.writer, SyncWriter::Sync { .. })
+            && !matches!(sent, Ok(_) | Err(Error::NotSent { .. }))
+        {
+            locks.doubt_commits(AMBIGUITY_WAIT);
+        }
         for (at, position) in claimed {
             let result = match sent.as_ref().map(|rejections| rejections.get(at)) {
                 Ok(None) => CommitResult::Committed,

@@ -33,6 +33,16 @@ pub struct Listing {
     pub total: usize,
 }
 
+impl Listing {
+    /// Fails with a message about the first broker that did not respond, or the first group that is unconfirmed.
+    pub fn check_complete(&self) -> Result<(), String> {
+        if let Some((broker, error)) = self.failures.first_key_value() {
+            return Err(format!("broker {broker} did not list its groups: {error}"));
+        }
+        self.unconfirmed.first_key_value().map_or(Ok(()), |(group, why)| Err(format!("'{group}': {why}")))
+    }
+}
+
 /// Lists the wanted groups on every broker of `metadata`, and confirms their coordinators.
 pub async fn list(client: &Client, metadata: &Metadata, is_wanted: impl Fn(&str) -> bool) -> Listing {
     let brokers: BTreeSet<i32> = metadata.brokers.keys().copied().collect();
@@ -110,12 +120,7 @@ pub async fn confirm_all(batcher: &Batcher, client: &Client, filters: &Filters) 
 
 async fn confirm_once(client: &Client, filters: &Filters) -> Result<(), String> {
     let metadata = client.metadata(Some(&[])).await.map_err(|error| error.to_string())?;
-    let Listing { unconfirmed, failures, .. } =
-        list(client, &metadata, |group| filters.includes(group)).await;
-    if let Some((broker, error)) = failures.first_key_value() {
-        return Err(format!("broker {broker} did not list its groups: {error}"));
-    }
-    unconfirmed.first_key_value().map_or(Ok(()), |(group, why)| Err(format!("'{group}': {why}")))
+    list(client, &metadata, |group| filters.includes(group)).await.check_complete()
 }
 
 async fn list_at(client: Client, broker: i32) -> (i32, Result<Vec<ListedGroup>, Error>) {

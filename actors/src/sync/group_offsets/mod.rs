@@ -13,6 +13,7 @@
 //! - [`settings`]: the config keys.
 //! - `round`: syncs all groups once.
 //! - `ordered`: holds offsets back until the link's mirrors have passed them.
+//! - `cut`: reads and commits the offsets of consistent cuts.
 //! - `commit`: reads and commits a batch of groups at one coordinator.
 //! - `read`: reads groups and log end offsets in bulk.
 //! - `coordinators`: finds the broker to read each group from.
@@ -39,6 +40,7 @@ mod back;
 mod cache;
 mod commit;
 pub(crate) mod coordinators;
+pub(crate) mod cut;
 mod final_batch;
 mod findings;
 pub mod kept;

@@ -1,0 +1,155 @@
+//! Holds the mirrors that have caught up, and deletes the staging topics of those that have left.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::cuts::{CutStep, Hold};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use tokio::time::Instant;
+
+use super::context::{Context, Progress};
+use super::leaders::Leaders;
+use super::staging::topics;
+use crate::clusters::high_watermarks;
+use crate::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
+use crate::support::concurrency::try_join_ordered;
+
+/// One node stages all partitions of a link, and every seal describes them.
+const PARTITIONS_MAX: usize = 2_000;
+/// A mirror has caught up if it reaches its source's high watermarks within this time.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct Members {
+    /// The source's high watermarks that each mirror must reach, and the time at which they were read.
+    goals: BTreeMap<Arc<str>, (Vec<i64>, Instant)>,
+}
+
+impl Members {
+    /// Holds the mirrors that are ready. An error says why some cannot be held.
+    pub async fn hold_ready(&mut self, context: &Context) -> Result<(), String> {
+        let (catalog, link) = (&context.catalog.applied().catalog, context.link());
+        let waiting: Vec<_> = link.mirrors.values().filter(|mirror| mirror.may_be_held()).collect();
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced());
+        if running.map(|mirror| mirror.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
+            return Err(format!(
+                "a cut can have at most {PARTITIONS_MAX} partitions; give each application a link of its own"
+            ));
+        }
+        let (mut candidates, mut result) = (Vec::new(), Ok(()));
+        for mirror in waiting {
+            match refusal(catalog, &link, mirror) {
+                Some(refusal) => result = Err(refusal),
+                None => candidates.push(mirror.clone()),
+            }
+        }
+        Leaders::find("source", context.pipeline.clusters().source(), &[TRANSACTION_STATE, CONSUMER_OFFSETS])
+            .await?
+            .check_readable()
+            .await?;
+        let ready = self.caught_up(context, candidates).await?;
+        if !ready.is_empty() {
+            hold(context, &ready).await?;
+        }
+        result
+    }
+
+    async fn caught_up(
+        &mut self,
+        context: &Context,
+        mut mirrors: Vec<Arc<MirrorTopic>>,
+    ) -> Result<Vec<Arc<MirrorTopic>>, String> {
+        let clusters = context.pipeline.clusters();
+        let sources =
+            mirrors.iter().map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
+        let sources = high_watermarks::of_topics(clusters.source(), sources)
+            .await
+            .map_err(|error| format!("the source: {error}"))?;
+        let ends = mirrors.iter().map(|mirror| (mirror.name.clone(), mirror.destination_topic_id)).collect();
+        let ends = high_watermarks::of_topics(clusters.destination(), ends)
+            .await
+            .map_err(|error| format!("the destination: {error}"))?;
+        self.goals.retain(|_, (_, read_at)| read_at.elapsed() <= CAUGHT_UP_WITHIN);
+        mirrors.retain(|mirror| {
+            let Some((source, ends)) = sources.get(&mirror.source_topic).zip(ends.get(&mirror.name)) else {
+                return false;
+            };
+            let (goal, _) =
+                self.goals.entry(mirror.name.clone()).or_insert_with(|| (source.clone(), Instant::now()));
+            // The staging topic copies the mirror's replicas, which the first check of the topic records.
+            mirror.facts.destination.is_some() && ends.iter().zip(goal).all(|(end, goal)| end >= goal)
+        });
+        Ok(mirrors)
+    }
+}
+
+fn refusal(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<String> {
+    let source = &mirror.source_topic;
+    let upstream =
+        catalog.links.values().filter(|other| other.destination_cluster_id == link.source_cluster_id);
+    if upstream
+        .filter_map(|other| other.mirrors.get(source))
+        .any(|upstream| upstream.status != MirrorStatus::Stopped)
+    {
+        return Some(format!("the source topic '{source}' is itself a mirror, which keeps no transactions"));
+    }
+    let twin = link
+        .mirrors
+        .values()
+        .find(|other| other.source_topic == *source && other.name != mirror.name && !other.is_fenced())?;
+    Some(format!(
+        "'{}' and '{}' mirror the same topic, and a cut can have only one of them",
+        mirror.name, twin.name
+    ))
+}
+
+async fn hold(context: &Context, mirrors: &[Arc<MirrorTopic>]) -> Result<(), String> {
+    let (link, client) = (context.link(), context.pipeline.clusters().destination());
+    let names: Vec<Arc<str>> = mirrors.iter().map(|mirror| topics::name(&link, mirror).into()).collect();
+    // A name that Lockstep may not create could not be deleted either, and would stay in the catalog.
+    topics::create(client, &names[0], &mirrors[0], true).await?;
+    if !names.iter().all(|name| link.cuts.staging_topics.contains(name)) {
+        context.submit(link.cuts.term, CutStep::Reserve(names.clone())).await?;
+    }
+    let mut creations = Vec::new();
+    for (mirror, staging_topic) in mirrors.iter().zip(names) {
+        creations.push(async move {
+            topics::create(client, &staging_topic, mirror, false).await?;
+            topics::check_usable(client, &staging_topic).await?;
+            let partitions = mirror.partitions.len() as u32;
+            Ok::<_, String>(Hold {
+                topic: mirror.name.clone(),
+                producer: mirror.producer,
+                partitions,
+                staging_topic,
+            })
+        });
+    }
+    let holds = try_join_ordered(CONCURRENT_REQUESTS_MAX, creations).await?;
+    context.submit(link.cuts.term, CutStep::Hold(holds)).await?;
+    *context.progress.lock() = Progress::new();
+    tracing::info!(link = %link.name, mirrors = mirrors.len(), "mirrors are joining the link's cut");
+    Ok(())
+}
+
+/// Deletes the staging topics of earlier terms that no mirror reads. No late command can hold a mirror with those.
+pub async fn delete_unused(context: &Context) -> Result<(), String> {
+    let link = context.link();
+    let (mut unused, current) = (link.cuts.staging_topics.clone(), topics::prefix(&link));
+    for name in link.mirrors.values().filter_map(|mirror| mirror.cut.staging_topic.as_ref()) {
+        unused.remove(name);
+    }
+    unused.retain(|name| !name.starts_with(&current));
+    if unused.is_empty() {
+        return Ok(());
+    }
+    for name in &unused {
+        topics::delete_staging_topic(context.pipeline.clusters().destination(), name).await?;
+    }
+    context.submit(context.link().cuts.term, CutStep::Forget(unused.into_iter().collect())).await
+}

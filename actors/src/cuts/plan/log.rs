@@ -1,0 +1,43 @@
+//! What the planner knows of one source partition.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::counts::{MarkerCount, OwnedPart, Part};
+
+#[derive(Debug, Default)]
+pub struct Log {
+    /// The next offset to read.
+    pub position: i64,
+    /// The offset after the last record that belongs to the cut.
+    pub included_end: i64,
+    /// The parts without a marker, by producer id. With transaction version 2, the marker has another epoch.
+    pub open: BTreeMap<i64, Part>,
+    /// The counts by the producer id and epoch of the markers.
+    pub counts: BTreeMap<(i64, i16), MarkerCount>,
+}
+
+impl Log {
+    pub fn owned_parts(&self) -> impl Iterator<Item = OwnedPart<'_>> {
+        self.counts.values().flat_map(MarkerCount::owned_parts)
+    }
+
+    /// Returns the parts that are not in the cut.
+    pub fn pending_parts(&self) -> impl Iterator<Item = &Part> {
+        self.open.values().chain(self.counts.values().flat_map(MarkerCount::parts))
+    }
+
+    /// Notes that any number of markers may have been missed.
+    pub fn loosen_counts(&mut self) {
+        self.counts.values_mut().for_each(|count| count.add_slack(usize::MAX));
+    }
+
+    /// Returns the end of the cut, and the ranges below it that are left out.
+    pub fn cut(&self) -> (i64, Vec<Range<i64>>) {
+        let mut left_out: Vec<_> = self.pending_parts().flat_map(|part| part.ranges.clone()).collect();
+        left_out.sort_by_key(|range| range.start);
+        let end = left_out.first().map_or(self.position, |first| first.start.max(self.included_end));
+        left_out.retain(|range| range.start < end);
+        (end, left_out)
+    }
+}

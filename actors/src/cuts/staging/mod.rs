@@ -1,0 +1,12 @@
+//! The staging topics at the destination. Each held mirror has one, with as many partitions as the mirror.
+//!
+//! - `chunk` is the format of their records.
+//! - `topics` creates and deletes them.
+//! - `writer` appends the chunks of one term, and trims those that the mirrors have.
+//! - `reader` reads them, and `tail` compares them with the end of a mirror.
+
+pub mod chunk;
+pub mod reader;
+pub mod tail;
+pub(super) mod topics;
+pub(super) mod writer;

@@ -1,0 +1,221 @@
+//! Starts a term from the last seal.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::Link;
+use catalog::cuts::{SealedOffset, SealedPartition};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::offsets;
+use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use parking_lot::Mutex;
+use settings::filters::Filters;
+
+use super::{HeldPartition, HeldPartitions, Term, held_partitions};
+use crate::clusters::high_watermarks::is_same_topic;
+use crate::clusters::link_clusters::LinkMetadata;
+use crate::clusters::log::idle_tail::{CONCURRENT_COMPARISONS_MAX, matches_source};
+use crate::config::timeouts::FORMER_OWNER_WRITE_WINDOW;
+use crate::cuts::context::Context;
+use crate::cuts::leaders::{Ends, Leaders};
+use crate::cuts::plan::{Commit, Planner};
+use crate::cuts::staging::topics;
+use crate::cuts::staging::writer::Writer;
+use crate::support::concurrency::try_join_ordered;
+use crate::sync::group_offsets::cut::stable_offsets;
+use crate::sync::group_offsets::settings::OffsetSettings;
+
+impl HeldPartition {
+    fn sealed(&self) -> Option<&SealedPartition> {
+        self.topic.sealed_partition(self.mirror.partition as usize)
+    }
+}
+
+pub async fn source_leaders(context: &Context, link: &Link) -> Result<Leaders, String> {
+    let names: Vec<&str> = link
+        .held_mirrors()
+        .map(|mirror| &*mirror.source_topic)
+        .chain([TRANSACTION_STATE, CONSUMER_OFFSETS])
+        .collect();
+    let mut source = Leaders::find("source", &context.source, &names).await?;
+    for mirror in link.held_mirrors() {
+        if source
+            .topic(&mirror.source_topic)
+            .is_some_and(|found| !is_same_topic(found, mirror.source_topic_id))
+        {
+            return Err(format!("topic '{}' at the source was recreated", mirror.source_topic));
+        }
+        source.keep_first(&mirror.source_topic, mirror.partitions.len())?;
+    }
+    source.sweep(|_| true).await?;
+    Ok(source)
+}
+
+async fn destination_leaders(context: &Context, link: &Link) -> Result<Leaders, String> {
+    let mut counts = BTreeMap::new();
+    for mirror in link.held_mirrors() {
+        counts.extend(
+            mirror.cut.staging_topic.iter().chain([&mirror.name]).map(|name| (name, mirror.partitions.len())),
+        );
+    }
+    let names: Vec<&str> = counts.keys().map(|name| &***name).collect();
+    let found = Leaders::find("destination", &context.destination, &names).await;
+    if found.is_err() && context.destination.metadata(Some(&[])).await.is_ok() {
+        for mirror in link.mirrors.values() {
+            if let Some(name) = &mirror.cut.staging_topic
+                && topics::is_missing(&context.destination, name).await
+            {
+                let reason = format!("the staging topic '{name}' was deleted");
+                return Err(context.release(link.cuts.term, vec![mirror.name.clone()], reason).await);
+            }
+        }
+    }
+    let mut destination = found?;
+    counts.into_iter().try_for_each(|(name, count)| destination.keep_first(name, count))?;
+    Ok(destination)
+}
+
+pub(super) async fn start<'a>(
+    context: &'a Context,
+    link: &Link,
+    source: Leaders,
+) -> Result<Term<'a>, String> {
+    let (number, held) = (link.cuts.term, held_partitions(link));
+    if link.held_mirrors().any(|mirror| mirror.cut.sealed.is_none()) {
+        // The first cut must contain whatever an owner fetches from the source before it learns of the hold.
+        tokio::time::sleep(FORMER_OWNER_WRITE_WINDOW).await;
+    }
+    let destination = destination_leaders(context, link).await?;
+    let ends = destination.sweep(|_| true).await?;
+    check_limits(context, link, &ends).await?;
+    check_logs(context, number, &held, (&source, &destination), &ends).await?;
+
+    let mut positions = source.sweep(|at| &*at.topic == TRANSACTION_STATE).await?;
+    positions.extend(source.sweep(|at| &*at.topic == CONSUMER_OFFSETS).await?);
+    let groups = OffsetSettings::of(&link.configs).map(|settings| settings.filters).unwrap_or_default();
+    let baseline = baseline(context, &source, &groups, &held).await?;
+    let (mut staged_from, mut terms) = (Ends::new(), BTreeMap::new());
+    for (at, partition) in &held {
+        let mirrored = ends[&partition.mirror];
+        let position = partition.sealed().map_or(mirrored, SealedPartition::limit);
+        let mut served = partition.sealed().map(|sealed| sealed.terms.clone()).unwrap_or_default();
+        served.insert(position, number);
+        let first_needed = served.range(..mirrored).next_back().map_or(0, |(from, _)| *from);
+        terms.insert(at.clone(), served.split_off(&first_needed));
+        positions.insert(at.clone(), position);
+        staged_from.insert(partition.staging.clone(), position);
+    }
+    let mut uncovered = link.cuts.uncovered.clone();
+    uncovered.groups.retain(|group| !groups.includes(group));
+    uncovered.topics.retain(|topic| {
+        let last = source.topic(topic).and_then(|found| found.partitions.keys().next_back());
+        last.is_none_or(|&partition| !held.contains_key(&TopicPartition { topic: topic.clone(), partition }))
+    });
+    let writer =
+        Writer::open(number, context.pipeline.clone(), destination, context.producer.clone(), staged_from)
+            .await?;
+    let planner = Mutex::new(Planner::new(positions, baseline, uncovered));
+    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections: Mutex::default() })
+}
+
+/// Releases a mirror that ends beyond its limit. The link must be at least as new as `ends`.
+pub async fn check_limits(context: &Context, link: &Link, ends: &Ends) -> Result<(), String> {
+    for held in held_partitions(link).into_values() {
+        let (TopicPartition { topic, partition }, end) = (&held.mirror, ends[&held.mirror]);
+        if let Some(limit) = held.sealed().map(SealedPartition::limit).filter(|limit| end > *limit) {
+            let reason =
+                format!("{topic}[{partition}] has reached offset {end}, and the cut allows only {limit}");
+            return Err(context.release(link.cuts.term, vec![topic.clone()], reason).await);
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the source and the staging topics still have what the mirrors and the last seal rest on.
+async fn check_logs(
+    context: &Context,
+    term: u64,
+    held: &HeldPartitions,
+    (source, destination): (&Leaders, &Leaders),
+    ends: &Ends,
+) -> Result<(), String> {
+    let metadata = &LinkMetadata {
+        source: Arc::new(source.metadata().clone()),
+        destination: Arc::new(destination.metadata().clone()),
+        ..LinkMetadata::default()
+    };
+    let mut checks = Vec::new();
+    for (at, held) in held {
+        let TopicPartition { topic, partition } = &held.mirror;
+        checks.push(async move {
+            let reason = match held.sealed() {
+                Some(sealed) if ends[&held.staging] >= sealed.staging_end => {
+                    return check_not_truncated(source, at, sealed).await;
+                }
+                Some(_) => {
+                    destination.confirm().await?;
+                    format!("the destination has lost staged records of {topic}[{partition}]")
+                }
+                None => match matches_source(
+                    context.pipeline.clusters(),
+                    metadata,
+                    &held.topic,
+                    *partition as u32,
+                    ends[&held.mirror],
+                )
+                .await
+                {
+                    Some(true) => return Ok(()),
+                    Some(false) => {
+                        format!("the last records of {topic}[{partition}] differ from the source's")
+                    }
+                    None => return Err(format!("{topic}[{partition}] cannot be compared with its source")),
+                },
+            };
+            Err(context.release(term, vec![topic.clone()], reason).await)
+        });
+    }
+    try_join_ordered(CONCURRENT_COMPARISONS_MAX, checks).await.map(drop)
+}
+
+/// The cut stays valid after a truncation, and may be all that is left of those records, so its mirror is not released.
+async fn check_not_truncated(
+    source: &Leaders,
+    at: &TopicPartition,
+    sealed: &SealedPartition,
+) -> Result<(), String> {
+    let (TopicPartition { topic, partition }, leader_epoch) = (at, source.leader_epoch(at));
+    if leader_epoch < sealed.leader_epoch {
+        return Err(format!("the source names a former leader of {topic}[{partition}]"));
+    }
+    let agreed = offsets::epoch_end(&source.connect(at).await?, at, leader_epoch, sealed.leader_epoch).await;
+    match agreed.map_err(|error| source.describe(&error))? {
+        Some(agreed) if agreed.end_offset < sealed.end => Err(format!(
+            "the source has lost offsets {} to {} of {topic}[{partition}], which the cut contains",
+            agreed.end_offset,
+            sealed.end - 1
+        )),
+        _ => Ok(()),
+    }
+}
+
+async fn baseline(
+    context: &Context,
+    source: &Leaders,
+    groups: &Filters,
+    held: &HeldPartitions,
+) -> Result<Vec<Commit>, String> {
+    let partitions: Vec<TopicPartition> = held.keys().cloned().collect();
+    let mut commits = Vec::new();
+    for (group, offsets) in stable_offsets((&context.source, source.metadata()), groups, &partitions).await? {
+        let group: Arc<str> = group.into();
+        commits.extend(offsets.into_iter().map(|(partition, found)| {
+            let committed = Some(SealedOffset { offset: found.offset, metadata: found.metadata.into() });
+            Commit { group: group.clone(), partition, position: -1, committed }
+        }));
+    }
+    if !commits.is_empty() && source.topic(CONSUMER_OFFSETS).is_none() {
+        return Err(format!("the source has groups but no topic {CONSUMER_OFFSETS}; cuts need Apache Kafka"));
+    }
+    Ok(commits)
+}

@@ -1,0 +1,141 @@
+//! Reads the offsets from which a term of consistent cuts starts, and commits those of the last cut in a failover (ADR 26).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Link, MirrorTopic};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery, StableOffsets};
+use kafka::net::connection::Gate;
+use kafka::{Client, Metadata};
+use settings::filters::Filters;
+use tokio::time::{Instant, sleep};
+
+use super::commit::{self, GroupCommitError, GroupJob, GroupResult, GroupWork};
+use super::plan::{self, Limits, Rules};
+use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, Side, cluster_error, group_error};
+use super::settings::OffsetSettings;
+use super::{OffsetSyncContext, coordinators, format_error, with_group};
+use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::topic_partition;
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::SyncWriter;
+use crate::sync::locks::SyncLocks;
+
+const PENDING_RETRY: Duration = Duration::from_millis(30);
+const PENDING_MAX: Duration = Duration::from_secs(10);
+
+/// Returns the offsets of the selected groups. Each was read at a moment at which no transaction had a commit pending for it.
+pub async fn stable_offsets(
+    (source, brokers): (&Client, &Metadata),
+    filters: &Filters,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<String, GroupOffsets>, String> {
+    let mut found = BTreeMap::new();
+    if filters.is_empty() {
+        return Ok(found);
+    }
+    let listing = coordinators::list(source, brokers, |group| filters.includes(group)).await;
+    listing.check_complete().map_err(|why| format!("the source's groups: {why}"))?;
+    for (broker, groups) in &listing.confirmed {
+        for groups in groups.chunks(GROUPS_PER_REQUEST) {
+            // A request for all offsets would omit a partition whose first commit is pending.
+            let wanted = groups.iter().map(|group| (group.clone(), partitions.to_vec())).collect();
+            read_until_stable(source, *broker, wanted, &mut found).await?;
+        }
+    }
+    Ok(found)
+}
+
+async fn read_until_stable(
+    source: &Client,
+    broker: i32,
+    mut wanted: BTreeMap<String, Vec<TopicPartition>>,
+    found: &mut BTreeMap<String, GroupOffsets>,
+) -> Result<(), String> {
+    let (started, describe) = (Instant::now(), |error| cluster_error(Side::Source, &error).message);
+    loop {
+        let queries: Vec<_> = wanted
+            .iter()
+            .map(|(group, partitions)| OffsetQuery { group, partitions: Some(partitions.iter().collect()) })
+            .collect();
+        let response =
+            groups::stable_offsets(&source.control(broker).await.map_err(describe)?, &queries).await;
+        for (group, result) in response.map_err(describe)? {
+            let StableOffsets { offsets, pending } = match result {
+                Err(GROUP_ID_NOT_FOUND) => StableOffsets::default(),
+                result => {
+                    result.map_err(|code| with_group(&group, group_error(Side::Source, code).message))?
+                }
+            };
+            found.entry(group.clone()).or_default().extend(offsets);
+            wanted.insert(group, pending);
+        }
+        wanted.retain(|_, pending| !pending.is_empty());
+        let Some(group) = wanted.keys().next() else { return Ok(()) };
+        if started.elapsed() >= PENDING_MAX {
+            return Err(format!("an open transaction at the source has offsets of group '{group}'"));
+        }
+        sleep(PENDING_RETRY).await;
+    }
+}
+
+/// Commits a mirror's offsets of the cut. Returns the reason why a group keeps other offsets.
+///
+/// # Errors
+/// Returns a cause that a retry may overcome.
+pub async fn commit_sealed(
+    (clusters, locks, catalog): (&Arc<LinkClusters>, &Arc<SyncLocks>, &Arc<dyn CatalogPort>),
+    (link, mirror): (&Link, &Arc<MirrorTopic>),
+    gate: Gate,
+) -> Result<Option<String>, String> {
+    let Some((settings, sealed)) = OffsetSettings::of(&link.configs).zip(mirror.cut.sealed.as_ref()) else {
+        return Ok(None);
+    };
+    let rules = Rules { policy: settings.policy, renews: false, keeps_marks: false };
+    let mut jobs = Vec::new();
+    for (group, offsets) in sealed.offsets.iter().filter(|(group, _)| settings.filters.includes(group)) {
+        let targets = offsets.iter().filter_map(|(&index, committed)| {
+            let (start, end) =
+                (mirror.start_offset(index as usize), sealed.partitions.get(index as usize)?.end);
+            let target = plan::target(&GroupOffset::new(committed.offset, &committed.metadata), start, end);
+            Some((topic_partition(&mirror.name, index), target))
+        });
+        jobs.push(GroupJob {
+            group: settings.at_destination(group),
+            work: GroupWork::Follow(targets.collect(), rules, Limits::new()),
+        });
+    }
+    locks.commit_ledger().open(std::slice::from_ref(mirror));
+    let context = OffsetSyncContext {
+        clusters: clusters.clone(),
+        locks: locks.clone(),
+        writer: SyncWriter::Stop(gate),
+        catalog: catalog.clone(),
+        link: link.id.clone(),
+        applied: catalog.applied(),
+    };
+    let (results, errors) =
+        commit::run_all(&context, context.gate(&settings), jobs, &mut BTreeMap::new()).await;
+    errors.into_iter().next().map(format_error).map_or(Ok(()), Err)?;
+    let mut problem = None;
+    for GroupResult { group, plan, outcome, .. } in results {
+        match outcome {
+            Ok(()) if plan.is_some_and(|plan| plan.kept.is_empty() && plan.behind.is_empty()) => {}
+            Ok(()) => {
+                problem = Some(format!(
+                    "group '{group}' keeps offsets that another client may have committed at the destination"
+                ))
+            }
+            Err(GroupCommitError::InUse) => {
+                problem = Some(format!(
+                    "group '{group}' has members at the destination, and did not get the cut's offsets"
+                ))
+            }
+            Err(GroupCommitError::NotSent) => return Err("this node holds no lease".into()),
+            Err(GroupCommitError::Failed(error)) => return Err(with_group(&group, error.message)),
+        }
+    }
+    Ok(problem)
+}
