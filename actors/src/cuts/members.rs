@@ -144,7 +144,11 @@ pub async fn delete_unused(context: &Context) -> Result<(), String> {
     for name in link.mirrors.values().filter_map(|mirror| mirror.cut.staging_topic.as_ref()) {
         unused.remove(name);
     }
-    unused.retain(|name| !name.starts_with(&current));
+    let is_reserved = |name: &Arc<str>| name.starts_with(&current);
+    if unused.iter().any(is_reserved) && !link.mirrors.values().any(|mirror| mirror.may_be_held()) {
+        return context.submit(link.cuts.term, CutStep::Begin).await;
+    }
+    unused.retain(|name| !is_reserved(name));
     if unused.is_empty() {
         return Ok(());
     }

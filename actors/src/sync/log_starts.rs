@@ -315,7 +315,14 @@ impl PartitionOffsets {
         // A failover would commit the offsets of the sealed cut.
         let sealed = self.topic.cut.sealed.iter().flat_map(|sealed| sealed.offsets.values());
         let sealed = sealed.filter_map(|offsets| offsets.get(&(self.mirror.partition as u32)));
-        let to = sealed.map(|committed| committed.offset).fold(to, i64::min);
+        let to = match sealed.map(|committed| committed.offset).min() {
+            Some(sealed) => to.min(sealed),
+            // The commit that allowed the purge is not in the cut yet.
+            None if self.topic.cut.staging_topic.is_some() && self.topic.is_repartition_topic() => {
+                return None;
+            }
+            None => to,
+        };
         (to > self.start).then_some(to)
     }
 }
@@ -378,6 +385,7 @@ pub(crate) async fn list_offsets(
 
 #[cfg(test)]
 mod tests {
+    use catalog::cuts::{SealedOffset, SealedTopic};
     use catalog::{Failure, MirrorError, Prefix, TopicId};
 
     use super::*;
@@ -421,6 +429,21 @@ mod tests {
         assert_eq!(log(500, 100, 900).trim_offset(Some(100)), None, "the group has read nothing yet");
         assert_eq!(log(900, 100, 900).trim_offset(None), Some(900), "the source has deleted all records");
         assert_eq!(log(100, 500, 900).trim_offset(None), None, "the mirror's own retention has deleted more");
+    }
+
+    #[test]
+    fn a_held_repartition_topic_keeps_what_its_cut_has_not_consumed() {
+        let trim = |committed: Option<i64>| {
+            let committed = committed.map(|offset| (0, SealedOffset { offset, metadata: "".into() }));
+            let offsets = [("app".into(), committed.into_iter().collect())].into();
+            let mut log = log(500, 100, 900);
+            let topic = Arc::make_mut(&mut log.topic);
+            (topic.source_topic, topic.cut.staging_topic) =
+                ("app-repartition".into(), Some("staging".into()));
+            topic.cut.sealed = Some(Arc::new(SealedTopic { offsets, ..SealedTopic::default() }));
+            log.trim_offset(None)
+        };
+        assert_eq!([None, Some(300), Some(700)].map(trim), [None, Some(300), Some(500)]);
     }
 
     #[test]

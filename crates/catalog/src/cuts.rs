@@ -25,8 +25,8 @@ pub struct LinkCuts {
     /// The cut has every transaction that was committed before this time, in milliseconds since 1970.
     pub as_of_ms: i64,
     pub uncovered: Uncovered,
-    /// True if the link's selection of groups has changed since the last seal.
-    pub has_outdated_groups: bool,
+    /// True if the link has lost a mirror or changed its groups since the last seal.
+    pub has_outdated_scope: bool,
     /// The staging topics that may exist at the destination.
     pub staging_topics: BTreeSet<Arc<str>>,
     /// The reason why no newer cut has been sealed for some time.
@@ -198,8 +198,10 @@ impl Link {
         let group = groups.first().map(|group| {
             format!("transactions also commit offsets of group '{group}', which the link does not sync")
         });
-        let outdated =
-            self.cuts.has_outdated_groups.then(|| "the link's groups have changed since its cut".to_owned());
+        let outdated = self
+            .cuts
+            .has_outdated_scope
+            .then(|| "the link's mirrors or groups have changed since its cut".to_owned());
         self.mirrors.values().find_map(|mirror| mirror_defect(mirror)).or(topic).or(group).or(outdated)
     }
 }

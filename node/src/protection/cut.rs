@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use api_model::Cut;
+use api_model::{Cut, PartitionState};
 use catalog::cuts::{PARTIAL_FAILOVER, Verdict};
 use catalog::link_operation::{LinkOperation, OperationKind, TopicState};
 use catalog::risks::RiskKind::*;
@@ -51,7 +51,11 @@ pub(super) fn of_link(facts: Facts<'_>, findings: &[Finding], is_whole_link: boo
         if !is_whole_link {
             return inconsistent(PARTIAL_FAILOVER.to_owned());
         }
-        let reason = link.cut_defect().or_else(|| unmirrored(findings)).or_else(|| any_difference(link));
+        let reason = link
+            .cut_defect()
+            .or_else(|| unmirrored(findings))
+            .or_else(|| any_difference(link))
+            .or_else(|| parked(facts));
         row(reason, link.has_cut().then_some(link.cuts.as_of_ms), snapshot.taken_at_ms)
     })
 }
@@ -116,6 +120,17 @@ fn lost_topic(link: &Link) -> Option<String> {
         }
     };
     topic.is_some().then(|| without_mirror(topic))
+}
+
+/// Names a partition that cannot append, so that a failover would not get it to the cut.
+fn parked(Facts { link, snapshot, .. }: Facts<'_>) -> Option<String> {
+    link.held_mirrors().find_map(|mirror| {
+        let reports = snapshot.mirrors.get(&link.key(&mirror.name)).into_iter().flatten();
+        let row = reports
+            .flat_map(|(_, report)| &report.partitions)
+            .find(|row| row.state == PartitionState::Parked)?;
+        Some(format!("{}[{}] is parked, and may not reach the cut", mirror.name, row.partition))
+    })
 }
 
 fn any_difference(link: &Link) -> Option<String> {

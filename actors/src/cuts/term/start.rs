@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::Link;
 use catalog::cuts::{SealedOffset, SealedPartition};
+use catalog::{Link, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
@@ -16,6 +16,7 @@ use crate::clusters::high_watermarks::is_same_topic;
 use crate::clusters::link_clusters::LinkMetadata;
 use crate::clusters::log::idle_tail::{CONCURRENT_COMPARISONS_MAX, matches_source};
 use crate::config::timeouts::FORMER_OWNER_WRITE_WINDOW;
+use crate::config::topic::is_compacted;
 use crate::cuts::context::Context;
 use crate::cuts::leaders::{Ends, Leaders};
 use crate::cuts::plan::{Commit, Planner};
@@ -85,6 +86,18 @@ pub(super) async fn start<'a>(
         // The first cut must contain whatever an owner fetches from the source before it learns of the hold.
         tokio::time::sleep(FORMER_OWNER_WRITE_WINDOW).await;
     }
+    let age_ms = context.pipeline.clusters().now_ms() - link.cuts.as_of_ms;
+    let overtaken: Vec<_> = link
+        .held_mirrors()
+        .filter(|mirror| may_miss_tombstones(mirror, age_ms))
+        .map(|mirror| mirror.name.clone())
+        .collect();
+    if let Some(reason) = overtaken
+        .first()
+        .map(|topic| format!("the last cut was older than the delete.retention.ms of topic '{topic}'"))
+    {
+        return Err(context.release(number, overtaken, reason).await);
+    }
     let destination = destination_leaders(context, link).await?;
     let ends = destination.sweep(|_| true).await?;
     check_limits(context, link, &ends).await?;
@@ -118,6 +131,16 @@ pub(super) async fn start<'a>(
     Ok(Term { context, number, held, groups, source, writer, planner, terms, connections: Mutex::default() })
 }
 
+/// Such a mirror must catch up outside the cut, because the check for missed tombstones needs the source.
+fn may_miss_tombstones(mirror: &MirrorTopic, cut_age_ms: i64) -> bool {
+    const DEFAULT_MS: i64 = 86_400_000;
+    /// A shorter retention would release the mirror at every change of leader.
+    const AGE_MIN_MS: i64 = 60_000;
+    let retention_ms =
+        mirror.configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(DEFAULT_MS);
+    mirror.cut.sealed.is_some() && is_compacted(&mirror.configs) && cut_age_ms > retention_ms.max(AGE_MIN_MS)
+}
+
 /// Releases a mirror that ends beyond its limit. The link must be at least as new as `ends`.
 pub async fn check_limits(context: &Context, link: &Link, ends: &Ends) -> Result<(), String> {
     for held in held_partitions(link).into_values() {
@@ -148,42 +171,39 @@ async fn check_logs(
     for (at, held) in held {
         let TopicPartition { topic, partition } = &held.mirror;
         checks.push(async move {
-            let reason = match held.sealed() {
-                Some(sealed) if ends[&held.staging] >= sealed.staging_end => {
-                    return check_not_truncated(source, at, sealed).await;
-                }
-                Some(_) => {
+            let release = |reason| context.release(term, vec![topic.clone()], reason);
+            if let Some(sealed) = held.sealed() {
+                if ends[&held.staging] < sealed.staging_end {
                     destination.confirm().await?;
-                    format!("the destination has lost staged records of {topic}[{partition}]")
+                    return Err(release(format!(
+                        "the destination has lost staged records of {topic}[{partition}]"
+                    ))
+                    .await);
                 }
-                None => match matches_source(
-                    context.pipeline.clusters(),
-                    metadata,
-                    &held.topic,
-                    *partition as u32,
-                    ends[&held.mirror],
-                )
-                .await
-                {
-                    Some(true) => return Ok(()),
-                    Some(false) => {
-                        format!("the last records of {topic}[{partition}] differ from the source's")
-                    }
-                    None => return Err(format!("{topic}[{partition}] cannot be compared with its source")),
-                },
-            };
-            Err(context.release(term, vec![topic.clone()], reason).await)
+                if has_sealed_epoch(source, at, sealed).await? {
+                    return Ok(());
+                }
+            }
+            let (clusters, end) = (context.pipeline.clusters(), ends[&held.mirror]);
+            let differs = format!("the last records of {topic}[{partition}] differ from the source's");
+            match matches_source(clusters, metadata, &held.topic, *partition as u32, end).await {
+                Some(true) => Ok(()),
+                Some(false) if held.sealed().is_some() => Err(differs),
+                Some(false) => Err(release(differs).await),
+                None => Err(format!("{topic}[{partition}] cannot be compared with its source")),
+            }
         });
     }
     try_join_ordered(CONCURRENT_COMPARISONS_MAX, checks).await.map(drop)
 }
 
-/// The cut stays valid after a truncation, and may be all that is left of those records, so its mirror is not released.
-async fn check_not_truncated(
+/// Returns true if the sealed leader epoch proves that the source has the cut's records, and fails if it has lost some.
+/// The cut may be all that is left of those, so its mirror is not released.
+async fn has_sealed_epoch(
     source: &Leaders,
     at: &TopicPartition,
     sealed: &SealedPartition,
-) -> Result<(), String> {
+) -> Result<bool, String> {
     let (TopicPartition { topic, partition }, leader_epoch) = (at, source.leader_epoch(at));
     if leader_epoch < sealed.leader_epoch {
         return Err(format!("the source names a former leader of {topic}[{partition}]"));
@@ -195,7 +215,7 @@ async fn check_not_truncated(
             agreed.end_offset,
             sealed.end - 1
         )),
-        _ => Ok(()),
+        agreed => Ok(agreed.is_some_and(|agreed| agreed.leader_epoch == sealed.leader_epoch)),
     }
 }
 
@@ -218,4 +238,23 @@ async fn baseline(
         return Err(format!("the source has groups but no topic {CONSUMER_OFFSETS}; cuts need Apache Kafka"));
     }
     Ok(commits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_compacted_mirror_whose_cut_has_outlasted_its_tombstones_may_miss_some() {
+        let cases = [("compact", 90_000), ("compact", 90_001), ("delete", 90_001)].map(|(policy, age_ms)| {
+            let configs = [("cleanup.policy", policy), ("delete.retention.ms", "90000")];
+            let mut mirror = MirrorTopic {
+                configs: configs.map(|(key, value)| (key.into(), value.into())).into(),
+                ..MirrorTopic::default()
+            };
+            mirror.cut.sealed = Some(Arc::default());
+            may_miss_tombstones(&mirror, age_ms)
+        });
+        assert_eq!(cases, [false, true, false]);
+    }
 }

@@ -116,7 +116,7 @@ impl Link {
         }
         let cuts = &mut self.cuts;
         (cuts.round, cuts.as_of_ms, cuts.uncovered) = (round, as_of_ms, uncovered);
-        (cuts.has_outdated_groups, cuts.obstacle) = (false, None);
+        (cuts.has_outdated_scope, cuts.obstacle) = (false, None);
     }
 
     fn end_landing(&mut self, verdict: &Verdict, at_ms: i64) {
@@ -144,6 +144,14 @@ impl Link {
         }
     }
 
+    /// Only a new term can tell whether transactions involve a topic or a group that the link has dropped.
+    pub(super) fn change_scope(&mut self) {
+        if self.is_transactional() {
+            self.cuts.has_outdated_scope = true;
+            self.end_term();
+        }
+    }
+
     /// Gives up the cut if these new configs no longer ask for one, and notes a change of the groups.
     pub(super) fn prepare_cuts(&mut self, configs: &BTreeMap<String, String>, at_ms: i64) {
         if !self.is_transactional() {
@@ -161,8 +169,7 @@ impl Link {
             .iter()
             .any(|key| self.configs.get(*key) != configs.get(*key))
         {
-            self.cuts.has_outdated_groups = true;
-            self.end_term();
+            self.change_scope();
         }
     }
 }

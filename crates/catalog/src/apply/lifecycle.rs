@@ -167,7 +167,9 @@ impl Catalog {
         let source_topic = mirror.source_topic.clone();
         self.record_deleted_mirror(&key.link, source_topic)?;
         self.unassign_all(key)?;
-        self.link_mut(&key.link)?.mirrors.remove(&key.topic);
+        let link = self.link_mut(&key.link)?;
+        link.mirrors.remove(&key.topic);
+        link.change_scope();
         self.restored_offsets.remove(key);
         if let Some(kind) = stopped {
             self.remember_stopped(key, kind);

@@ -165,6 +165,7 @@ fn whatever_is_outside_the_cut_makes_the_failover_inconsistent() {
         (Action::PauseMirror { mirror: key("b") }, "'b' is paused"),
         (Action::FailOverMirror { mirror: key("b") }, "'b' has stopped on its own"),
         (Action::CreateMirror(new_mirror("c", 1)), "'c' has not joined"),
+        (Action::DeleteMirror { mirror: key("b") }, "mirrors or groups have changed"),
         (start.setting(Link::GROUP_FILTERS_KEY, "{}"), "groups have changed"),
         (start.step(CutStep::Seal(Seal { uncovered, ..seal(2) })), "topic 'other'"),
         (

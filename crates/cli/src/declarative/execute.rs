@@ -5,13 +5,28 @@ use api_model::{
     UpdateCluster,
 };
 
+use super::model::State;
 use super::plan::{REPLICATION_FACTOR, SOURCE_TOPIC};
 use super::step::{Change, Object, Step, Verb};
 use crate::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction, MirrorDeletion};
 use crate::failure::Failure;
 use crate::{output, protection};
 
-pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
+/// Returns the other topics that a step's request must name. Only one failover of all mirrors lands on a link's cut, and
+/// the steps of those topics then repeat it without effect.
+pub fn companions(step: &Step, steps: &[Step], fleet: &State) -> Vec<String> {
+    let (Verb::Failover, Object::Mirror(link, own)) = (step.verb, &step.object) else { return Vec::new() };
+    if !fleet.links.get(link).is_some_and(|known| catalog::Link::is_transactional_by(&known.configs)) {
+        return Vec::new();
+    }
+    let companion = |other: &Step| match (other.verb, &other.object) {
+        (Verb::Failover, Object::Mirror(name, topic)) if name == link && topic != own => Some(topic.clone()),
+        _ => None,
+    };
+    steps.iter().filter_map(companion).collect()
+}
+
+pub fn send(client: &Client, step: &Step, companions: &[String], dry_run: bool) -> Result<(), Failure> {
     let options = ChangeOptions { dry_run, no_validate: false };
     let warnings = match (&step.object, step.verb) {
         (Object::Cluster(name), Verb::Create) => {
@@ -35,7 +50,9 @@ pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> 
                 .body
                 .warnings
         }
-        (Object::Mirror(link, topic), _) => return send_mirror(client, step, link, topic, dry_run),
+        (Object::Mirror(link, topic), _) => {
+            return send_mirror(client, step, link, (topic, companions), dry_run);
+        }
     };
     warn(step, &warnings);
     Ok(())
@@ -45,7 +62,7 @@ fn send_mirror(
     client: &Client,
     step: &Step,
     link: &LinkName,
-    topic: &str,
+    (topic, companions): (&str, &[String]),
     dry_run: bool,
 ) -> Result<(), Failure> {
     let action = match step.verb {
@@ -61,10 +78,11 @@ fn send_mirror(
         Verb::Promote => MirrorAction::Promote,
         Verb::Failover => MirrorAction::Failover,
     };
-    let row = client
-        .alter_named_mirrors(link, action, &[topic.to_owned()], dry_run)?
-        .body
-        .pop()
+    let rows =
+        client.alter_named_mirrors(link, action, &[companions, &[topic.to_owned()]].concat(), dry_run)?.body;
+    let row = rows
+        .into_iter()
+        .rfind(|row| companions.is_empty() || row.mirror_topic_name == topic)
         .unwrap_or_default();
     warn(step, &row.warnings);
     // Only the dry run of a stop is assessed.

@@ -65,7 +65,8 @@ impl ApplyCommand {
     pub fn run(self) -> Result<(), Failure> {
         let wanted = self.read_files()?;
         let client = self.remote.client();
-        let Plan { steps, notes, problems, .. } = Plan::new(&wanted, &fleet::read(&client)?, self.options);
+        let fleet = fleet::read(&client)?;
+        let Plan { steps, notes, problems, .. } = Plan::new(&wanted, &fleet, self.options);
         if !problems.is_empty() {
             return Err(Failure::new(problems.join("\n")).hint("nothing was changed"));
         }
@@ -83,7 +84,9 @@ impl ApplyCommand {
             )?;
         }
         let (mut rows, mut errors, mut skipped) = (Vec::new(), Vec::new(), 0);
-        let outcomes = schedule::run(&steps, self.dry_run, |step| execute::send(&client, step, self.dry_run));
+        let outcomes = schedule::run(&steps, self.dry_run, |step| {
+            execute::send(&client, step, &execute::companions(step, &steps, &fleet), self.dry_run)
+        });
         let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
         for (step, outcome) in steps.iter().zip(outcomes) {
             let (result, error) = match outcome {

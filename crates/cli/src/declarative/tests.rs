@@ -112,6 +112,20 @@ fn deletions_and_failovers_need_their_flags() {
 }
 
 #[test]
+fn the_failovers_of_a_transactional_link_share_a_request() {
+    for (value, expected) in [("transactional", vec!["pay2", "orders"]), ("ordered", vec![])] {
+        let with_value = |text: String| {
+            state(&text.replace("batch.coalesce: off", &format!("failover.consistency: {value}")))
+        };
+        let fleet = with_value(with_state("orders", "active"));
+        let wanted = with_value(with_state("orders", "failed-over").replace("paused", "failed-over"));
+        let steps = Plan::new(&wanted, &fleet, STOP).steps;
+        let companions = steps.iter().flat_map(|step| super::execute::companions(step, &steps, &fleet));
+        assert_eq!(companions.collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn an_omitted_key_is_reset_but_a_pause_stays_and_a_fixed_key_is_refused() {
     let with = |line: &str| FILE.replace("batch.coalesce: off", line);
     assert_eq!(steps(&with(""), &running(), PRUNE).expect("a plan"), ["update link 'l' on 'west'"]);

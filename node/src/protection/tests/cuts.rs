@@ -50,6 +50,13 @@ fn only_a_failover_of_all_mirrors_is_consistent_and_gains_the_staged_records() {
 }
 
 #[test]
+fn a_parked_partition_withdraws_the_forecast() {
+    let mut case = Case::sealed();
+    case.report = json!({"partitions": [{"partition": 0, "state": "PARKED"}]});
+    assert!(case.at(0).cut.unwrap().reason.unwrap().contains("a-changelog[0] is parked"));
+}
+
+#[test]
 fn an_old_cut_stays_consistent_and_hides_the_loss() {
     let mut case = Case::sealed();
     assert_eq!([61_000, 61_001].map(|now| case.at(now).has(RiskKind::CutOld)), [false, true]);
