@@ -79,7 +79,9 @@ impl Cluster {
         let (result, changes) = {
             let mut state = self.lock();
             state.advance((self.inner.clock)());
-            (act(&mut state), state.changes())
+            let result = act(&mut state);
+            state.write_coordinator_logs();
+            (result, state.changes())
         };
         self.inner.changes.send_if_modified(|known| std::mem::replace(known, changes) != changes);
         result

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError as Code;
 
+use crate::coordinator_logs::{TRANSACTIONS_TOPIC, log_partition};
 use crate::state::State;
 
 /// `offsets.topic.num.partitions` and `transaction.state.log.num.partitions`.
@@ -13,6 +14,9 @@ const COORDINATOR_PARTITIONS: usize = 50;
 impl State {
     /// Returns the broker that coordinates `key`, or `None` if all brokers are down.
     pub fn coordinator(&self, key: &str) -> Option<i32> {
+        if self.coordinator_logs.is_some() {
+            return self.partition(TRANSACTIONS_TOPIC, log_partition(key))?.leader;
+        }
         let brokers = &self.settings.brokers;
         let first = coordinator_partition(key);
         let in_turn = (0..brokers.len()).map(|step| brokers[(first + step) % brokers.len()].id);

@@ -18,6 +18,7 @@ mod cluster;
 mod configs;
 mod connection;
 mod coordinator;
+mod coordinator_logs;
 mod cut_off;
 mod decode;
 mod fault;

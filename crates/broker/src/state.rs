@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use crate::acls::Acl;
 use crate::configs::TopicConfigs;
+use crate::coordinator_logs::CoordinatorLogs;
 use crate::fetch_session::Sessions;
 use crate::groups::{GroupSettings, Groups};
 use crate::partition::{Partition, Stop};
@@ -95,6 +96,7 @@ pub struct State {
     pub(crate) sessions: BTreeMap<i32, Sessions>,
     pub transactions: Transactions,
     pub(crate) coordinator_timers: CoordinatorTimers,
+    pub(crate) coordinator_logs: Option<CoordinatorLogs>,
     pub groups: Groups,
     /// The ACLs, or `None` if the cluster has no authorizer.
     pub acls: Option<BTreeSet<Acl>>,
@@ -134,6 +136,7 @@ impl State {
             sessions: BTreeMap::new(),
             transactions: Transactions::default(),
             coordinator_timers: CoordinatorTimers::new(now_ms),
+            coordinator_logs: None,
             acls: None,
             profile: Arc::default(),
             mutations_paid_ms: i64::MIN,
@@ -430,6 +433,7 @@ impl State {
             topic_names: self.topic_names.clone(),
             sessions: self.sessions.remove_entry(&broker).into_iter().collect(),
             groups: self.groups.without_members(),
+            coordinator_logs: self.coordinator_logs.as_ref().map(CoordinatorLogs::without_transactions),
             acls: self.acls.clone(),
             profile: self.profile.clone(),
             down: self.down.clone(),

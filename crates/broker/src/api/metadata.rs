@@ -151,6 +151,7 @@ fn describe(state: &State, name: &str, topic: &Topic) -> MetadataResponseTopic {
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(StrBytes::from_string(name.to_owned()))))
         .with_topic_id(topic.id)
+        .with_is_internal(state.is_coordinator_log(name))
         .with_partitions(partitions.collect())
         .with_topic_authorized_operations(OPERATIONS_OMITTED)
 }

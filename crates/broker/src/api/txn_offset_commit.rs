@@ -13,7 +13,6 @@ use super::{Handler, Step};
 use crate::fault::Caller;
 use crate::groups::{Committed, Committer};
 use crate::state::State;
-use crate::transactions::offsets_key;
 
 pub(crate) struct TxnOffsetCommit;
 
@@ -74,7 +73,7 @@ fn commit(state: &mut State, broker: i32, request: &TxnOffsetCommitRequest) -> R
     }
     state.check_coordinator(broker, group)?;
     let producer = (request.producer_id.0, request.producer_epoch);
-    let verified = state.transactions.verify(&request.transactional_id, producer, &offsets_key(group));
+    let verified = state.transactions.verify(&request.transactional_id, producer, &state.offsets_key(group));
     verified.map_err(|code| match code {
         Code::ProducerFenced => Code::InvalidProducerEpoch,
         Code::TransactionAbortable => Code::InvalidTxnState,

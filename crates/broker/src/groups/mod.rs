@@ -199,7 +199,16 @@ impl Groups {
 
     /// Commits or discards a producer's pending offsets in every group. Returns true if the producer had any.
     pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> bool {
-        let groups = self.by_id.values_mut();
+        self.end_transaction_in(|_| true, producer_id, commit)
+    }
+
+    pub(crate) fn end_transaction_in(
+        &mut self,
+        is_selected: impl Fn(&str) -> bool,
+        producer_id: i64,
+        commit: bool,
+    ) -> bool {
+        let groups = self.by_id.iter_mut().filter(|(id, _)| is_selected(id)).map(|(_, group)| group);
         groups.fold(false, |any, group| group.offsets.end_transaction(producer_id, commit) | any)
     }
 

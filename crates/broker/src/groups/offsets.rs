@@ -30,7 +30,7 @@ pub struct Committer<'a> {
     pub generation: i32,
 }
 
-#[derive(Debug, Default, Clone)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct GroupOffsets {
     /// The committed offsets, each with the sequence number of its commit.
     committed: BTreeMap<Partition, (u64, Committed)>,
@@ -69,6 +69,21 @@ impl GroupOffsets {
             }
         }
         true
+    }
+
+    /// Returns the commits and deletions since `before`. A commit in a transaction comes with its producer id.
+    pub(crate) fn changes_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> Vec<(Option<i64>, &'a Partition, Option<&'a Committed>)> {
+        let deleted = before.committed.keys().filter(|partition| !self.committed.contains_key(*partition));
+        let mut changes: Vec<_> = deleted.map(|partition| (None, partition, None)).collect();
+        let pending = self.pending.iter().map(|(producer_id, offsets)| (Some(*producer_id), offsets));
+        for (producer_id, offsets) in pending.chain([(None, &self.committed)]) {
+            let new = offsets.iter().filter(|(_, (number, _))| *number > before.commits);
+            changes.extend(new.map(|(partition, (_, committed))| (producer_id, partition, Some(committed))));
+        }
+        changes
     }
 
     pub fn is_pending(&self, topic: &str, partition: i32) -> bool {

@@ -6,10 +6,10 @@ use kafka_protocol::error::ResponseError as Code;
 
 use super::batch::{
     Assigned, HEADER_BYTES, Header, LENGTH_MIN, MAGIC, NO_TIMESTAMP, OVERHEAD_BYTES, UP_TO_MAGIC_BYTES,
-    assign,
+    assign, coordinator_batch,
 };
 use super::records::{self, Record, RecordError};
-use super::{Batch, Log, Segment, control_batch};
+use super::{Batch, KeyValue, Log, Segment, control_batch};
 use crate::profile::{Profile, Quirk};
 
 /// Zstandard needs Produce 7.
@@ -175,6 +175,23 @@ impl Log {
         self.store(header, bytes, now_ms);
         let log_append_time_ms = if log_append_time { now_ms } else { NO_TIMESTAMP };
         Ok(Appended { base_offset: header.base_offset, end: self.end, log_append_time_ms })
+    }
+
+    /// Appends a coordinator's records to the active segment, without validation.
+    pub(crate) fn append_as_coordinator(
+        &mut self,
+        producer: Option<(i64, i16)>,
+        records: &[KeyValue],
+        leader_epoch: i32,
+        now_ms: i64,
+    ) {
+        let assigned =
+            Assigned { base_offset: self.end, leader_epoch, max_timestamp: now_ms, log_append_time: false };
+        let (header, bytes) = assign(&coordinator_batch(producer, records, now_ms), &assigned);
+        if header.has_producer() {
+            self.producers.appended(&header);
+        }
+        self.store(header, bytes, now_ms);
     }
 
     /// Appends the marker of a transaction's end.

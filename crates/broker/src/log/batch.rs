@@ -188,29 +188,47 @@ pub fn control_batch(
     coordinator_epoch: i32,
     now_ms: i64,
 ) -> Bytes {
-    // Record: length, attributes, timestamp delta, offset delta, key (version, type), value (version,
-    // coordinator epoch), no headers; all lengths are zigzag varints of one byte.
-    let mut record = BytesMut::new();
-    record.put_slice(&[0, 0, 0, 4 << 1, 0, 0, 0, u8::from(commit), 6 << 1, 0, 0]);
-    record.put_i32(coordinator_epoch);
-    record.put_u8(0);
+    // The key holds a version and the type, and the value holds a version and the coordinator epoch.
+    let key = vec![0, 0, 0, u8::from(commit)];
+    let mut value = vec![0, 0];
+    value.put_i32(coordinator_epoch);
+    encode(TRANSACTIONAL | CONTROL, (producer_id, producer_epoch), &[(key, Some(value))], now_ms)
+}
 
+/// The key and the value of a record. A tombstone has no value.
+pub type KeyValue = (Vec<u8>, Option<Vec<u8>>);
+
+/// Returns a batch of a coordinator's records. With a producer id and epoch, it is part of that producer's transaction.
+pub fn coordinator_batch(producer: Option<(i64, i16)>, records: &[KeyValue], now_ms: i64) -> Bytes {
+    let attributes = if producer.is_some() { TRANSACTIONAL } else { 0 };
+    encode(attributes, producer.unwrap_or((NO_PRODUCER_ID, -1)), records, now_ms)
+}
+
+fn encode(
+    attributes: i16,
+    (producer_id, producer_epoch): (i64, i16),
+    records: &[KeyValue],
+    now_ms: i64,
+) -> Bytes {
+    let mut payload = BytesMut::new();
+    for (offset_delta, (key, value)) in (0..).zip(records) {
+        FullRecord::new(offset_delta, now_ms, key, value.as_deref()).write(now_ms, &mut payload);
+    }
     let mut out = BytesMut::new();
     out.put_i64(0);
-    out.put_i32((HEADER_BYTES - OVERHEAD_BYTES + 1 + record.len()) as i32);
+    out.put_i32((HEADER_BYTES - OVERHEAD_BYTES + payload.len()) as i32);
     out.put_i32(-1);
     out.put_i8(MAGIC);
     out.put_u32(0);
-    out.put_i16(TRANSACTIONAL | CONTROL);
-    out.put_i32(0);
+    out.put_i16(attributes);
+    out.put_i32(records.len() as i32 - 1);
     out.put_i64(now_ms);
     out.put_i64(now_ms);
     out.put_i64(producer_id);
     out.put_i16(producer_epoch);
-    out.put_i32(NO_SEQUENCE);
-    out.put_i32(1);
-    out.put_u8((record.len() as u8) << 1);
-    out.put_slice(&record);
+    out.put_i32(if attributes == TRANSACTIONAL { 0 } else { NO_SEQUENCE });
+    out.put_i32(records.len() as i32);
+    out.put_slice(&payload);
     let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
     out[17..21].copy_from_slice(&crc.to_be_bytes());
     out.freeze()

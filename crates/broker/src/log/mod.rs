@@ -17,7 +17,7 @@ use bytes::Bytes;
 
 pub use aborted::AbortedTransaction;
 pub use append::{Appended, Marker, Refusal, Rules, TimestampType, first_header, sole_batch};
-pub use batch::{Header, MAGIC};
+pub use batch::{Header, KeyValue, MAGIC};
 pub use compact::Compaction;
 pub use producers::{Producer, Producers};
 pub use read::TimestampedOffset;

@@ -63,6 +63,23 @@ pub struct FullRecord {
 }
 
 impl FullRecord {
+    /// Returns a record without headers.
+    pub fn new(offset_delta: i64, timestamp: i64, key: &[u8], value: Option<&[u8]>) -> Self {
+        let mut payload = BytesMut::new();
+        for field in [Some(key), value] {
+            put_varint(&mut payload, field.map_or(-1, |bytes| bytes.len() as i64));
+            payload.put_slice(field.unwrap_or_default());
+        }
+        put_varint(&mut payload, 0);
+        Self {
+            offset_delta,
+            timestamp,
+            key: Some(key.to_vec()),
+            has_value: value.is_some(),
+            payload: payload.to_vec(),
+        }
+    }
+
     /// Returns true if this control record is a commit marker. Its key holds a version and a type of 16 bits each.
     pub fn commits(&self) -> bool {
         self.key.as_deref().is_some_and(|key| key.get(2..4) == Some(&[0, 1]))

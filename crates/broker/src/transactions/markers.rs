@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Key, OFFSETS_TOPIC, Status, Transaction, TxnTimes};
+use super::{Key, Status, Transaction, TxnTimes};
+use crate::coordinator_logs::{OFFSETS_TOPIC, log_partition};
 use crate::log::Marker;
 use crate::state::State;
 
@@ -13,6 +14,10 @@ const TIMEOUT_CHECK_MS: i64 = 10_000;
 const EXPIRATION_CHECK_MS: i64 = 3_600_000;
 /// The delay before a marker is sent again after a retriable error (`retry.backoff.ms`).
 const MARKER_RETRY_MS: i64 = 100;
+/// A coordinator that scatters its markers postpones one in this many steps.
+const POSTPONED_ONE_IN: u64 = 2;
+/// It also repeats one in this many markers.
+const REPEATED_ONE_IN: u64 = 12;
 
 /// The markers of one transaction that ends.
 #[derive(Debug, Clone)]
@@ -45,6 +50,13 @@ impl Markers {
     }
 }
 
+impl Transaction {
+    /// Returns the partitions that the transaction log lists for the current state.
+    pub(crate) fn logged_partitions(&self) -> &BTreeSet<Key> {
+        self.markers.as_ref().map_or(&self.partitions, |markers| &markers.all_partitions)
+    }
+}
+
 /// The times of the coordinators' next periodic checks.
 #[derive(Debug, Clone, Copy)]
 pub struct CoordinatorTimers {
@@ -73,6 +85,17 @@ impl State {
         self.changed();
     }
 
+    /// Makes the coordinators write the markers of a transaction in random steps, up to `step_max_ms` apart. They repeat
+    /// some markers, and may complete the transaction some steps after its last marker.
+    pub fn scatter_markers(&mut self, step_max_ms: u32) {
+        self.transactions.scatter_ms = Some(step_max_ms.max(1));
+    }
+
+    /// Returns true once in `one_in` calls while markers are scattered.
+    fn scatters(&mut self, one_in: u64) -> bool {
+        self.transactions.scatter_ms.is_some() && self.random().is_multiple_of(one_in)
+    }
+
     /// Expires a transactional id now. The next InitProducerId returns another producer id and does not fence the old
     /// producer. Returns false if the id is unknown or in use.
     pub fn expire_transactional_id(&mut self, id: &str) -> bool {
@@ -94,6 +117,7 @@ impl State {
             self.coordinator_timers.timeout_check_ms = now_ms + TIMEOUT_CHECK_MS;
             let at = self.txn_times();
             self.transactions.time_out(at);
+            self.write_coordinator_logs();
         }
         if now_ms >= self.coordinator_timers.expiration_check_ms {
             self.coordinator_timers.expiration_check_ms = now_ms + EXPIRATION_CHECK_MS;
@@ -110,6 +134,7 @@ impl State {
                     self.transactions.ending.remove(&id);
                 }
                 self.transactions.known.insert(id, transaction);
+                self.write_coordinator_logs();
                 self.changed();
             }
         }
@@ -152,21 +177,29 @@ impl State {
         let Some(mut markers) = transaction.markers.take() else { return };
         let commit = transaction.status == Status::PrepareCommit;
         for key in transaction.partitions.clone() {
+            if self.scatters(POSTPONED_ONE_IN) {
+                continue;
+            }
             let progress = match key.0 == OFFSETS_TOPIC {
-                true => self.end_offsets(transaction.producer_id, commit),
+                true => self.end_offsets(transaction, &mut markers, &key, commit),
                 false => self.write_marker(transaction, &mut markers, &key, commit),
             };
             match progress {
+                Progress::Done if self.scatters(REPEATED_ONE_IN) => drop(markers.sent.remove(&key)),
                 Progress::Done => drop(transaction.partitions.remove(&key)),
                 Progress::Pending => {}
                 Progress::Refused => markers.stuck = true,
             }
         }
-        if transaction.partitions.is_empty() {
+        if transaction.partitions.is_empty() && !self.scatters(POSTPONED_ONE_IN) {
             transaction.status = if commit { Status::CompleteCommit } else { Status::CompleteAbort };
             transaction.updated_ms = self.now_ms;
         } else {
-            markers.due_ms = self.now_ms + MARKER_RETRY_MS;
+            let pause_ms = match self.transactions.scatter_ms {
+                Some(max_ms) => 1 + (self.random() % u64::from(max_ms)) as i64,
+                None => MARKER_RETRY_MS,
+            };
+            markers.due_ms = self.now_ms + pause_ms;
             transaction.markers = Some(markers);
         }
     }
@@ -215,10 +248,27 @@ impl State {
         if partition.high_watermark() >= end { Progress::Done } else { Progress::Pending }
     }
 
-    /// Commits or discards the producer's pending offsets in all groups, regardless of their offsets partition.
-    fn end_offsets(&mut self, producer_id: i64, commit: bool) -> Progress {
-        self.groups.end_transaction(producer_id, commit);
-        Progress::Done
+    /// Commits or discards the producer's pending offsets. Without an offsets topic, it does so in all groups at once.
+    fn end_offsets(
+        &mut self,
+        transaction: &Transaction,
+        markers: &mut Markers,
+        key: &Key,
+        commit: bool,
+    ) -> Progress {
+        if self.coordinator_logs.is_none() {
+            self.groups.end_transaction(transaction.producer_id, commit);
+            return Progress::Done;
+        }
+        let progress = self.write_marker(transaction, markers, key, commit);
+        if matches!(progress, Progress::Done) {
+            self.groups.end_transaction_in(
+                |group| log_partition(group) == key.1,
+                transaction.producer_id,
+                commit,
+            );
+        }
+        progress
     }
 }
 

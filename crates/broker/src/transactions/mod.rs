@@ -14,19 +14,11 @@ use kafka_protocol::error::ResponseError as Code;
 
 pub use markers::CoordinatorTimers;
 
-use crate::coordinator::coordinator_partition;
 use markers::Markers;
 use producer_ids::ProducerIds;
 
 /// Topic and partition.
 pub type Key = (String, i32);
-
-/// Returns the group's `__consumer_offsets` partition. Transactions name it, although this cluster has no such topic.
-pub(crate) fn offsets_key(group: &str) -> Key {
-    (OFFSETS_TOPIC.to_owned(), coordinator_partition(group) as i32)
-}
-
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 const NO_EPOCH: i16 = -1;
 /// The highest epoch that a client gets. The next epoch is reserved for fencing.
@@ -108,6 +100,8 @@ pub struct Transactions {
     ending: BTreeSet<String>,
     ids: ProducerIds,
     frozen: bool,
+    /// The longest pause between two steps of a coordinator that scatters its markers.
+    scatter_ms: Option<u32>,
 }
 
 impl Transactions {

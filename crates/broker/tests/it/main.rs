@@ -2,6 +2,7 @@
 
 mod acls;
 mod admin;
+mod coordinator_logs;
 mod cut_off;
 mod frames;
 mod markers;
