@@ -145,6 +145,8 @@ enum Command {
     RoundTrips(Runs),
     /// Run an application over a link with ordered offsets, each run in its own process
     Ordered(Runs),
+    /// Run an exactly-once application over a link with consistent cuts, each run in its own process
+    Cuts(Runs),
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -190,6 +192,9 @@ fn main() -> ExitCode {
             &runs,
             processors(),
         ),
+        Command::Cuts(runs) => {
+            runner::reserved::run("link with consistent cuts", scenarios::cuts::seed_of, &runs, processors())
+        }
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

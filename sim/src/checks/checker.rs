@@ -82,6 +82,8 @@ pub struct MirrorLog<'a> {
     pub partition: &'a Partition,
     pub source: &'a PartitionHistory,
     cleaned: &'a CleanedLog,
+    /// The source records that a failover has recorded as left out of its cut.
+    left_out: &'a [Range<i64>],
     pub fill_method: FillMethod,
     /// The offset below which the mirror skips the source's records.
     pub start_offset: i64,
@@ -172,6 +174,7 @@ impl MirrorLog<'_> {
     pub fn check_gap(&self, offsets: Range<i64>, content: BatchContent) -> Result<(), String> {
         // The skipped offsets of a log that cannot be trimmed count as a gap too.
         match (offsets.start.max(self.start_offset)..offsets.end)
+            .filter(|offset| !self.left_out.iter().any(|range| range.contains(offset)))
             .find(|offset| !self.source.may_be_gap(*offset))
         {
             None => Ok(()),
@@ -209,6 +212,7 @@ impl<'a> ClusterLogs<'a> {
                     partition,
                     source,
                     cleaned: mirrors.cleaned(name, index),
+                    left_out: mirror.left_out(index),
                     fill_method: fills,
                     start_offset: begins,
                     may_start_inside_batch: begins_inside,

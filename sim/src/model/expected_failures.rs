@@ -12,8 +12,8 @@ use crate::model::source_history::TopicPartition;
 /// with which a mirror may then fail.
 pub type FatalError = (String, Option<i32>, &'static str);
 
-/// One documented effect of an exceeded time limit. A scripted scene causes and checks the effect, and the invariants
-/// accept nothing beyond it.
+/// One documented effect of an exceeded time limit or a misuse. A scripted scene causes and checks the effect, and the
+/// invariants accept nothing beyond it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Excuse {
     /// The batch with these records may follow the stop of a mirror partition (CT-3).
@@ -28,6 +28,10 @@ pub enum Excuse {
     VisibleFillers(TopicPartition),
     /// This mirror partition differs from its source and fails. The script compares the two in place of DP-1 to DP-3.
     ReplacedTimestamps(TopicPartition),
+    /// Another client writes to this mirror partition. The script checks that Lockstep reports it.
+    ForeignRecord(TopicPartition),
+    /// The script itself deletes this topic at the destination (CT-7).
+    DeletedTopic(String),
 }
 
 #[derive(Debug, Default)]
@@ -54,7 +58,7 @@ const LOST_AT_SOURCE: [&str; 2] = ["UNEXPECTED_TRUNCATION", "DESTINATION_LOG_DIV
 impl ExpectedFailures {
     pub fn excuse(&mut self, excuse: Excuse) {
         match excuse {
-            Excuse::ReplacedTimestamps(key) => self.record_unclean_mirror(key),
+            Excuse::ReplacedTimestamps(key) | Excuse::ForeignRecord(key) => self.record_unclean_mirror(key),
             other => self.excuses.push(other),
         }
     }

@@ -2,6 +2,7 @@
 //! topic to its source for as long as the topic exists.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use broker::State;
@@ -57,6 +58,8 @@ pub struct MirrorModel {
     /// The topic is only compacted, so its log cannot be trimmed.
     is_compact_only: bool,
     cleaned: BTreeMap<i32, CleanedLog>,
+    /// The source records that a failover has recorded as left out of its cut, by partition.
+    left_out: Vec<Vec<Range<i64>>>,
 }
 
 /// Part of the remark of a stop that waited because it could not fence.
@@ -110,6 +113,7 @@ impl MirrorModels {
             known.fill_method = FillMethod::from_configs(&link.configs, &mirror.configs);
             known.producer_id = mirror.producer.map(|producer| producer.producer_id).or(known.producer_id);
             known.is_fenced |= mirror.is_fenced();
+            known.left_out = (0..mirror.partitions.len()).map(|index| mirror.left_out(index)).collect();
             if let Some(stop) = &mirror.stop
                 && (mirror.writers.fence == FenceDecision::NotNeeded
                     || stop.remarks.iter().any(|remark| remark.contains(WAITED_REMARK)))
@@ -199,6 +203,7 @@ impl MirrorModel {
             follows_log_start: false,
             is_compact_only: false,
             cleaned: BTreeMap::new(),
+            left_out: Vec::new(),
         }
     }
 
@@ -227,6 +232,10 @@ impl MirrorModel {
     /// Returns the offset from which the log no longer belongs to the mirror.
     pub fn fence(&self, partition: i32) -> Option<i64> {
         self.fences.get(&partition).or(self.unfenced_ends.get(&partition)).copied()
+    }
+
+    pub fn left_out(&self, partition: i32) -> &[Range<i64>] {
+        self.left_out.get(partition as usize).map_or(&[], Vec::as_slice)
     }
 
     pub fn fill_to(&self, partition: i32) -> i64 {

@@ -9,6 +9,7 @@ pub(crate) mod expected_failures;
 pub(crate) mod failback_topic;
 pub(crate) mod group_offsets;
 pub(crate) mod intent;
+pub(crate) mod journal;
 pub(crate) mod lifecycle;
 pub(crate) mod memory_limits;
 pub(crate) mod mirrors;

@@ -1,12 +1,17 @@
 //! The steps of the application that reads, processes and writes records. Every input has a unique key, and each step
 //! gives its result the same key.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use crate::model::batches::StoredBatch;
 
 pub const INPUT: &str = "transfers";
 /// The application purges the records of this topic that it has processed, as Kafka Streams does.
 pub const REPARTITION: &str = "ledger-repartition";
 pub const OUTPUT: &str = "bookings";
+/// The compacted state of the step that writes the output. Only the exactly-once application has it.
+pub const CHANGELOG: &str = "ledger-changelog";
 pub const PARTITIONS: i32 = 2;
 
 /// A group that writes one result to the topic `to` for each record of the topic `from`.
@@ -44,4 +49,21 @@ pub fn keys(cluster: &broker::State, topic: &str, partition: i32, from: i64) -> 
         stored.filter(|batch| !batch.is_control()).filter_map(|batch| batch.read_records()).flatten();
     let visible = records.filter(|record| offsets.contains(&record.offset) && !record.is_filler);
     visible.filter_map(|record| Some((record.offset, record.key?))).collect()
+}
+
+/// Returns the keys that a `read_committed` consumer gets at these offsets, which must be stable and span whole batches.
+pub fn committed_keys(partition: &broker::Partition, offsets: &Range<i64>) -> Vec<Vec<u8>> {
+    let newest_first =
+        partition.log.batches().rev().take_while(|batch| batch.header.base_offset >= offsets.start);
+    let (mut commits_next, mut keys) = (BTreeMap::new(), Vec::new());
+    for (batch, _) in newest_first.filter_map(|batch| StoredBatch::read(&batch.bytes)) {
+        let is_committed = !batch.is_transactional() || commits_next.get(&batch.producer_id) == Some(&true);
+        if batch.is_control() {
+            commits_next.insert(batch.producer_id, batch.is_commit_marker() == Some(true));
+        } else if is_committed && batch.base_offset < offsets.end {
+            keys.extend(batch.read_records().into_iter().flatten().rev().filter_map(|record| record.key));
+        }
+    }
+    keys.reverse();
+    keys
 }

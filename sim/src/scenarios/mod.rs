@@ -3,6 +3,7 @@
 
 pub(crate) mod busy_destination;
 pub(crate) mod controller_loss;
+pub(crate) mod cuts;
 pub(crate) mod failback;
 pub(crate) mod isolated_owner;
 pub(crate) mod leader_restart;

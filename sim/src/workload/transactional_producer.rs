@@ -6,6 +6,8 @@
 //! reinitialize if they cannot. The oracle records only confirmed outcomes, so a transaction whose end was
 //! not confirmed is unknown.
 
+mod processing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -332,7 +334,7 @@ impl TransactionalProducer {
 
     /// Ends the transaction, and returns true if the coordinator confirms it. A transaction without partitions cannot
     /// be ended.
-    async fn end(&mut self, commits: bool) -> bool {
+    pub async fn end(&mut self, commits: bool) -> bool {
         let Some((producer_id, epoch)) = self.identity else { return false };
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id())

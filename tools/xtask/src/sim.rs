@@ -11,16 +11,18 @@ use crate::{build, exec, fresh_seed, mutants};
 
 /// The runs of the first tier. They are few, because its build is not optimised. The two profiles are the source
 /// and the destination that lack the most.
-pub const SHORT: [&str; 3] = [
+pub const SHORT: [&str; 4] = [
     "replay 16",
+    "cuts --count=1",
     "profiles --count=1 from-event-hubs to-event-hubs",
     "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
 /// The second tier adds these runs while its tests wait for brokers.
-pub const BESIDE_KAFKA: [&str; 4] = [
+pub const BESIDE_KAFKA: [&str; 5] = [
     "seeds --seed=14 --count=3",
     "relays --count=1 --twice",
     "ordered --count=1",
+    "cuts --first=4 --count=1",
     "transitions --seed=9 --sample=5",
 ];
 /// The first of the reserved seeds that restart the Raft leader.
@@ -43,6 +45,8 @@ pub fn full(seed: u64) -> Vec<String> {
         "round-trips --first=4 --count=1 --twice".into(),
         "ordered --count=6".into(),
         "ordered --first=6 --count=1 --twice".into(),
+        "cuts --count=17".into(),
+        "cuts --first=48 --count=1 --twice".into(),
         LEADER_RESTARTS.into(),
         format!("replay {seed}"),
         format!("scenes --seed={seed}"),
@@ -73,6 +77,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("relays --first={seed} --count=100"),
         format!("round-trips --first={seed} --count=40"),
         format!("ordered --first={seed} --count=60"),
+        format!("cuts --first={seed} --count=85"),
     ];
     runs.retain(|run| exec::run(Command::new(&binary).args(run.split(' '))).is_err());
     ensure!(runs.is_empty(), "these runs failed: {}", runs.join(", "));

@@ -2,7 +2,7 @@
 //!
 //! An ACL that the source has had all along stays at the destination. The exception is an ACL that allows
 //! writes to a mirror topic, which is not created until the mirror stops. A topic is deleted only at the
-//! operator's request, and a committed offset only with its topic.
+//! operator's request, and a committed offset only with its topic. A staging topic stays while a mirror reads it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,11 +10,13 @@ use std::time::Duration;
 use actors::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 use broker::{Acl, State};
 use catalog::MirrorStatus;
+use catalog::cuts::STAGING_PREFIX;
 use consensus::Applied;
 
 use super::Invariant;
 use crate::checks::checker::{ClusterLogs, Observation};
 use crate::env::clusters::DESTINATION;
+use crate::model::expected_failures::Excuse;
 use crate::model::intent::Intent;
 use crate::model::source_history::TopicPartition;
 use crate::workload::acl_admin::{allows_write_to, is_group_acl};
@@ -105,6 +107,8 @@ pub struct KeepsTopics {
     committed_offsets: BTreeMap<String, BTreeSet<TopicPartition>>,
     /// Topics whose deletion was asked for, whatever the answer.
     deleted: BTreeSet<String>,
+    /// The staging topics that mirrors read.
+    staging: BTreeSet<String>,
 }
 
 impl Invariant for KeepsTopics {
@@ -114,10 +118,23 @@ impl Invariant for KeepsTopics {
 
     fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
         match observation {
+            Observation::Owners(applied, _) => {
+                let mirrors = applied.catalog.links.values().flat_map(|link| link.mirrors.values());
+                self.staging = mirrors
+                    .filter_map(|mirror| mirror.cut.staging_topic.as_deref())
+                    .map(str::to_owned)
+                    .collect();
+                self.topics.retain(|topic| must_stay(topic, &self.staging));
+            }
             Observation::Submitting(Intent::DeleteMirror { mirror, with_topic: true }) => {
                 self.deleted.insert(mirror.topic.clone());
             }
             Observation::Logs(logs) => {
+                for excuse in logs.expected_failures.excuses() {
+                    if let Excuse::DeletedTopic(topic) = excuse {
+                        self.topics.remove(topic);
+                    }
+                }
                 self.check(logs.destination)?;
                 self.record_state(logs.destination);
             }
@@ -147,7 +164,7 @@ impl KeepsTopics {
 
     fn record_state(&mut self, destination: &State) {
         for (topic, _) in destination.topics() {
-            if !self.topics.contains(topic) && !topic.starts_with(TRIAL_TOPIC_PREFIX) {
+            if !self.topics.contains(topic) && must_stay(topic, &self.staging) {
                 self.topics.insert(topic.to_owned());
             }
         }
@@ -160,6 +177,10 @@ impl KeepsTopics {
             }
         }
     }
+}
+
+fn must_stay(topic: &str, staging: &BTreeSet<String>) -> bool {
+    staging.contains(topic) || !(topic.starts_with(STAGING_PREFIX) || topic.starts_with(TRIAL_TOPIC_PREFIX))
 }
 
 /// # Errors

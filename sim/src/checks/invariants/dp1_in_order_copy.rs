@@ -10,7 +10,7 @@
 //! which gives up the rule that such offsets have no record). With either setting, a prefix of compressed
 //! fillers may lie below a source log start and before the first record. The check ignores what Lockstep
 //! reports about prefixes and gaps, except for the start offset of a mirror that is configured to skip
-//! records.
+//! records, and the ranges that a failover has recorded as left out of its cut.
 //!
 //! With `gap.fill=cleaner`, a gap holds filler records, which may share a batch with records.
 //!

@@ -5,6 +5,7 @@
 
 mod ct10_catalog_is_consistent;
 mod ct11_no_work_skipped;
+mod ct12_transactions_are_whole;
 mod ct1_catalogs_agree;
 mod ct2_epochs_rise;
 mod ct3_no_writes_after_stop;
@@ -41,6 +42,7 @@ pub use lv1_mirrors_converge::check_converged;
 use log_scan::PerPartition;
 
 use crate::checks::checker::Observation;
+use crate::model::journal::SharedJournal;
 
 pub trait Invariant: Send {
     fn id(&self) -> &'static str;
@@ -77,13 +79,14 @@ pub fn of_one_mirror(is_reversed: bool) -> Vec<Box<dyn Invariant>> {
 }
 
 /// Returns the invariants that hold throughout a run that stops a whole link, whichever way the topics are mirrored.
-pub fn of_whole_link() -> Vec<Box<dyn Invariant>> {
+pub fn of_whole_link(journal: SharedJournal) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<ct1_catalogs_agree::CatalogsAgree>::default(),
         Box::<ct2_epochs_rise::EpochsRise>::default(),
         Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
         Box::<ct10_catalog_is_consistent::CatalogIsConsistent>::default(),
         Box::<ct11_no_work_skipped::NoWorkIsSkipped>::default(),
+        Box::new(ct12_transactions_are_whole::TransactionsAreWhole::new(journal)),
         Box::<ow1_healthy_owners_keep_partitions::HealthyOwnersKeepPartitions>::default(),
     ]
 }

@@ -155,10 +155,15 @@ impl World<'_> {
         let verifier = Verifier::default();
         let reader = verifier.clone();
         sim.host(verifier::HOST, move || reader.clone().run());
-        let each_mirror = matches!(options.script, Some(ScriptedScene::RoundTrip | ScriptedScene::Ordered))
-            .then(EachMirror::default);
-        let checker =
-            Checker::new(if each_mirror.is_some() { invariants::of_whole_link() } else { invariants::all() });
+        let each_mirror = matches!(
+            options.script,
+            Some(ScriptedScene::RoundTrip | ScriptedScene::Ordered | ScriptedScene::Cuts)
+        )
+        .then(EachMirror::default);
+        let checker = Checker::new(match &stage {
+            Some(stage) if each_mirror.is_some() => invariants::of_whole_link(stage.journal.clone()),
+            _ => invariants::all(),
+        });
         if let Some(scenario) = options.busy_destination.clone() {
             scenario.limit_brokers(&injector.destination, &time);
             let checker = checker.clone();

@@ -28,6 +28,7 @@ use crate::model::source_topic::{
 };
 use crate::scenarios::busy_destination::{self, BusyDestination};
 use crate::scenarios::controller_loss;
+use crate::scenarios::cuts;
 use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
 use crate::scenarios::leader_restart;
@@ -186,6 +187,7 @@ impl SimOptions {
             round_trip::options_of,
             leader_restart::options_of,
             ordered::options_of,
+            cuts::options_of,
         ];
         if let Some(options) = reserved.iter().find_map(|options_of| options_of(seed)) {
             return options;

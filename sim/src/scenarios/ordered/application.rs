@@ -75,7 +75,7 @@ impl Application {
         });
     }
 
-    async fn create_topic(&self, name: &str) -> Result<()> {
+    pub async fn create_topic(&self, name: &str) -> Result<()> {
         let topic = topic(name);
         let are_up = || self.stage.source.with(|state| state.live().len() >= topic.replication as usize);
         wait_until("all brokers run", LIMIT, are_up).await?;
@@ -131,7 +131,7 @@ impl Application {
     }
 }
 
-fn topic(name: &str) -> SourceTopic {
+pub fn topic(name: &str) -> SourceTopic {
     SourceTopic {
         partitions: PARTITIONS,
         replication: 3,

@@ -5,8 +5,8 @@
 //! - `application` runs the processing steps.
 //! - `lag` makes the mirrors of single topics fall behind.
 
-mod application;
-mod lag;
+pub mod application;
+pub mod lag;
 pub mod script;
 
 use crate::scenarios::options::SimOptions;

@@ -25,7 +25,7 @@ use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::{Case, Script};
-use crate::scenarios::{leader_restart, ordered, relays, round_trip};
+use crate::scenarios::{cuts, leader_restart, ordered, relays, round_trip};
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
@@ -74,6 +74,9 @@ pub enum ScriptedScene {
     /// Only the reserved seeds with ordered offsets select this.
     #[value(skip)]
     Ordered,
+    /// Only the reserved seeds with consistent cuts select this.
+    #[value(skip)]
+    Cuts,
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -110,13 +113,14 @@ impl ScriptedScene {
             Self::RoundTrip => round_trip::script::configure(&mut options),
             Self::LeaderRestart => leader_restart::configure(&mut options),
             Self::Ordered => ordered::script::configure(&mut options),
+            Self::Cuts => cuts::script::configure(&mut options),
         }
         options
     }
 
     /// Returns true if the run ends with the script, which makes its own final checks.
     pub fn ends_run(self) -> bool {
-        matches!(self, Self::RoundTrip | Self::LeaderRestart | Self::Ordered)
+        matches!(self, Self::RoundTrip | Self::LeaderRestart | Self::Ordered | Self::Cuts)
     }
 
     /// Runs the script on its host and leaves the outcome with the stage.
@@ -134,6 +138,7 @@ impl ScriptedScene {
             Self::RoundTrip => round_trip::script::run(&stage).await,
             Self::LeaderRestart => leader_restart::run(&stage).await,
             Self::Ordered => ordered::script::run(&stage).await,
+            Self::Cuts => cuts::script::run(&stage).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));
         std::future::pending().await

@@ -20,6 +20,7 @@ use crate::faults::plan::FaultKind;
 use crate::model::batches::StoredBatch;
 use crate::model::expected_failures::Excuse;
 use crate::model::intent::MANUAL_MIRROR_INFIX;
+use crate::model::journal::SharedJournal;
 use crate::model::requests::ApiRequest;
 use crate::scenarios::failback::link;
 use crate::workload::consumers::Consumers;
@@ -60,6 +61,7 @@ pub struct Stage {
     pub destination: Cluster,
     pub producers: Producers,
     pub consumers: Consumers,
+    pub journal: SharedJournal,
     nodes: u64,
     state: Arc<Mutex<StageState>>,
 }
@@ -242,7 +244,15 @@ impl Stage {
 impl Stage {
     pub fn new(producers: Producers, consumers: Consumers, nodes: u64) -> Self {
         let (source, destination) = (consumers.source.cluster.clone(), consumers.destination.cluster.clone());
-        Self { source, destination, producers, consumers, nodes, state: Arc::default() }
+        Self {
+            source,
+            destination,
+            producers,
+            consumers,
+            journal: Arc::default(),
+            nodes,
+            state: Arc::default(),
+        }
     }
 
     /// Shows the newest catalog to the script, and returns the effects that it has caused since the last call.
