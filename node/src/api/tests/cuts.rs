@@ -27,7 +27,7 @@ async fn sealed() -> TestNode {
             CutStep::Hold(vec![hold]),
             CutStep::Seal(seal),
         ] {
-            let action = Action::AdvanceCuts { link: link.id.clone(), term: link.cuts.term, step };
+            let action = Action::AdvanceCuts { link: link.id.clone(), term: node.link().cuts.term, step };
             node.api.consensus.submit(action).await.expect("accepted");
         }
     }
