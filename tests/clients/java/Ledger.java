@@ -14,8 +14,11 @@ import org.apache.kafka.streams.state.Stores;
  *
  * <p>Each ID is an application that reads ID-in, whose keys are accounts and whose values are
  * numbers. The state of an account lists its numbers, and ID-out gets one record for each booking.
+ * The system property streams.KEY overrides the setting KEY.
  */
 public final class Ledger {
+  private static final String OVERRIDE = "streams.";
+
   private Ledger() {}
 
   public static void main(String[] arguments) {
@@ -55,6 +58,11 @@ public final class Ledger {
     settings.put(StreamsConfig.REPARTITION_PURGE_INTERVAL_MS_CONFIG, Long.MAX_VALUE);
     // The default of ten seconds is too short for a busy machine.
     settings.put(StreamsConfig.producerPrefix("transaction.timeout.ms"), 120_000);
+    for (var name : System.getProperties().stringPropertyNames()) {
+      if (name.startsWith(OVERRIDE)) {
+        settings.put(name.substring(OVERRIDE.length()), System.getProperty(name));
+      }
+    }
     return settings;
   }
 }

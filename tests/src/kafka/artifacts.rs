@@ -26,6 +26,7 @@ pub const MIRROR_MAKER_DEFAULT: &str = "4.1.1";
 /// The Maven modules that a broker needs.
 const BROKER: [&str; 1] = ["kafka_2.13"];
 const MIRROR_MAKER: [&str; 2] = ["connect-mirror", "connect-runtime"];
+const CONNECT: [&str; 2] = ["connect-runtime", "connect-file"];
 const TOOLS: [&str; 1] = ["kafka-tools"];
 const STREAMS: [&str; 1] = ["kafka-streams"];
 /// AWS's client library for MSK, which brings the signer of the AWS SDK.
@@ -69,6 +70,11 @@ impl Artifacts {
     pub fn ensure_streams(version: &str) -> Result<Artifacts> {
         check_version(version)?;
         Self::ensure_modules(version, &format!("streams-{version}"), &STREAMS)
+    }
+
+    /// Like [`ensure`](Self::ensure), for Kafka Connect and its file connectors, in the version of MirrorMaker 2.
+    pub fn ensure_connect() -> Result<Artifacts> {
+        Self::ensure_modules(MIRROR_MAKER_DEFAULT, &format!("connect-{MIRROR_MAKER_DEFAULT}"), &CONNECT)
     }
 
     /// Like [`ensure`](Self::ensure), for AWS's IAM library.

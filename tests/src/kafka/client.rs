@@ -262,3 +262,9 @@ pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> Result<T> {
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("start a runtime")?;
     Ok(runtime.block_on(future))
 }
+
+/// Returns the names of all topics, including the internal ones.
+pub fn topic_names(bootstrap: &str) -> Result<Vec<String>> {
+    let metadata = admin(bootstrap)?.inner().fetch_metadata(None, ADMIN_LIMIT).context("list the topics")?;
+    Ok(metadata.topics().iter().map(|topic| topic.name().to_owned()).collect())
+}

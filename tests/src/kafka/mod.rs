@@ -13,6 +13,7 @@ pub mod cluster;
 pub mod groups;
 pub mod hosted_logins;
 pub mod kfake;
+pub mod ledger_process;
 #[cfg(feature = "node")]
 pub mod oauth;
 pub mod policy;

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
@@ -13,19 +12,19 @@ use anyhow::{Context, Result, anyhow, ensure};
 
 use super::transactions::TransactionalProducer;
 use super::{PROFILES, Profile, Record, Sender};
-use crate::kafka::artifacts::Artifacts;
-use crate::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster};
+use crate::kafka::cluster::KafkaCluster;
+use crate::kafka::ledger_process::spawn_ledgers;
 use crate::support::process::Process;
 use crate::verify::compare::{Side, latest_by_key};
 use crate::verify::image::LogImage;
-use crate::{wait_until, workspace_root};
+use crate::wait_until;
 
 pub const PARTITIONS: i32 = 2;
 /// This number is coprime to [`PARTITIONS`], so as many consecutive records of a partition cover every account.
 pub const ACCOUNTS: i32 = 11;
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(50);
 /// The load's numbers are below this one.
-const FIRST_CLOSING_TRANSFER: i32 = 1_000_000;
+pub(super) const FIRST_CLOSING_TRANSFER: i32 = 1_000_000;
 
 /// One application. Its id is also its group and the prefix of its topics.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +41,7 @@ pub struct BookingErrors {
 }
 
 impl BookingErrors {
-    fn count(input: &BTreeSet<i32>, bookings: &[i32]) -> Self {
+    pub(super) fn count(input: &BTreeSet<i32>, bookings: &[i32]) -> Self {
         let booked: BTreeSet<i32> = bookings.iter().copied().collect();
         Self {
             skipped: input.difference(&booked).count(),
@@ -69,16 +68,8 @@ impl Ledger {
         cluster: &KafkaCluster,
     ) -> Result<Process> {
         let directory = parent.join(format!("ledger-{}", cluster.name()));
-        std::fs::create_dir(&directory).context("make a directory for Kafka Streams")?;
-        let mut command = Command::new("java");
-        command
-            .args(JVM_LOW_OVERHEAD)
-            .args(["-Xmx256m", "-cp", &Artifacts::ensure_streams(version)?.class_path()])
-            .arg(workspace_root().join("tests/clients/java/Ledger.java"))
-            .arg(cluster.bootstrap())
-            .arg(directory.join("state"))
-            .args(ledgers.iter().map(|ledger| ledger.id));
-        Process::spawn("Kafka Streams", command, &directory.join("streams.log"))
+        let ids: Vec<&str> = ledgers.iter().map(|ledger| ledger.id).collect();
+        spawn_ledgers(&ids, version, &[], &cluster.bootstrap(), &directory)
     }
 
     pub fn input(self) -> String {
@@ -100,13 +91,7 @@ impl Ledger {
     /// Writes transfers at a steady rate.
     pub fn start_load(self, bootstrap: &str) -> Result<TransferLoad> {
         let sender = self.sender(bootstrap)?;
-        let (stop, stopped) = mpsc::channel();
-        let thread = std::thread::spawn(move || {
-            (0..FIRST_CLOSING_TRANSFER)
-                .take_while(|_| stopped.recv_timeout(TRANSFER_INTERVAL) == Err(RecvTimeoutError::Timeout))
-                .try_for_each(|number| sender.send(number % PARTITIONS, &transfer(number)))
-        });
-        Ok(TransferLoad { stop, thread })
+        Ok(TransferLoad::start(move |number| sender.send(number % PARTITIONS, &transfer(number))))
     }
 
     /// Leaves a transaction open in one partition of the changelog and in another of the output. Their mirrors stop
@@ -159,6 +144,16 @@ pub struct TransferLoad {
 }
 
 impl TransferLoad {
+    pub(super) fn start(write: impl Fn(i32) -> Result<()> + Send + 'static) -> Self {
+        let (stop, stopped) = mpsc::channel();
+        let thread = std::thread::spawn(move || {
+            (0..FIRST_CLOSING_TRANSFER)
+                .take_while(|_| stopped.recv_timeout(TRANSFER_INTERVAL) == Err(RecvTimeoutError::Timeout))
+                .try_for_each(write)
+        });
+        Self { stop, thread }
+    }
+
     /// Stops without waiting for acknowledgements, because the cluster may be gone.
     pub fn stop(self) -> Result<()> {
         drop(self.stop);
@@ -172,7 +167,7 @@ fn transfer(number: i32) -> Record {
 }
 
 /// Returns the numbers in a topic's committed records.
-fn read_numbers(side: &Side) -> Result<Vec<i32>> {
+pub(super) fn read_numbers(side: &Side) -> Result<Vec<i32>> {
     let records = LogImage::read_all(side)?.into_iter().flat_map(|image| image.records.into_values());
     parse_numbers(records.map(|record| record.value.unwrap_or_default()))
 }

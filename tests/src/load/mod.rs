@@ -9,6 +9,8 @@ pub mod changelog;
 #[cfg(feature = "witness")]
 pub mod compaction;
 #[cfg(feature = "witness")]
+pub mod file_source;
+#[cfg(feature = "witness")]
 pub mod ledger;
 #[cfg(feature = "witness")]
 pub mod shapes;
@@ -282,8 +284,12 @@ impl Sender {
     }
 
     pub(crate) fn send(&self, partition: i32, record: &Record) -> Result<()> {
+        self.send_to(&self.topic, partition, record)
+    }
+
+    fn send_to(&self, topic: &str, partition: i32, record: &Record) -> Result<()> {
         let deadline = Instant::now() + DELIVERY_LIMIT;
-        let mut pending = record.for_topic(&self.topic, partition);
+        let mut pending = record.for_topic(topic, partition);
         while let Err((error, back)) = self.producer.send(pending) {
             let full = matches!(error, KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull));
             if !full || Instant::now() >= deadline {

@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::producer::Producer;
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 use crate::load::{LoadReport, PROFILES, Profile, Record, Sender, all_acknowledged};
 use crate::poll_until;
@@ -65,6 +67,24 @@ impl TransactionalProducer {
     pub(crate) fn send(&mut self, partition: i32, record: &Record) -> Result<()> {
         self.written += 1;
         self.sender.send(partition, record)
+    }
+
+    /// Writes a record to the first partition of any topic.
+    pub fn write_text(&mut self, topic: &str, key: &str, value: &str) -> Result<()> {
+        self.written += 1;
+        let record = Record { key: Some(key.into()), value: Some(value.into()), ..Record::default() };
+        self.sender.send_to(topic, 0, &record)
+    }
+
+    /// Adds a group's offset in the topic's first partition to the transaction.
+    pub fn send_offset(&self, group: &str, topic: &str, offset: i64) -> Result<()> {
+        // Only a consumer can describe a group. It needs no broker for that.
+        let consumer: BaseConsumer = ClientConfig::new().set("group.id", group).create()?;
+        let group = consumer.group_metadata().context("describe the group")?;
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition_offset(topic, 0, Offset::Offset(offset))?;
+        with_retries(|| self.sender.producer.send_offsets_to_transaction(&offsets, &group, CALL_LIMIT))
+            .context("add an offset to the transaction")
     }
 
     /// Waits until all that was written is in the log.

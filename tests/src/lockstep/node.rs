@@ -257,8 +257,9 @@ impl Node {
     /// Runs the CLI against this node and returns the output, even if the command fails.
     pub fn cli_output(&self, arguments: &[&str]) -> Result<CliOutput> {
         let shown = || format!("lockstep {}", arguments.join(" "));
-        let out_path = self.directory.join("cli.out");
-        let err_path = self.directory.join("cli.err");
+        let thread = std::thread::current().id();
+        let [out_path, err_path] =
+            ["out", "err"].map(|end| self.directory.join(format!("cli-{thread:?}.{end}")));
         // The output goes to files, because a child that fills an unread pipe would hang until the timeout.
         let out = fs::File::create(&out_path).context("create the file for the CLI's output")?;
         let err = fs::File::create(&err_path).context("create the file for the CLI's messages")?;

@@ -3,6 +3,7 @@
 pub(crate) mod acl_fail_back;
 pub(crate) mod acl_sync;
 pub(crate) mod config_sync;
+mod consistent_cuts;
 pub(crate) mod group_risks;
 mod large_clusters;
 pub(crate) mod log_starts;

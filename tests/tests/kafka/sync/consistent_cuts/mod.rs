@@ -1,0 +1,8 @@
+//! Tests that with `failover.consistency=transactional` a failover lands on a consistent cut.
+
+mod application;
+mod cut_permissions;
+mod disasters;
+mod interleaved;
+mod left_out;
+mod operator;
