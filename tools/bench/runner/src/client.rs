@@ -1,5 +1,4 @@
-//! A small Kafka client for the benchmarks. It creates and deletes topics and reads log end offsets. Only the
-//! mirrors and `raw-path` read or write records.
+//! A small Kafka client for the benchmarks. It manages topics, reads log end offsets and writes single batches.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -8,13 +7,17 @@ use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     BrokerId, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
-    TopicName,
+    MetadataRequest, ProduceRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use test_client::BlockingConnection;
+use test_client::batch::{self, BatchIdentity, Record};
 
+const PRODUCE_VERSION: i16 = 7;
+const METADATA_VERSION: i16 = 4;
 const LIST_OFFSETS_VERSION: i16 = 2;
 const CREATE_TOPICS_VERSION: i16 = 4;
 const ALTER_CONFIGS_VERSION: i16 = 0;
@@ -105,6 +108,28 @@ impl Client {
         for result in self.0.call(DELETE_TOPICS_VERSION, &request).context("delete topics")?.responses {
             let (topic, code) = (result.name.unwrap_or_default().0, result.error_code);
             ensure!(code == 0 || code == UNKNOWN_TOPIC, "delete topic {topic}: error {code}");
+        }
+        Ok(())
+    }
+
+    pub fn topic_names(&mut self) -> Result<Vec<String>> {
+        let request = MetadataRequest::default().with_topics(None);
+        let topics = self.0.call(METADATA_VERSION, &request).context("list the topics")?.topics;
+        Ok(topics.into_iter().filter_map(|topic| Some(topic.name?.0.to_string())).collect())
+    }
+
+    pub fn produce(&mut self, topic: &str, partition: i32, records: &[Record]) -> Result<()> {
+        let batch = batch::write(records, BatchIdentity::NONE);
+        let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch));
+        let data =
+            TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_acks(-1)
+            .with_timeout_ms(BROKER_TIMEOUT_MS)
+            .with_topic_data(vec![data]);
+        let response = self.0.call(PRODUCE_VERSION, &request).with_context(|| format!("write to {topic}"))?;
+        for result in response.responses.iter().flat_map(|topic| &topic.partition_responses) {
+            ensure!(result.error_code == 0, "write to {topic}: error {}", result.error_code);
         }
         Ok(())
     }

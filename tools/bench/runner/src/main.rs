@@ -5,6 +5,7 @@
 mod backlog;
 mod client;
 mod clusters;
+mod cuts;
 mod fillers;
 mod fills;
 mod goals;
@@ -122,6 +123,8 @@ impl Arguments {
 /// The benchmarks other than the comparison of mirrors.
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Benchmark {
+    /// Measure the age of a transactional link's cut, and the link's rate and memory
+    Cuts(cuts::Arguments),
     /// Measure how long partitions stall when one of three nodes is killed or stopped
     Fleet(timing_tests::Arguments),
     /// Measure how fast each fill method fills offsets that have no record, and how fast tiny transactions
@@ -154,6 +157,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: &Arguments) -> Result<()> {
     match &arguments.other {
+        Some(Benchmark::Cuts(arguments)) => return cuts::run(arguments),
         Some(Benchmark::Fleet(arguments)) => return timing_tests::run(&timing_tests::FLEET, arguments),
         Some(Benchmark::Networks(arguments)) => return timing_tests::run(&timing_tests::NETWORKS, arguments),
         Some(Benchmark::Fills(arguments)) => return fills::run(arguments),
