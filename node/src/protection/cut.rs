@@ -4,7 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use api_model::{Cut, PartitionState};
+use api_model::Cut;
+use api_model::states::PartitionState;
 use catalog::cuts::{PARTIAL_FAILOVER, Verdict};
 use catalog::link_operation::{LinkOperation, OperationKind, TopicState};
 use catalog::risks::RiskKind::*;
