@@ -65,10 +65,6 @@ impl Processors {
         self.is_stopped.set(true);
     }
 
-    pub fn is_stopped(&self) -> bool {
-        self.is_stopped.get()
-    }
-
     async fn run(self, number: u64) {
         let plan = TransactionalProducerPlan {
             topics: Vec::new(),
@@ -81,7 +77,7 @@ impl Processors {
             rng: SeededRng::new(self.stage.producers.options.seed, &format!("processor {number}")),
         };
         processor.producer.restart().await;
-        for turn in (0..u64::MAX).take_while(|_| !self.is_stopped()) {
+        for turn in (0..u64::MAX).take_while(|_| !self.is_stopped.get()) {
             let count = processor.rng.between(TASKS_PER_TRANSACTION);
             let tasks: Vec<Task> =
                 (0..count).filter_map(|_| self.free_tasks.borrow_mut().pop_front()).collect();

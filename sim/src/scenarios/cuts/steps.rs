@@ -9,7 +9,7 @@ use catalog::Link;
 use catalog::cuts::{STAGING_PREFIX, Verdict};
 use kafka_protocol::messages::ApiKey;
 use serde_json::Value;
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::sleep;
 
 use super::processors::Processors;
@@ -33,9 +33,10 @@ pub const FOR_GOOD: Duration = Duration::from_secs(1_800);
 /// The choices for the longest pause between two steps in which a coordinator writes markers.
 const MARKER_STEP_MS: [u32; 3] = [20, 150, 400];
 /// The interval at which the source purges the repartition topic and compacts the changelog.
-const CLEANING_INTERVAL: Duration = Duration::from_millis(1_500);
+const CLEANING_INTERVAL: Duration = Duration::from_millis(2_500);
 /// The time for which a case waits for a cut that leaves records out.
-const LEFT_OUT_WAIT: Duration = Duration::from_secs(20);
+const LEFT_OUT_WAIT: Duration = Duration::from_secs(30);
+const LONG_ROUND: Duration = Duration::from_millis(1_200);
 const APIS: [ApiKey; 8] = [
     ApiKey::DeleteRecords,
     ApiKey::Fetch,
@@ -53,6 +54,7 @@ pub struct Script<'a> {
     /// This only feeds the input and purges the repartition topic.
     application: Application,
     processors: Processors,
+    cleaning: Option<JoinHandle<()>>,
     /// The topics that the application uses so far.
     topics: Vec<&'static str>,
     rng: SeededRng,
@@ -79,6 +81,7 @@ impl<'a> Script<'a> {
             application: Application::start(stage, false).await?,
             processors: Processors::start(stage),
             topics: vec![INPUT, CHANGELOG],
+            cleaning: None,
             rng,
         };
         script.add(SHUFFLE).await?;
@@ -89,16 +92,19 @@ impl<'a> Script<'a> {
         Ok(script)
     }
 
-    fn start_cleaning(&self) {
+    fn start_cleaning(&mut self) {
         let (source, application) = (self.stage.source.clone(), self.application.clone());
-        let processors = self.processors.clone();
-        spawn_local(async move {
-            while !processors.is_stopped() {
+        self.cleaning = Some(spawn_local(async move {
+            loop {
                 application.purge();
                 source.with(broker::State::compact);
                 sleep(CLEANING_INTERVAL).await;
             }
-        });
+        }));
+    }
+
+    fn stop_cleaning(&self) {
+        self.cleaning.iter().for_each(JoinHandle::abort);
     }
 
     pub async fn add(&mut self, step: ProcessingStep) -> Result<()> {
@@ -111,6 +117,7 @@ impl<'a> Script<'a> {
     pub fn stop_application(&self) {
         self.application.suspend_writes(INPUT);
         self.processors.stop();
+        self.stop_cleaning();
     }
 
     pub fn link(&self) -> Result<Arc<Link>> {
@@ -169,6 +176,9 @@ impl<'a> Script<'a> {
 
     /// Waits for a cut that leaves records out, if one comes soon. Such a cut gives a landing the most to do.
     pub async fn wait_for_left_out_records(&self) {
+        // Transactions overtake each other only within long rounds, and a purge in each round would prevent any cut.
+        self.stop_cleaning();
+        self.lags.set(INPUT, LONG_ROUND);
         let leaves_out = |link: Arc<Link>| {
             let sealed = link.mirrors.values().filter_map(|mirror| mirror.cut.sealed.as_ref());
             sealed.flat_map(|topic| &topic.partitions).any(|partition| !partition.left_out.is_empty())
