@@ -57,13 +57,16 @@ impl Context {
     /// Waits until the applied link meets the condition.
     pub async fn wait_for(&self, condition: impl Fn(&Link) -> bool) {
         let mut watch = self.catalog.watch();
-        if watch
-            .wait_for(|now| now.catalog.links.get(&self.link).is_some_and(|link| condition(link)))
-            .await
-            .is_err()
-        {
-            // Consensus has stopped, and the node exits.
-            std::future::pending::<()>().await;
+        loop {
+            // The condition may read the catalog too. Under this borrow, that would deadlock with a waiting writer.
+            let link = watch.borrow_and_update().catalog.links.get(&self.link).cloned();
+            if link.is_some_and(|link| condition(&link)) {
+                return;
+            }
+            if watch.changed().await.is_err() {
+                // Consensus has stopped, and the node exits.
+                std::future::pending::<()>().await;
+            }
         }
     }
 

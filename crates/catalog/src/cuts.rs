@@ -46,6 +46,8 @@ pub struct MirrorCut {
     pub staging_topic: Option<Arc<str>>,
     /// The mirror's part of the last cut. A mirror that has landed on the cut keeps it.
     pub sealed: Option<Arc<SealedTopic>>,
+    /// True once a failover has checked the topic's records. No offset of the cut is committed until all topics have them.
+    pub has_records: bool,
     /// Set by a failover. Until the mirror is fenced, it concerns only this topic.
     pub verdict: Option<Verdict>,
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::cuts::Verdict;
 use catalog::{Action, Link, MirrorTopic};
 use kafka::net::connection::Gate;
 use settings::link_keys::CUT_TIMEOUT_MS;
@@ -76,14 +77,26 @@ impl StopJob {
     /// Returns the reason why the topic can never match the cut, if there is one. An error says what the job waits for.
     async fn try_to_land(&self) -> Result<Option<String>, String> {
         let mirror = self.mirror(false).ok_or("its next owner")?;
+        if let Some(producer) = mirror.producer.filter(|_| !mirror.cut.has_records) {
+            if let Some(problem) = self.check_records(&mirror).await? {
+                return Ok(Some(problem));
+            }
+            let reported =
+                self.catalog.submit(Action::MirrorReachedCut { mirror: self.key.clone(), producer }).await;
+            reported.map_err(|error| format!("the catalog ({error})"))?;
+        }
+        // With the cut's offsets, a group would skip the work whose results another topic lacks.
+        if let Some(behind) = self.link().held_mirrors().find(|other| !other.cut.has_records) {
+            return match &behind.cut.verdict {
+                Some(Verdict::Inconsistent(problem)) => Ok(Some(problem.to_string())),
+                _ => Err(format!("topic '{}' to get the cut's records", behind.name)),
+            };
+        }
         // The sync starts no commit for a landing mirror, but one of its earlier commits could still replace the cut's.
         drop(self.locks.sync_writes().write().await);
         let has_groups = mirror.cut.sealed.as_ref().is_some_and(|sealed| !sealed.offsets.is_empty());
         if has_groups && self.locks.has_commits_in_doubt() {
             return Err("the requests of an earlier offset sync to expire".into());
-        }
-        if let Some(problem) = self.check_records(&mirror).await? {
-            return Ok(Some(problem));
         }
         let lease = self.clusters.lease().gate(self.clusters.lease().current_generation(), Duration::ZERO);
         let (job, producer) = (self.clone(), mirror.producer);

@@ -151,9 +151,18 @@ impl GroupBatch {
             if author == Author::Other && rules.policy == OffsetSyncPolicy::KeepDestination {
                 self.context.locks.commit_ledger().set_foreign(group, at, Instant::now());
             }
-            author
+            let is_inherited = matches!(author, Author::BeforeMirror | Author::Unknown);
+            if is_inherited && self.rewinds_inherited(at) { Author::Lockstep } else { author }
         })
         .limited(limits, current)
+    }
+
+    /// Returns true for a reversed topic of a transactional link. It keeps the offsets of the transactions that the failover
+    /// has lost, while the failback has removed their results from the other topics.
+    fn rewinds_inherited(&self, at: &TopicPartition) -> bool {
+        let link = self.context.applied.catalog.links.get(&self.context.link);
+        let mirror = link.filter(|link| link.is_transactional()).and_then(|link| link.mirrors.get(&at.topic));
+        mirror.is_some_and(|mirror| mirror.former_source.is_some())
     }
 
     /// Commits the plan. Metadata that is too large blocks only its own partition.

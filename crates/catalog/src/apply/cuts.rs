@@ -7,6 +7,7 @@ use super::ApplyResult;
 use super::events::Cause;
 use crate::cuts::{CutStep, Hold, MirrorCut, Seal, Verdict};
 use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, ProducerIdentity};
+use crate::ordering::{Membership, MembershipUpdate};
 use crate::{Action, CommandError, Outcome};
 
 impl Catalog {
@@ -49,6 +50,16 @@ impl Catalog {
         let (before, defect) = (link.clone(), link.cut_defect().map(Arc::<str>::from));
         // The failover of a link deletes the mirrors that are not set up, so this defect may not show later.
         link.cuts.obstacle.clone_from(&defect);
+        if link.has_cut() {
+            // The cut's offsets do not wait for a mirror outside it.
+            let outside = link
+                .mirrors
+                .values()
+                .filter(|mirror| mirror.cut.sealed.is_none() && mirror.ordering.holds_offsets());
+            link.update_memberships(
+                outside.map(|mirror| MembershipUpdate::of(mirror, Membership::Outside)).collect(),
+            );
+        }
         for old in before.mirrors.values().filter(|mirror| mirror.producer.is_some() && !mirror.is_fenced()) {
             let key = before.key(&old.name);
             self.apply_part(Action::FailOverMirror { mirror: key.clone() }, cause)?;

@@ -198,6 +198,11 @@ impl Catalog {
             }
             Action::AdvanceCuts { link, term, step } => self.advance_cuts(&link, term, step),
             Action::LandOnCut { link } => self.land_on_cut(&link, cause),
+            Action::MirrorReachedCut { mirror, producer } => {
+                let mirror = self.mirror_with_producer(&mirror, producer)?;
+                let has_records = mirror.cut.has_records || mirror.is_landing();
+                Ok(replace(&mut mirror.cut.has_records, has_records))
+            }
             Action::MirrorLanded { mirror, producer, problem } => {
                 self.mirror_landed(&mirror, producer, problem, at_ms)
             }

@@ -466,6 +466,11 @@ pub enum Action {
         producer: ProducerIdentity,
         problem: Option<Arc<str>>,
     },
+    /// Reports that a landing topic has the cut's records.
+    MirrorReachedCut {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+    },
 }
 
 impl Action {

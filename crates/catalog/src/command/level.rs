@@ -100,9 +100,10 @@ impl Action {
             | Self::AdvanceOperation { .. }
             | Self::RecordWriteBlocks { .. } => Feature::LinkOperations.level(),
             Self::UpdateMemberships { .. } => Feature::OrderedOffsets.level(),
-            Self::AdvanceCuts { .. } | Self::LandOnCut { .. } | Self::MirrorLanded { .. } => {
-                Feature::Cuts.level()
-            }
+            Self::AdvanceCuts { .. }
+            | Self::LandOnCut { .. }
+            | Self::MirrorLanded { .. }
+            | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

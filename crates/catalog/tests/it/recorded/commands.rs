@@ -310,6 +310,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::AdvanceCuts { link: LinkId("l".into()), term: 2, step: cuts::CutStep::Seal(seal()) },
         Action::LandOnCut { link: LinkId("l".into()) },
         Action::MirrorLanded { mirror: mirror(), producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 }, problem: Some("p".into()) },
+        Action::MirrorReachedCut { mirror: mirror(), producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 } },
     ]
 }
 
