@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::command::{Move, NewLink};
 use catalog::cuts::*;
 use catalog::link_operation::OperationRequest;
+use catalog::ordering::{Membership, MembershipUpdate};
 use catalog::stop::StoppedPartition;
 use catalog::*;
 
@@ -178,6 +179,20 @@ fn whatever_is_outside_the_cut_makes_the_failover_inconsistent() {
         case.fail_over();
         case.assert_inconsistent("a", reason);
     }
+}
+
+#[test]
+fn a_landing_withdraws_the_order_of_offsets_for_a_mirror_outside_the_cut() {
+    let mut case = Case::new();
+    let updates =
+        case.link().mirrors.values().map(|mirror| MembershipUpdate::of(mirror, Membership::Member)).collect();
+    case.ok(Action::UpdateMemberships { link: new_link().id, updates });
+    case.ok(Action::PauseMirror { mirror: key("b") });
+    case.ok(land());
+    assert_eq!(
+        TOPICS.map(|topic| case.link().mirrors[topic].ordering.membership),
+        [Membership::Member, Membership::Outside]
+    );
 }
 
 #[test]
