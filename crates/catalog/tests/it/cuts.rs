@@ -84,7 +84,9 @@ impl Case {
     }
 
     fn fail_over(&mut self) {
-        [land(), landed("a", None), landed("b", None)].into_iter().for_each(|action| self.ok(action));
+        self.ok(land());
+        let reports: Vec<_> = self.link().held_mirrors().map(|mirror| landed(&mirror.name, None)).collect();
+        reports.into_iter().for_each(|report| self.ok(report));
     }
 
     fn stop(&mut self, topic: &str, records_end: i64) {
