@@ -12,7 +12,7 @@ use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use tests::kafka::client::{delete_records, write_key, write_keyed};
 use tests::kafka::secured::Authority;
 use tests::lockstep::fleet::Fleet;
-use tests::lockstep::link_fixture::LINK;
+use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::lockstep::node::Node;
 use tests::support::prometheus::{Prometheus, promtool};
 use tests::support::scenario::Scenario;
@@ -83,10 +83,12 @@ fn every_query_meets_real_series_and_real_faults_raise_alerts() {
 
         scenario.note("faults of mirrors and syncs");
         cause_faults(node, &clusters, directory)?;
+        pause_a_transactional_mirror(node, &clusters)?;
         let raised = [
             "LinkUnhealthy",
             "LinkAtRisk",
             "LinkNotProtected",
+            "LinkNotConsistent",
             "RecoveryPointExceeded",
             "MirrorFailed",
             "MirrorStalled",
@@ -145,6 +147,19 @@ fn cause_faults(node: &Node, clusters: &Clusters, directory: &Path) -> Result<()
     fs::write(&acls, ACL_SYNC)?;
     node.cli(&["link", "update", LINK, "--config", &acls.display().to_string()])?;
     node.cli(&["relay", "create", "dc1"]).map(drop)
+}
+
+/// Creates a second link, whose paused mirror keeps a failover from landing on a cut.
+fn pause_a_transactional_mirror(node: &Node, clusters: &Clusters) -> Result<()> {
+    let consistency = "--config=failover.consistency=transactional";
+    node.cli(&["link", "create", "ledger", "--source", "east", "--destination", WEST, consistency])?;
+    for topic in ["ledger-in", "ledger-out"] {
+        clusters.create_topic(topic, 1, &[])?;
+        node.cli(&["mirror", "create", topic, "--link", "ledger"])?;
+    }
+    wait_until("the mirror is paused", LIMIT, || {
+        node.cli(&["mirror", "pause", "ledger-out", "--link", "ledger"]).map(drop)
+    })
 }
 
 /// Refuses the writes to partition 0 of `topic`, which parks that partition.
