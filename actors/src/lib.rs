@@ -34,6 +34,7 @@
 //! | `lifecycle/` | Creates, extends and stops mirror topics, and checks commands beforehand. |
 //! | `partition/` | Runs one mirror partition: finds its resume point and handles its errors. |
 //! | `cuts/` | Stages a link's records, and computes the consistent cuts on which a failover lands. |
+//! | `schemas/` | Runs the schema sync, and keeps its phases in the catalog. |
 //! | `sync/` | Copies topic configs, committed offsets, ACLs and log starts. |
 //! | `pipeline/` | Moves record batches from source brokers to destination brokers. |
 //! | `throttle/` | Decides when an appender may send. |
@@ -53,6 +54,7 @@ pub mod fleet;
 pub mod lifecycle;
 mod partition;
 pub mod pipeline;
+pub mod schemas;
 pub mod status;
 pub mod supervisor;
 pub mod support;

@@ -8,6 +8,17 @@ use kafka::{ClientConfig, ConfigError};
 /// # Errors
 /// Returns [`ConfigError`] if a key is invalid or a cluster is not registered.
 pub fn client_configs(catalog: &Catalog, link: &Link) -> Result<(ClientConfig, ClientConfig), ConfigError> {
+    let (source, destination) = cluster_configs(catalog, link)?;
+    Ok((ClientConfig::from_configs(source)?, ClientConfig::from_configs(destination)?))
+}
+
+type Configs = std::collections::BTreeMap<String, String>;
+
+/// Returns the stored configs of the link's source and destination.
+pub fn cluster_configs<'a>(
+    catalog: &'a Catalog,
+    link: &'a Link,
+) -> Result<(&'a Configs, &'a Configs), ConfigError> {
     let registered =
         |name: &str| {
             catalog.clusters.get(name).map(|c| &c.configs).ok_or_else(|| {
@@ -18,5 +29,5 @@ pub fn client_configs(catalog: &Catalog, link: &Link) -> Result<(ClientConfig, C
         Some(name) => registered(name)?,
         None => &link.configs,
     };
-    Ok((ClientConfig::from_configs(source)?, ClientConfig::from_configs(registered(&link.destination)?)?))
+    Ok((source, registered(&link.destination)?))
 }

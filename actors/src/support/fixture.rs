@@ -55,6 +55,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),
+        schemas: Default::default(),
         risks: Default::default(),
     }
 }

@@ -63,6 +63,8 @@ pub enum Feature {
     AclOwnershipKept,
     /// A failover can land on a consistent cut.
     Cuts,
+    /// Every node can log in with SASL/GSSAPI.
+    Kerberos,
     /// A whole link can be failed over, promoted and failed back.
     LinkOperations,
     /// Every node can sync offsets back, and knows the policy that keeps the destination's offsets.
@@ -79,6 +81,8 @@ pub enum Feature {
     RestoredOffsets,
     /// The catalog records risks.
     Risks,
+    /// A link can copy schemas, and every node knows the keys of a schema registry.
+    Schemas,
 }
 
 impl Feature {
@@ -110,6 +114,7 @@ impl Feature {
             | Self::AclExactName
             | Self::AclOwnershipKept
             | Self::Cuts
+            | Self::Kerberos
             | Self::LinkOperations
             | Self::OffsetSyncOptions
             | Self::OrderedOffsets
@@ -117,7 +122,8 @@ impl Feature {
             | Self::PrefixFillKey
             | Self::ReplicationFactorKey
             | Self::RestoredOffsets
-            | Self::Risks => 19,
+            | Self::Risks
+            | Self::Schemas => 19,
         }
     }
 }

@@ -19,6 +19,7 @@
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`ordering`]: the mirrors for which group offsets wait.
 //! - [`cuts`]: the consistent cut on which a failover lands.
+//! - [`schemas`]: the phases and findings of the schema sync.
 //! - [`link_operation`] and [`write_blocks`]: operations on a whole link, and the ACLs of a cut-over.
 //! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
@@ -56,6 +57,7 @@ pub mod relays;
 pub mod replaced_configs;
 pub mod restored_offsets;
 pub mod risks;
+pub mod schemas;
 pub mod secret_keys;
 pub mod stop;
 pub mod topic_checks;

@@ -92,6 +92,12 @@ pub enum RiskKind {
     CutOld,
     /// A failover has turned the records of unfinished transactions into gaps.
     RecordsLeftOut,
+    /// The destination's registry may lack schemas, or may give out an id of the source.
+    SchemasNotSynced,
+    /// A schema or one of its settings could not be copied as it is.
+    SchemaConflict,
+    /// Topics have stopped, but the destination's registry accepts no new schema.
+    SchemaRegistryNotWritable,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

@@ -9,7 +9,8 @@ pub(super) fn warning(source_topic: &str) -> Option<String> {
         format!(
             "'{source_topic}' looks like the topic of a schema registry. Confluent's registry writes to its topic when \
              it starts, even with leader.eligibility=false, and that write fails the mirror with FOREIGN_WRITE. Start \
-             the destination's registry only after the mirror is promoted or failed over"
+             the destination's registry only after the mirror is promoted or failed over, or copy the schemas with \
+             schema.sync.enable instead"
         )
     })
 }

@@ -58,6 +58,11 @@ pub struct CatchUp {
 }
 
 impl CatchUp {
+    /// Returns a number that changes when the source receives a record.
+    pub fn source_ends_sum(&self) -> i64 {
+        self.source_ends.values().fold(0, |sum, (end, _)| sum.wrapping_add(*end))
+    }
+
     /// Takes one reading of all partitions and returns the progress. `None` marks a partition that could not
     /// be read.
     ///

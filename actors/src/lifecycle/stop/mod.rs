@@ -8,6 +8,7 @@
 //! - [`catch_up`] decides when a promotion may proceed.
 //! - `source_producers` names the producers that still write to the source.
 //! - `confirm` checks that other brokers agree on the leaders and coordinators that were read.
+//! - `schema_pass` holds a promotion for the last pass of the schema sync.
 //! - `landing` completes a consistent cut before the fence of a failover.
 //! - `fence_decision` waits for the catalog to decide whether a fence is needed.
 //! - [`fence`] keeps late writes out.
@@ -28,6 +29,7 @@ mod log_ends;
 mod log_starts;
 pub mod reports;
 mod risks;
+mod schema_pass;
 mod source_producers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,6 +117,7 @@ impl StopJob {
     /// Runs until every partition has caught up with its source, or until the caller drops the future.
     pub async fn catch_up(self) {
         let (mut state, mut source_producers) = (CatchUp::default(), SourceProducers::default());
+        let mut schema_pass = None;
         while let Some(mirror) = self.mirror(false) {
             let progress = match self.read_log_ends(&mirror).await {
                 Ok(reading) => match state.update(reading.requested_at, Instant::now(), &reading.ends) {
@@ -126,7 +129,11 @@ impl StopJob {
                         CatchUpProgress::Waiting { message: message + writers + &advice, partition }
                     }
                     CatchUpProgress::Done => match self.confirm(&mirror, &reading, &mut state).await {
-                        CatchUpProgress::Done => self.check_group_sync(),
+                        CatchUpProgress::Done => {
+                            let schemas =
+                                self.wait_for_schemas(&mut schema_pass, state.source_ends_sum()).await;
+                            self.check_group_sync().and_wait_for(schemas)
+                        }
                         waits @ CatchUpProgress::Waiting { .. } => waits,
                     },
                 },

@@ -37,6 +37,7 @@ use crate::lifecycle::stop::reports::StopReports;
 use crate::partition::PartitionMessage;
 use crate::pipeline::Pipeline;
 use crate::pipeline::memory::NodeMemory;
+use crate::schemas;
 use crate::status::link_metrics::LinkMetrics;
 use crate::status::registry::{PartitionStats, StatusRegistry};
 use crate::supervisor::in_doubt::InDoubtPartitions;
@@ -360,10 +361,13 @@ impl LinkSupervisorState {
         self.node_context.releases.add(released);
         self.remove_stale_state();
         self.acknowledge_stops();
+        let context =
+            || syncs::LinkTaskContext::new(&self.link, &self.clusters, &self.locks, &self.node_context);
         if cuts::is_needed(&self.link) && !self.tasks.contains(&cuts::TASK) {
-            let context =
-                syncs::LinkTaskContext::new(&self.link, &self.clusters, &self.locks, &self.node_context);
-            self.tasks.start(cuts::TASK, context.cuts(self.pipeline.clone()));
+            self.tasks.start(cuts::TASK, context().cuts(self.pipeline.clone()));
+        }
+        if schemas::is_needed(&self.link) && !self.tasks.contains(&schemas::TASK) {
+            self.tasks.start(schemas::TASK, context().schemas());
         }
         self.jobs.retain(|job| plan.jobs.contains(job));
         for (topic, job) in plan.jobs {

@@ -13,6 +13,7 @@ use crate::lifecycle::auto_create::{self, AutoCreate};
 use crate::lifecycle::link_operation::{self, OperationRunner, source_activity};
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::pipeline::Pipeline;
+use crate::schemas::{self, SchemaTask};
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
@@ -114,6 +115,16 @@ impl LinkTaskContext {
         self.internal(cuts::TASK, move |Self { link, catalog, status_registry: registry, .. }| {
             CutTask { link, catalog, pipeline: pipeline.clone(), registry }.run()
         })
+    }
+
+    /// Returns the task that copies schemas. It starts when the link first needs it.
+    pub fn schemas(&self) -> TaskSpec {
+        self.listed(
+            schemas::TASK,
+            |Self { link, catalog, clusters, status_registry: status, dial, .. }| {
+                SchemaTask { link, catalog, clusters, status, dial }.run()
+            },
+        )
     }
 
     fn operation_runner(self) -> OperationRunner {

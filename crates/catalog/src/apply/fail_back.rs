@@ -187,6 +187,7 @@ impl Catalog {
         }
         self.record_deleted_mirror(&of.link, stopped.source_topic.clone())?;
         self.create_mirror(new, at_ms)?;
+        self.fail_back_schemas(&of.link, &key.link)?;
         let topic = self.existing_topic(topic_id, ends);
         let mirror = self.mirror_mut(&key)?;
         mirror.former_source =

@@ -15,6 +15,7 @@ mod lifecycle;
 mod link_operation;
 mod ownership;
 mod risks;
+mod schemas;
 mod write_blocks;
 mod writers;
 
@@ -70,6 +71,7 @@ impl Catalog {
             Action::FailOverMirror { mirror } => Some(mirror.clone()),
             _ => None,
         };
+        let schema_end = self.possible_schema_end(&action);
         let outcome = self.apply_action(action, &events::Cause::of(pending_event.as_ref(), at_ms), free)?;
         if let Some(watched) = pending_event {
             self.record_event(watched, &outcome, at_ms);
@@ -77,6 +79,9 @@ impl Catalog {
         if let Some(mirror) = failed_over_alone.filter(|_| outcome == Outcome::Done) {
             let link = self.link_mut(&mirror.link)?;
             link.record_risks(link.unordered_beside(&mirror.topic), at_ms);
+        }
+        if let Some(end) = schema_end.filter(|_| outcome != Outcome::Unchanged) {
+            self.end_schemas_if_stopped(end)?;
         }
         if let Some(mirror) = stopped_mirror {
             self.restored_offsets.remove(&mirror);
@@ -115,6 +120,7 @@ impl Catalog {
                 if link.configs != expected {
                     return Err(CommandError::Stale(format!("link '{}'", link.name)));
                 }
+                link.prepare_schemas(&configs)?;
                 link.has_used_filler_records |=
                     tracks_fillers && fillers::replaces_record_method(&link.configs, &configs);
                 // Only a change of the key restarts auto-create, so applying the same configs again does not.
@@ -197,6 +203,7 @@ impl Catalog {
                 Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
             }
             Action::AdvanceCuts { link, term, step } => self.advance_cuts(&link, term, step),
+            Action::AdvanceSchemas { link, term, step } => self.advance_schemas(&link, term, step),
             Action::LandOnCut { link } => self.land_on_cut(&link, cause),
             Action::MirrorReachedCut { mirror, producer } => {
                 let mirror = self.mirror_with_producer(&mirror, producer)?;
@@ -380,6 +387,7 @@ impl Catalog {
             has_used_filler_records: false,
             operations: Default::default(),
             cuts: Default::default(),
+            schemas: Default::default(),
             risks: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
@@ -415,6 +423,7 @@ impl Catalog {
             );
             return Err(CommandError::InUse { what: "link".into(), name: link.name.to_string(), by });
         }
+        link.check_schemas_released()?;
         self.links.remove(id);
         self.acls.remove(id);
         self.forget_blocks_without_acl(id);

@@ -471,6 +471,12 @@ pub enum Action {
         mirror: MirrorKey,
         producer: ProducerIdentity,
     },
+    /// Records a step of the schema sync. The steps of its task are refused unless `term` is current.
+    AdvanceSchemas {
+        link: LinkId,
+        term: u64,
+        step: crate::schemas::SchemaStep,
+    },
 }
 
 impl Action {

@@ -99,7 +99,11 @@ impl Catalog {
             Link::fills_gaps_by(configs, "cleaner").then_some((Link::GAP_FILL_KEY, "the value 'cleaner'"));
         let client_config = below(Feature::StoredSecrets.level())
             .and_then(|node| Some((node, newer_client_config(configs)?)));
-        match client_config.or(below(Feature::Fillers.level()).zip(cleaner)) {
+        let kerberos =
+            configs.get("sasl.mechanism").filter(|name| name.trim().eq_ignore_ascii_case("GSSAPI"));
+        let kerberos =
+            below(Feature::Kerberos.level()).zip(kerberos.map(|_| ("sasl.mechanism", "this mechanism")));
+        match client_config.or(below(Feature::Fillers.level()).zip(cleaner)).or(kerberos) {
             None => Ok(()),
             Some((node, (key, part))) => Err(CommandError::Illegal(format!(
                 "{key}: node '{}' runs a version of lockstep that does not support {part}; finish the upgrade \

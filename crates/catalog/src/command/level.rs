@@ -104,6 +104,7 @@ impl Action {
             | Self::LandOnCut { .. }
             | Self::MirrorLanded { .. }
             | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
+            Self::AdvanceSchemas { .. } => Feature::Schemas.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

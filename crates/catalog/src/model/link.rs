@@ -27,6 +27,7 @@ pub struct Link {
     pub risks: crate::risks::Risks,
     pub operations: crate::link_operation::Operations,
     pub cuts: crate::cuts::LinkCuts,
+    pub schemas: crate::schemas::SchemaSync,
 }
 
 impl Link {

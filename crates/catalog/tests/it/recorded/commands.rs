@@ -311,6 +311,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::LandOnCut { link: LinkId("l".into()) },
         Action::MirrorLanded { mirror: mirror(), producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 }, problem: Some("p".into()) },
         Action::MirrorReachedCut { mirror: mirror(), producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 } },
+        Action::AdvanceSchemas { link: LinkId("l".into()), term: 2, step: schemas::SchemaStep::SawId(7) },
     ]
 }
 

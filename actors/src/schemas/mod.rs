@@ -1,0 +1,139 @@
+//! The task `SchemaSync` (ADR 27). The crate `schemas` does the copying, and this task keeps its phases in the catalog.
+//!
+//! The owner of the link's first partition runs it, and the Raft leader does so for a link without one.
+
+mod registries;
+mod work;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::schemas::SchemaPhase;
+use catalog::{Catalog, Link, LinkId};
+use kafka::client::Dial;
+use tokio::time::sleep;
+
+pub use self::registries::{check_destination, check_source};
+use crate::clusters::link_clusters::LinkClusters;
+use crate::config::client::cluster_configs;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::first_owner;
+
+pub const TASK: &str = "SchemaSync";
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) struct SchemaTask {
+    pub link: LinkId,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub clusters: Arc<LinkClusters>,
+    pub status: Arc<StatusRegistry>,
+    pub dial: Arc<dyn Dial>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Job {
+    Rest,
+    Import,
+    Release { reserved_id: i32 },
+    Compare,
+}
+
+/// Returns true if the link needs the task.
+pub(crate) fn is_needed(link: &Link) -> bool {
+    link.syncs_schemas() || link.schemas.phase.holds_registry()
+}
+
+fn job(catalog: &Catalog, link: &Link) -> Job {
+    match link.schemas.phase {
+        SchemaPhase::Releasing { reserved_id } => Job::Release { reserved_id },
+        _ if !link.syncs_schemas() || link.is_paused() => Job::Rest,
+        SchemaPhase::Released { reserved_id: Some(_) } if !link.mirrors.is_empty() => Job::Compare,
+        SchemaPhase::Released { .. } | SchemaPhase::Refused => Job::Rest,
+        _ if catalog.opposite_schema_sync(link).is_some() => Job::Rest,
+        _ => Job::Import,
+    }
+}
+
+impl SchemaTask {
+    /// Runs until the task is aborted.
+    pub async fn run(self) {
+        loop {
+            let applied = self.catalog.applied();
+            let (catalog, link) = (&applied.catalog, &self.link_in(&applied.catalog));
+            let job = self.own_job(catalog, link);
+            let work = async {
+                match job {
+                    Job::Rest => std::future::pending().await,
+                    Job::Import => self.import(registries::copier(catalog, link, &self.dial)).await,
+                    Job::Compare => self.compare(registries::copier(catalog, link, &self.dial)).await,
+                    Job::Release { reserved_id } => {
+                        self.release(registries::destination(catalog, link, &self.dial), reserved_id).await
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                () = self.wait_for_change(catalog, link, job) => {}
+                () = Box::pin(work) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// A deleted link is empty.
+    fn link_in(&self, catalog: &Catalog) -> Arc<Link> {
+        catalog.links.get(&self.link).cloned().unwrap_or_default()
+    }
+
+    fn link(&self) -> Arc<Link> {
+        self.link_in(&self.catalog.applied().catalog)
+    }
+
+    /// The Raft leader releases the registry, because the owner may have been lost with the source.
+    fn runs_here(&self, link: &Link) -> bool {
+        let owner = first_owner(link).filter(|_| !link.schemas.phase.has_ended());
+        owner.or_else(|| self.catalog.status().leader) == Some(self.catalog.node())
+    }
+
+    fn own_job(&self, catalog: &Catalog, link: &Link) -> Job {
+        if self.runs_here(link) { job(catalog, link) } else { Job::Rest }
+    }
+
+    /// Keeps the task list current until this node has another job, or the link or its clusters have other configs.
+    async fn wait_for_change(&self, first_catalog: &Catalog, first_link: &Link, job: Job) {
+        let mut shown = None;
+        loop {
+            let applied = self.catalog.applied();
+            let link = self.link_in(&applied.catalog);
+            if self.own_job(&applied.catalog, &link) != job
+                || link.configs != first_link.configs
+                || cluster_configs(&applied.catalog, &link) != cluster_configs(first_catalog, first_link)
+            {
+                return;
+            }
+            let state = (self.runs_here(&link) && is_needed(&link)).then(|| link.schemas.clone());
+            if shown.as_ref() != Some(&state) {
+                match state {
+                    Some(_) => self.status.set_task(&self.link, view(&link)),
+                    None => self.status.clear_task(&self.link, TASK),
+                }
+                shown = Some(state);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Lists the most severe conflict of each subject as a remark. The link's assessment rates the conflicts.
+fn view(link: &Link) -> TaskView {
+    let errors =
+        link.schemas.error.iter().map(|error| ("".into(), TaskError::internal(error.to_string()))).collect();
+    let mut remarks = BTreeMap::new();
+    for conflict in link.schemas.report.iter().flat_map(|report| &report.conflicts) {
+        let version = conflict.version.map(|version| format!("version {version}: ")).unwrap_or_default();
+        remarks.entry(conflict.subject.as_str().into()).or_insert(version + &conflict.detail);
+    }
+    TaskView { name: TASK, errors, remarks }
+}

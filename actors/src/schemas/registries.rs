@@ -1,0 +1,104 @@
+//! Reaches the schema registries that a link's clusters name.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ::schemas::{Copier, Error, Method, Registry, Response, SubjectFilter, Transport, mode};
+use catalog::{Catalog, Link};
+use futures_util::future::BoxFuture;
+use kafka::client::Dial;
+use kafka::registry::{self, RegistryConfig, RegistryHttp, URL_KEY};
+use settings::link_keys::SCHEMA_REQUEST_RATE;
+
+use crate::config::client::cluster_configs;
+
+const SOURCE: &str = "source";
+const DESTINATION: &str = "destination";
+const CHECK_REQUESTS_PER_SECOND: u32 = 100;
+
+struct Http(RegistryHttp);
+
+impl Transport for Http {
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        body: Option<Vec<u8>>,
+    ) -> BoxFuture<'a, Result<Response, Error>> {
+        let method = match method {
+            Method::Get => registry::Method::GET,
+            Method::Post => registry::Method::POST,
+            Method::Put => registry::Method::PUT,
+            Method::Delete => registry::Method::DELETE,
+        };
+        Box::pin(async move {
+            match self.0.send(method, path, body).await {
+                Ok(response) => Ok(Response {
+                    status: response.status,
+                    body: response.body,
+                    retry_after: response.retry_after,
+                }),
+                Err(error) if error.is_transient => Err(Error::Unavailable(error.message)),
+                Err(error) => Err(Error::Invalid(error.message)),
+            }
+        })
+    }
+}
+
+fn http(config: RegistryConfig, dial: Arc<dyn Dial>) -> Arc<dyn Transport> {
+    Arc::new(Http(RegistryHttp::new(config, dial)))
+}
+
+/// Returns the number of subjects in a source's context.
+pub async fn check_source(
+    config: RegistryConfig,
+    dial: Arc<dyn Dial>,
+    context: &str,
+) -> Result<usize, String> {
+    let source = Registry::new(http(config, dial), SOURCE, context, CHECK_REQUESTS_PER_SECOND);
+    source.subjects().await.map(|subjects| subjects.len()).map_err(|error| error.to_string())
+}
+
+/// Returns true if a destination is in the mode IMPORT. If it is not, only setting the mode shows whether it can import.
+pub async fn check_destination(
+    config: RegistryConfig,
+    dial: Arc<dyn Dial>,
+    context: &str,
+    takes_over: bool,
+) -> Result<bool, String> {
+    let destination = Registry::new(http(config, dial), DESTINATION, context, CHECK_REQUESTS_PER_SECOND);
+    mode::check(&destination, takes_over).await.map_err(|error| error.to_string())
+}
+
+fn open(
+    link: &Link,
+    configs: &BTreeMap<String, String>,
+    role: &'static str,
+    context: &str,
+    dial: &Arc<dyn Dial>,
+) -> Result<Registry, String> {
+    let config =
+        RegistryConfig::from_configs(configs).map_err(|error| format!("the {role} cluster: {error}"))?;
+    let config =
+        config.ok_or_else(|| format!("the {role} cluster has no schema registry; set its {URL_KEY}"))?;
+    Ok(Registry::new(
+        http(config, dial.clone()),
+        role,
+        context,
+        SCHEMA_REQUEST_RATE.number(&link.configs) as u32,
+    ))
+}
+
+pub(super) fn destination(catalog: &Catalog, link: &Link, dial: &Arc<dyn Dial>) -> Result<Registry, String> {
+    let (_, configs) = cluster_configs(catalog, link).map_err(|error| error.to_string())?;
+    open(link, configs, DESTINATION, link.schema_context(), dial)
+}
+
+pub(super) fn copier(catalog: &Catalog, link: &Link, dial: &Arc<dyn Dial>) -> Result<Copier, String> {
+    let (configs, _) = cluster_configs(catalog, link).map_err(|error| error.to_string())?;
+    let source = open(link, configs, SOURCE, link.source_schema_context(), dial)?;
+    let filters = settings::filters::subject_filters(&link.configs)?;
+    let filter =
+        filters.map(|filters| Box::new(move |subject: &str| filters.includes(subject)) as SubjectFilter);
+    Ok(Copier::new(source, destination(catalog, link, dial)?, filter, !link.schemas.phase.has_ended()))
+}

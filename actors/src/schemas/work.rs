@@ -1,0 +1,206 @@
+//! The task's three jobs: importing, releasing the destination, and comparing afterwards.
+
+use std::time::Duration;
+
+use ::schemas::{Copier, Error, Registry, Survey, mode};
+use catalog::Action;
+use catalog::schemas::{
+    REPORT_REFRESH_MS, SYNC_ENABLE_KEY, SchemaPhase, SchemaReport, SchemaStep, SchemaSync,
+};
+use runtime::backoff::ExponentialBackoff;
+use settings::link_keys::SCHEMA_SYNC_MS;
+use tokio::time::{Instant, sleep};
+
+use super::{POLL_INTERVAL, SchemaTask, TASK};
+use crate::status::task_rounds::{RoundResult, count_round};
+
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(250), max: Duration::from_secs(5) };
+/// After the release, the source is read this many times less often.
+const COMPARE_SLOWDOWN: u32 = 5;
+
+impl SchemaTask {
+    pub(super) async fn import(&self, mut copier: Result<Copier, String>) {
+        let (mut failures, mut number) = (0, 0);
+        loop {
+            let (link, began) = (self.link(), Instant::now());
+            let mut sync = link.schemas.clone();
+            let result = match &mut copier {
+                Ok(copier) => {
+                    if std::mem::replace(&mut number, sync.wanted_pass) != sync.wanted_pass {
+                        copier.forget();
+                    }
+                    self.import_once(copier, &mut sync).await
+                }
+                Err(error) => Err(Error::Invalid(error.clone())),
+            };
+            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
+            if let Err(error) = result {
+                self.record_failure(&sync, error).await;
+                sleep(RETRY.delay(failures)).await;
+                failures += 1;
+                continue;
+            }
+            failures = 0;
+            while began.elapsed() < SCHEMA_SYNC_MS.duration(&link.configs)
+                && self.link().schemas.wanted_pass == number
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Runs one pass. `sync` follows the changes of phase that the pass makes.
+    async fn import_once(&self, copier: &mut Copier, sync: &mut SchemaSync) -> Result<(), Error> {
+        let began_ms = self.clusters.now_ms();
+        let survey = copier.survey().await?;
+        self.record_id_max(copier, sync).await?;
+        self.check_other_links(&survey)?;
+        let is_fenced = mode::check(copier.destination(), sync.takes_over).await?;
+        if !is_fenced || sync.phase != SchemaPhase::Importing {
+            // The catalog must know of the mode before it is set, so that a stop always ends it.
+            self.enter(sync, SchemaStep::Claim, SchemaPhase::Fencing).await?;
+            if !is_fenced {
+                mode::fence(copier.source(), copier.destination()).await?;
+            }
+            mode::probe(copier.destination()).await?;
+            self.enter(sync, SchemaStep::Fenced, SchemaPhase::Importing).await?;
+            tracing::info!(link = %self.link().name, "{TASK}: the destination's schema registry is in the mode IMPORT");
+            copier.forget();
+        }
+        let report = copier.pass(&survey).await?;
+        self.record_id_max(copier, sync).await?;
+        self.record_report(sync, began_ms, report).await
+    }
+
+    fn check_other_links(&self, survey: &Survey) -> Result<(), Error> {
+        let (applied, link) = (self.catalog.applied(), self.link());
+        if let Some(other) = applied.catalog.competing_schema_sync(&link) {
+            return Err(Error::Invalid(format!(
+                "link '{}' already imports into this context of the destination's schema registry; turn {SYNC_ENABLE_KEY} \
+                 off on this link, or give it another schema.sync.context",
+                other.name
+            )));
+        }
+        let is_undecided =
+            link.schemas.phase == SchemaPhase::Idle && !link.schemas.takes_over && survey.is_empty();
+        match applied
+            .catalog
+            .links
+            .values()
+            .find(|other| is_undecided && other.syncs_schemas() && other.copies_schemas_back_from(&link))
+        {
+            Some(other) => Err(Error::Invalid(format!(
+                "the source has no schemas, and link '{}' syncs in the other direction; the first schema decides which link imports",
+                other.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) async fn release(&self, destination: Result<Registry, String>, reserved_id: i32) {
+        for failures in 0.. {
+            let sync = self.link().schemas.clone();
+            let attempt = async {
+                let destination = destination.as_ref().map_err(|error| Error::Invalid(error.clone()))?;
+                // A former leader must not make a registry writable that another link has taken over since.
+                let current = self.catalog.read().await.map_err(catalog_error)?;
+                if self.link_in(&current.catalog).schemas.phase != (SchemaPhase::Releasing { reserved_id }) {
+                    return Ok(());
+                }
+                let is_reserved = mode::release(destination, reserved_id).await?;
+                tracing::info!(link = %self.link().name, reserved_id, is_reserved, "{TASK}: the destination's schema registry has left the mode IMPORT");
+                self.submit(&sync, SchemaStep::Released { is_reserved }).await
+            };
+            let Err(error) = attempt.await else { return };
+            self.record_failure(&sync, error).await;
+            sleep(RETRY.delay(failures)).await;
+        }
+    }
+
+    /// A lost source is normal after a stop, so a failure only lets the report age.
+    pub(super) async fn compare(&self, mut copier: Result<Copier, String>) {
+        let mut has_reported = false;
+        loop {
+            let (link, began_ms) = (self.link(), self.clusters.now_ms());
+            // The first report is recorded even if it is unchanged, because it shows that the stop lost no schema.
+            let report_ms = if has_reported { link.schemas.report_ms } else { 0 };
+            let sync = SchemaSync { report_ms, ..link.schemas.clone() };
+            let attempt = async {
+                let copier = copier.as_mut().map_err(|error| Error::Invalid(error.clone()))?;
+                let survey = copier.survey().await?;
+                self.record_report(&sync, began_ms, copier.pass(&survey).await?).await
+            };
+            match attempt.await {
+                Ok(()) => has_reported = true,
+                Err(error) => {
+                    tracing::debug!(link = %link.name, "{TASK}: the registries were not compared: {error}")
+                }
+            }
+            sleep(SCHEMA_SYNC_MS.duration(&link.configs) * COMPARE_SLOWDOWN).await;
+        }
+    }
+
+    async fn submit(&self, sync: &SchemaSync, step: SchemaStep) -> Result<(), Error> {
+        let action = Action::AdvanceSchemas { link: self.link.clone(), term: sync.term, step };
+        self.catalog.submit(action).await.map(drop).map_err(catalog_error)
+    }
+
+    async fn enter(&self, sync: &mut SchemaSync, step: SchemaStep, phase: SchemaPhase) -> Result<(), Error> {
+        self.submit(sync, step).await?;
+        (sync.phase, sync.term, sync.report) = (phase, sync.term + 1, None);
+        Ok(())
+    }
+
+    async fn record_id_max(&self, copier: &Copier, sync: &mut SchemaSync) -> Result<(), Error> {
+        if copier.source_id_max() > sync.source_id_max {
+            self.submit(sync, SchemaStep::SawId(copier.source_id_max())).await?;
+            sync.source_id_max = copier.source_id_max();
+        }
+        Ok(())
+    }
+
+    /// `sync` is the state at the start of the pass.
+    async fn record_report(
+        &self,
+        sync: &SchemaSync,
+        began_ms: i64,
+        mut report: SchemaReport,
+    ) -> Result<(), Error> {
+        let link = self.link();
+        if !link.prefix().is_empty() {
+            report.remarks.push("subjects keep their names, without the link's prefix".into());
+        }
+        let is_known = sync.report.as_ref() == Some(&report)
+            && sync.error.is_none()
+            && sync.finished_pass == sync.wanted_pass;
+        if is_known && (began_ms - sync.report_ms).abs() < REPORT_REFRESH_MS {
+            return Ok(());
+        }
+        for conflict in &report.conflicts {
+            if !sync.report.as_ref().is_some_and(|known| known.conflicts.contains(conflict)) {
+                tracing::warn!(link = %link.name, subject = conflict.subject, version = conflict.version, id = conflict.id, "{TASK}: {}", conflict.detail);
+            }
+        }
+        self.submit(sync, SchemaStep::Passed { number: sync.wanted_pass, began_ms, report }).await
+    }
+
+    /// If the catalog is unavailable, the next attempt finds the same cause.
+    async fn record_failure(&self, sync: &SchemaSync, error: Error) {
+        let (link, text) = (self.link(), error.to_string());
+        let is_new = link.schemas.error.as_deref() != Some(&text);
+        let step = match error {
+            Error::IgnoredId(_) => SchemaStep::Refused,
+            Error::Unsuitable(_) if sync.phase == SchemaPhase::Fencing => SchemaStep::Unclaim,
+            _ if is_new => SchemaStep::Failed,
+            _ => return,
+        };
+        if self.submit(sync, step(text.as_str().into())).await.is_ok() && is_new {
+            tracing::warn!(link = %link.name, "{TASK}: {text}");
+        }
+    }
+}
+
+fn catalog_error(error: impl std::fmt::Display) -> Error {
+    Error::Unavailable(format!("the catalog: {error}"))
+}

@@ -1,0 +1,184 @@
+//! What the fleet remembers of a link's schema sync (ADR 27). The schemas themselves are only in the registries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::model::is_enabled;
+use crate::{Catalog, Link};
+
+pub const SYNC_ENABLE_KEY: &str = "schema.sync.enable";
+pub const CONTEXT_KEY: &str = "schema.sync.context";
+pub const SOURCE_CONTEXT_KEY: &str = "schema.sync.source.context";
+/// After a failover, the destination leaves this many ids to schemas that the source may have registered unseen.
+pub const FAILOVER_ID_MARGIN: i32 = 100_000;
+/// A report names at most this many conflicts, and counts all of them.
+pub const NAMED_CONFLICTS_MAX: usize = 50;
+/// A report that has not changed is recorded again after this time, which shows that it is current.
+pub const REPORT_REFRESH_MS: i64 = 30_000;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaSync {
+    pub phase: SchemaPhase,
+    /// This number rises with each change of the phase. A step of an earlier term is refused.
+    pub term: u64,
+    /// True after a failback, which allows the link to import into a context that has subjects.
+    pub takes_over: bool,
+    /// The highest id that the source is known to have given out.
+    pub source_id_max: i32,
+    /// The number of the last full pass that a promotion has asked for.
+    pub wanted_pass: u64,
+    /// The number of the last such pass that has ended.
+    pub finished_pass: u64,
+    /// The result of the last pass that read everything it needed.
+    pub report: Option<SchemaReport>,
+    /// The time at which that pass began.
+    pub report_ms: i64,
+    /// The reason why the last pass or the release failed.
+    pub error: Option<Arc<str>>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SchemaPhase {
+    /// The link has not changed the destination's registry.
+    #[default]
+    Idle,
+    /// The link is setting the mode IMPORT.
+    Fencing,
+    Importing,
+    /// The destination accepted the mode and then ignored an id, so nothing more is imported.
+    Refused,
+    /// The mirrors have stopped or the sync was turned off, and the destination is not writable yet.
+    Releasing {
+        reserved_id: i32,
+    },
+    /// The link imports nothing more. The destination's next id is above `reserved_id`, if there is one.
+    Released {
+        reserved_id: Option<i32>,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SchemaReport {
+    pub subjects: u64,
+    /// The source's versions that the destination has under the same subject, version and id.
+    pub versions: u64,
+    pub conflict_count: u64,
+    /// The conflicts, with the most severe first.
+    pub conflicts: Vec<SchemaConflict>,
+    /// Sentences about what the sync leaves out.
+    pub remarks: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SchemaConflict {
+    pub kind: ConflictKind,
+    /// The subject is empty for the settings of the whole context.
+    pub subject: String,
+    pub version: Option<i32>,
+    pub id: Option<i32>,
+    /// A sentence that says what differs.
+    pub detail: String,
+}
+
+/// The kinds are in the order of their severity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ConflictKind {
+    /// The id names another schema at the destination, so records decode wrongly.
+    IdTaken,
+    /// The destination refused the schema or lacks one of its references, so records do not decode.
+    NotImported,
+    /// The version was found at the source after the release.
+    OnlyAtSource,
+    /// The id is kept, but the GUID, the metadata or the rule set differs.
+    Altered,
+    /// The id is kept, but the subject's version has another id at the destination.
+    VersionTaken,
+    /// A soft deletion or a setting differs.
+    Setting,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SchemaStep {
+    /// The task is about to set the mode IMPORT.
+    Claim,
+    /// The destination has refused the mode, so there is nothing to undo.
+    Unclaim(Arc<str>),
+    Fenced,
+    Refused(Arc<str>),
+    /// The task records an id of the source before it imports that id.
+    SawId(i32),
+    /// A promotion asks for a full pass that begins after this command.
+    WantPass,
+    Passed {
+        number: u64,
+        began_ms: i64,
+        report: SchemaReport,
+    },
+    Failed(Arc<str>),
+    Released {
+        is_reserved: bool,
+    },
+    /// The link is about to be deleted, so the release begins.
+    End,
+    /// The link is deleted although its release has not succeeded.
+    Abandon,
+}
+
+impl SchemaPhase {
+    /// Returns true if the destination's context may be in the mode IMPORT because of this link.
+    pub fn holds_registry(self) -> bool {
+        !matches!(self, Self::Idle | Self::Released { .. })
+    }
+
+    pub fn has_ended(self) -> bool {
+        matches!(self, Self::Releasing { .. } | Self::Released { .. })
+    }
+}
+
+pub(crate) fn context<'a>(configs: &'a BTreeMap<String, String>, key: &str) -> &'a str {
+    configs.get(key).map_or("", |value| value.trim().trim_start_matches('.'))
+}
+
+impl Link {
+    pub fn syncs_schemas(&self) -> bool {
+        is_enabled(&self.configs, SYNC_ENABLE_KEY)
+    }
+
+    /// Returns the destination's context without its leading dot. The default context is empty.
+    pub fn schema_context(&self) -> &str {
+        context(&self.configs, CONTEXT_KEY)
+    }
+
+    pub fn source_schema_context(&self) -> &str {
+        context(&self.configs, SOURCE_CONTEXT_KEY)
+    }
+
+    /// Returns true if this link reads the context that `other` writes, and writes the one that it reads.
+    pub fn copies_schemas_back_from(&self, other: &Link) -> bool {
+        self.is_reverse_of(other)
+            && self.source_schema_context() == other.schema_context()
+            && self.schema_context() == other.source_schema_context()
+    }
+}
+
+impl Catalog {
+    /// Returns another link that imports into the same context as `link`.
+    pub fn competing_schema_sync(&self, link: &Link) -> Option<&Link> {
+        self.importing_links().find(|other| {
+            other.id != link.id
+                && other.destination_cluster_id == link.destination_cluster_id
+                && other.schema_context() == link.schema_context()
+        })
+    }
+
+    /// Returns the link that imports in the opposite direction. While there is one, `link` has nothing to copy.
+    pub fn opposite_schema_sync(&self, link: &Link) -> Option<&Link> {
+        self.importing_links().find(|other| other.id != link.id && other.copies_schemas_back_from(link))
+    }
+
+    fn importing_links(&self) -> impl Iterator<Item = &Link> {
+        self.links.values().map(Arc::as_ref).filter(|link| link.schemas.phase.holds_registry())
+    }
+}

@@ -1,0 +1,30 @@
+//! Copies schemas from one registry to another under the same ids (ADR 27).
+//!
+//! The registries are the only state, so any step can be interrupted and repeated.
+//!
+//! - [`mode`] takes the destination over, and gives it back with a next id above the source's.
+//! - `pass` chooses the subjects to check, `subject` checks one, and `import` writes one version.
+//! - `registry` and `listing` make the calls of Confluent's REST API, and `client` paces them.
+//! - `version` compares two versions without I/O.
+
+#![warn(clippy::disallowed_methods)]
+
+mod client;
+mod import;
+mod listing;
+pub mod mode;
+mod pass;
+mod registry;
+mod subject;
+mod version;
+
+pub use client::{Error, Method, Response, Transport};
+pub use pass::{Copier, SubjectFilter, Survey};
+pub use registry::Registry;
+
+/// This subject holds the ids whose own version is taken at the destination. Each version equals its id.
+pub const KEPT_IDS_SUBJECT: &str = "__lockstep-kept-ids";
+/// This subject holds the placeholders that raise the destination's next id. Each version equals its id.
+pub const RESERVED_IDS_SUBJECT: &str = "__lockstep-reserved-ids";
+
+type Result<T> = std::result::Result<T, Error>;

@@ -1,0 +1,208 @@
+//! The calls that concern one version, id or setting in one context of a registry.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use crate::Result;
+use crate::client::{Client, Error, Method, Transport, optional, quote};
+use crate::version::Version;
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+/// A subject outside the default context is written `:.CONTEXT:SUBJECT`.
+pub(crate) const CONTEXT_START: &str = ":.";
+/// The calls for a mode or a config take this in place of a subject.
+pub(crate) const WHOLE_CONTEXT: &str = "";
+
+pub(crate) type Config = Map<String, Value>;
+
+/// One context of a registry.
+pub struct Registry {
+    pub(crate) client: Client,
+    /// The context's name without its dot. The default context is empty.
+    pub(crate) context: String,
+    /// False once the registry has shown that `GET /schemas` cannot select a subject.
+    pub(crate) lists_by_subject: AtomicBool,
+}
+
+impl Registry {
+    /// `role` names the cluster in errors, as "source" or "destination".
+    pub fn new(
+        transport: Arc<dyn Transport>,
+        role: &'static str,
+        context: &str,
+        requests_per_second: u32,
+    ) -> Self {
+        let client = Client::new(transport, role, requests_per_second);
+        Self { client, context: context.into(), lists_by_subject: true.into() }
+    }
+
+    /// Returns a subject as it stands in a path or a query.
+    pub(crate) fn encode(&self, subject: &str) -> String {
+        let name = match self.context.as_str() {
+            "" => subject.into(),
+            context => format!("{CONTEXT_START}{context}:{subject}"),
+        };
+        utf8_percent_encode(&name, ESCAPED).to_string()
+    }
+
+    /// Returns a listed subject without its context, or `None` if it belongs to another context.
+    pub(crate) fn own_name<'a>(&self, listed: &'a str) -> Option<&'a str> {
+        let qualified = listed.strip_prefix(CONTEXT_START).and_then(|rest| rest.split_once(':'));
+        let (context, name) = qualified.unwrap_or(("", listed));
+        (context == self.context && !name.is_empty()).then_some(name)
+    }
+
+    /// Returns the query parameter that selects the context. A registry without contexts would match nothing with `:.:`.
+    pub(crate) fn context_parameter(&self, name: &str) -> String {
+        if self.context.is_empty() {
+            String::new()
+        } else {
+            format!("&{name}={}", self.encode(WHOLE_CONTEXT))
+        }
+    }
+
+    pub(crate) fn without_context(&self, subject: &str, mut version: Version) -> Version {
+        for reference in version.references.iter_mut().flatten() {
+            reference.subject = self.own_name(&reference.subject).unwrap_or(&reference.subject).into();
+        }
+        Version { subject: subject.into(), ..version }
+    }
+
+    pub(crate) fn versions_path(&self, subject: &str) -> String {
+        format!("/subjects/{}/versions", self.encode(subject))
+    }
+
+    pub(crate) fn setting_path(&self, setting: &str, subject: &str) -> String {
+        format!("/{setting}/{}", self.encode(subject)).trim_end_matches('/').into()
+    }
+
+    /// After a miss in the default context, a registry may answer from another context.
+    fn is_own(&self, found: &Version) -> bool {
+        !self.context.is_empty() || self.own_name(&found.subject).is_some()
+    }
+
+    async fn find_version(&self, subject: &str, number: i32, query: &str) -> Result<Option<Version>> {
+        let found = self.client.find(&format!("{}/{number}{query}", self.versions_path(subject))).await?;
+        Ok(found.filter(|found| self.is_own(found)).map(|found| self.without_context(subject, found)))
+    }
+
+    /// Returns a version, even if it is soft-deleted.
+    pub(crate) async fn version(&self, subject: &str, number: i32) -> Result<Option<Version>> {
+        self.find_version(subject, number, "?deleted=true").await
+    }
+
+    /// Returns the id of a version that exists and is not soft-deleted.
+    pub(crate) async fn live_id(&self, subject: &str, number: i32) -> Result<Option<i32>> {
+        Ok(self.find_version(subject, number, "").await?.map(|version| version.id))
+    }
+
+    /// Returns one of the versions that have this id.
+    pub(crate) async fn holder(&self, id: i32) -> Result<Option<Version>> {
+        #[derive(Deserialize)]
+        struct Holder {
+            subject: String,
+            version: i32,
+        }
+        let path = format!("/schemas/ids/{id}/versions?deleted=true{}", self.context_parameter("subject"));
+        for holder in self.client.find::<Vec<Holder>>(&path).await?.unwrap_or_default() {
+            if let Some(subject) = self.own_name(&holder.subject)
+                && let Some(version) = self.version(subject, holder.version).await?
+                && version.id == id
+            {
+                return Ok(Some(version));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the highest id of the context. A registry that does not tell it gives `known_id`.
+    pub(crate) async fn id_max(&self, known_id: i32) -> Result<i32> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Schema {
+            max_id: Option<i32>,
+        }
+        let path = format!("/schemas/ids/{known_id}?fetchMaxId=true{}", self.context_parameter("subject"));
+        let schema: Option<Schema> = optional(self.client.get(&path).await, Error::is_rejection)?;
+        Ok(schema.and_then(|schema| schema.max_id).unwrap_or_default().max(known_id))
+    }
+
+    /// Returns true if `own` has the schema of `other`. Registries reformat schemas, so this registry's parser decides.
+    pub(crate) async fn has_same_schema(&self, own: &Version, other: &Version) -> Result<bool> {
+        if let Some(is_same) = own.has_schema_of(other) {
+            return Ok(is_same);
+        }
+        let path = format!("/subjects/{}?deleted=true", self.encode(&own.subject));
+        let body = Version { schema: other.schema.clone(), ..own.clone() }.content();
+        let found: Option<Version> =
+            optional(self.client.call(Method::Post, &path, Some(&body)).await, Error::is_refusal)?;
+        Ok(found
+            .is_some_and(|found| (self.is_own(&found) && found.id == own.id) || found.schema == own.schema))
+    }
+
+    /// Writes a version. The registry overwrites an existing one without an error, so the caller must check first.
+    pub(crate) async fn import(&self, version: &Version) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Registered {
+            id: i32,
+        }
+        let mut body = version.content();
+        (body["id"], body["version"]) = (version.id.into(), version.version.into());
+        let Registered { id } =
+            self.client.call(Method::Post, &self.versions_path(&version.subject), Some(&body)).await?;
+        if id == version.id {
+            return Ok(());
+        }
+        Err(Error::IgnoredId(format!(
+            "the destination's schema registry cannot import ids: it accepted the mode IMPORT, but stored id {} of subject \
+             '{}' as id {id}. Records with id {id} may decode wrongly there, so delete that version permanently",
+            version.id,
+            quote(&version.subject)
+        )))
+    }
+
+    /// Soft-deletes a version if it is live and has this id.
+    pub(crate) async fn soft_delete(&self, subject: &str, number: i32, id: i32) -> Result<()> {
+        if self.live_id(subject, number).await? == Some(id) {
+            self.client
+                .send(Method::Delete, &format!("{}/{number}", self.versions_path(subject)), None)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the subject's own config, with the names that a write uses.
+    pub(crate) async fn config(&self, subject: &str) -> Result<Option<Config>> {
+        let rename = |(name, value): (String, Value)| match name.as_str() {
+            "compatibilityLevel" => ("compatibility".into(), value),
+            _ => (name, value),
+        };
+        let config: Option<Config> = self.client.find(&self.setting_path("config", subject)).await?;
+        Ok(config
+            .map(|config| config.into_iter().filter(|(_, value)| !value.is_null()).map(rename).collect()))
+    }
+
+    pub(crate) async fn set_config(&self, subject: &str, config: Option<Config>) -> Result<()> {
+        let (method, body) =
+            (if config.is_some() { Method::Put } else { Method::Delete }, config.map(Value::Object));
+        self.client.send(method, &self.setting_path("config", subject), body.as_ref()).await.map(drop)
+    }
+
+    pub(crate) async fn mode(&self, subject: &str) -> Result<Option<String>> {
+        #[derive(Deserialize)]
+        struct Mode {
+            mode: String,
+        }
+        Ok(self.client.find(&self.setting_path("mode", subject)).await?.map(|Mode { mode }| mode))
+    }
+
+    /// Without `force`, entering IMPORT would permanently delete the subjects that have only soft-deleted versions.
+    pub(crate) async fn set_mode(&self, subject: &str, mode: &str) -> Result<()> {
+        let path = format!("{}?force=true", self.setting_path("mode", subject));
+        self.client.send(Method::Put, &path, Some(&json!({ "mode": mode }))).await.map(drop)
+    }
+}

@@ -1,0 +1,7 @@
+//! Tests the copier against in-memory registries, on a paused clock.
+
+mod conflicts;
+mod copying;
+mod faults;
+mod modes;
+mod support;
