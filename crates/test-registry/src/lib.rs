@@ -1,0 +1,33 @@
+//! An in-memory schema registry for tests and benchmarks. It shares no code with the product, so a mistake in the
+//! schema sync cannot hide itself.
+//!
+//! [`Registry`] is a pure value, and [`Server`] serves it on loopback. It follows the OpenAPI description of
+//! Confluent's registry, and what Confluent 8.1.0 and Karapace 6.2.0 did in trials. That includes the requests that
+//! destroy schemas without an error, which `tests.rs` lists. A comment says "assumed" where neither source applies.
+//!
+//! The registry checks no compatibility, and parses no Protobuf.
+
+mod content;
+mod context;
+mod error;
+mod registry;
+mod server;
+mod settings;
+mod target;
+#[cfg(test)]
+mod tests;
+
+pub use registry::Registry;
+pub use server::{Request, Response, Server};
+pub use target::encode;
+
+/// The product that a [`Registry`] imitates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flavor {
+    /// Confluent's community edition.
+    Confluent,
+    /// Karapace refuses to change its mode, ignores ids, and has neither contexts nor GUIDs.
+    Karapace,
+    /// This registry accepts the mode IMPORT, and then ignores the id and the version of a registration.
+    IgnoresIds,
+}
