@@ -5,7 +5,8 @@
  * @typedef {ReturnType<typeof import('./api.js').linkAt>} LinkAddress
  * @typedef {{ name: string, value: string | null }} Config
  * @typedef {{ kind: string, severity: string, message: string }} Risk
- * @typedef {{ level: string, risks: Risk[] }} Protection
+ * @typedef {{ level: string, risks: Risk[], schemas?: SchemaSync }} Protection
+ * @typedef {{ kind: string, subject: string, version: number | null, id: number | null, detail: string }} SchemaConflict
  * @typedef {{ task_name: string, state: string, errors: { error_message: string }[], remarks?: string[] }} Task
  * @typedef {{ outcome: string, message: string, topics: string[] }} OutcomeGroup
  * @typedef {{ mirror_topic_name: string, source_topic_name?: string, partitions: DivergentPartition[] }} Deletion
@@ -59,6 +60,19 @@
  * @property {number} mirrored_start_offset
  * @property {number} mirrored_end_offset
  * @property {number} log_end_offset
+ */
+
+/**
+ * @typedef {object} SchemaSync
+ * @property {string} state
+ * @property {number | null} subjects
+ * @property {number | null} versions
+ * @property {number} conflict_count
+ * @property {SchemaConflict[]} conflicts
+ * @property {string[]} remarks
+ * @property {number | null} age_ms
+ * @property {number | null} reserved_id
+ * @property {string | null} error
  */
 
 export {};

@@ -51,6 +51,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/link-filters.js",
     "pages/link-marks.js",
     "pages/link-operation.js",
+    "pages/link-schemas.js",
     "pages/link-syncs.js",
     "pages/link-topics.js",
     "pages/link.js",

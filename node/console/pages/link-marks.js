@@ -14,6 +14,7 @@ const SUBJECTS = {
   unmirrored: /^(AutoCreateMirror|TOPIC_NOT_MIRRORED)$/,
   groups: /^(ConsumerOffsetSync$|GROUP_)/,
   acls: /^(AclSync|WRITES_DENIED)$/,
+  schemas: /^(SchemaSync$|SCHEMA)/,
 };
 
 /**

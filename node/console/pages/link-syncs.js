@@ -14,6 +14,7 @@ const TASKS = {
   ConsistentCut: 'Consistent cut',
   ConsumerOffsetSync: 'Consumer offsets',
   AclSync: 'ACLs',
+  SchemaSync: 'Schemas',
   AutoCreateMirror: 'Automatic mirrors',
   TopicConfigsSync: 'Topic configs',
   LogStartSync: 'Log start offsets',

@@ -12,6 +12,7 @@ import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
 import { tabMarks } from './link-marks.js';
 import { operationButtons, operationCard } from './link-operation.js';
+import { schemasTab } from './link-schemas.js';
 import { aclsTab, groupsTab, settingsTab, tasksTab, throttlingTab } from './link-syncs.js';
 import { topicsTab, unmirroredTab } from './link-topics.js';
 import { direction, headline, linkBadge } from './overview.js';
@@ -22,6 +23,7 @@ const TABS = [
   ['unmirrored', 'Not mirrored', unmirroredTab],
   ['groups', 'Groups', groupsTab],
   ['acls', 'ACLs', aclsTab],
+  ['schemas', 'Schemas', schemasTab],
   ['tasks', 'Tasks', tasksTab],
   ['throttling', 'Throttling', throttlingTab],
   ['events', 'Events', at => eventTable({ cluster: at.cluster, link: at.name })],
@@ -47,13 +49,14 @@ export function linkPage(at, tab = 'topics') {
       change('operator', 'Mirror a topic', () => createMirror(at), 'primary'),
     ],
   });
+  const tabs = TABS.filter(([name]) => name !== 'schemas' || name === current || link.data?.protection.schemas);
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label, tabMarks(name, link.data));
   return [header, loaded(link, row => [
     h('section.card.recovery', headline({ ...row, successor }, link.fresh), h('div.buttons', operationButtons(row, successor))),
     operationCard(row),
     h('div.stack', notices(tone(row.health), [healthReason(row)]), riskNotices(row.protection)),
     loaded(history, charts),
-    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),
+    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, tabs.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),
   ])];
 }
 
