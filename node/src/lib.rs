@@ -22,6 +22,7 @@ pub mod peering;
 pub mod protection;
 #[cfg(test)]
 mod reference;
+mod registries;
 pub mod relays;
 pub mod secrets;
 mod server;

@@ -38,7 +38,7 @@ pub enum Severity {
 pub struct Finding {
     pub severity: Severity,
     /// `connection`, `permissions`, `capabilities`, `limits`, `network`, `filters`, `writers`, `partitions`,
-    /// `mirrors`, `tasks`, `groups`, `acls`, `protection` or `failover`.
+    /// `mirrors`, `tasks`, `groups`, `acls`, `schemas`, `protection` or `failover`.
     pub check: String,
     pub message: String,
     /// What to do, or what to know before running the commands.

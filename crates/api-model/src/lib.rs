@@ -23,6 +23,7 @@ mod omissions;
 mod open_enum;
 mod protection;
 mod relays;
+mod schemas;
 mod secret_keys;
 mod selection;
 pub mod states;
@@ -61,6 +62,7 @@ pub use mirrors::{
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use protection::{Cut, Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
+pub use schemas::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSyncState};
 pub use secret_keys::SecretKeyRow;
 pub use selection::Selection;
 pub use stop::{LeftOutRange, StopResult};

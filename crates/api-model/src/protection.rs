@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Loss;
+use super::{Loss, SchemaSyncRow};
 
 /// What a failover would lose, and what else would go wrong. For a STOPPED mirror, what its stop has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -21,6 +21,10 @@ pub struct Protection {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub cut: Option<Cut>,
+    /// Present if the link syncs schemas or has done so, except in the row of a running mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub schemas: Option<SchemaSyncRow>,
     /// The most severe risk comes first.
     pub risks: Vec<Risk>,
 }

@@ -1,8 +1,8 @@
 //! Formats a node's assessment of a link, a mirror topic or a stop. A node of an older version sends none.
 
-use api_model::{LinkRow, Protection, Risk, RiskSeverity};
+use api_model::{LinkRow, Protection, Risk, RiskSeverity, SchemaSyncState};
 
-use super::output::{self, or_unknown};
+use super::output::{self, counted, or_unknown};
 use super::terminal;
 
 fn level(protection: Option<&Protection>) -> String {
@@ -37,12 +37,26 @@ fn cut_field(protection: Option<&Protection>) -> Option<(&'static str, String)> 
     Some(("Failover", protection?.cut.as_ref()?.verdict()))
 }
 
+fn schemas_field(protection: Option<&Protection>) -> Option<(&'static str, String)> {
+    let sync = protection?.schemas.as_ref()?;
+    let mut text = sync.state.to_string();
+    if let Some((versions, subjects)) = sync.versions.zip(sync.subjects) {
+        let (versions, subjects) = (counted(versions, "version"), counted(subjects, "subject"));
+        text.push_str(&format!(": {versions} of {subjects}, {}", counted(sync.conflict_count, "conflict")));
+    }
+    let reserved = sync.reserved_id.filter(|_| sync.state == SchemaSyncState::Released);
+    text.extend(reserved.map(|id| format!("; new schemas get ids above {id}")));
+    text.extend(sync.remarks.iter().map(|remark| format!("; {remark}")));
+    Some(("Schemas", text))
+}
+
 /// Returns the level with the loss, and then each risk with its fix.
 pub fn fields(protection: Option<&Protection>) -> Vec<(&'static str, String)> {
     let risks = protection.iter().flat_map(|protection| &protection.risks).map(risk_field);
     [("Protection", or_unknown(protection.map(headline)))]
         .into_iter()
         .chain(cut_field(protection))
+        .chain(schemas_field(protection))
         .chain(risks)
         .collect()
 }
@@ -63,6 +77,7 @@ pub fn of_links(links: &[LinkRow]) -> String {
         [first]
             .into_iter()
             .chain(cut_field(protection))
+            .chain(schemas_field(protection))
             .chain(risks.filter(|risk| risk.severity > RiskSeverity::Notice).map(risk_field))
     });
     output::fields(&lines.collect::<Vec<_>>())

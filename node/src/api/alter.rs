@@ -129,6 +129,7 @@ mod tests {
             has_used_filler_records: false,
             operations: Default::default(),
             cuts: Default::default(),
+            schemas: Default::default(),
             risks: Default::default(),
         }
     }

@@ -8,7 +8,8 @@ use settings::acl_filters::AclFilters;
 use settings::filters::Filters;
 use settings::link_keys::{
     ACL_FILTERS, AUTO_CREATE_FILTERS, CUT_TIMEOUT_MS, FAILOVER_CONSISTENCY, GAP_FILL_PREFIX,
-    OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR, STAGING_MAX_BYTES,
+    OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR, SCHEMA_SYNC_KEYS,
+    STAGING_MAX_BYTES,
 };
 
 use crate::api::error::{ApiError, ApiResult};
@@ -19,7 +20,14 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
     let keeps_destination = OFFSET_SYNC_POLICY.keyword(configs) == KEEP_DESTINATION;
     let acl_filters = configs.get(ACL_FILTERS.name).and_then(|json| AclFilters::parse(json).ok());
     let has_exact_name = acl_filters.is_some_and(|filters| filters.has_exact_name());
+    let schema_key = configs.keys().find(|name| SCHEMA_SYNC_KEYS.contains(name));
     for (name, from, feature, is_used) in [
+        (
+            schema_key.map_or("", String::as_str),
+            Feature::Schemas.level(),
+            "the schema sync",
+            schema_key.is_some(),
+        ),
         key(REPLICATION_FACTOR.name, Feature::ReplicationFactorKey.level()),
         key(FAILOVER_CONSISTENCY.name, Feature::OrderedOffsets.level()),
         key(CUT_TIMEOUT_MS.name, Feature::Cuts.level()),
@@ -62,6 +70,12 @@ mod tests {
     #[test]
     fn accepting_prefix_fillers_needs_an_upgraded_fleet() {
         let configs = BTreeMap::from([(GAP_FILL_PREFIX.name.to_owned(), "record".to_owned())]);
+        assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
+    }
+
+    #[test]
+    fn the_schema_sync_needs_an_upgraded_fleet() {
+        let configs = BTreeMap::from([("schema.sync.enable".to_owned(), "true".to_owned())]);
         assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
     }
 

@@ -11,7 +11,10 @@ use catalog::Feature;
 use kafka::ConfigError;
 use kafka::config::access::SecretAccess;
 use kafka::config::secret::{SecretValue, is_stored};
-use settings::cluster_keys::{CLIENT_KEYS, SASL_JAAS_CONFIG, SASL_LOGIN_HANDLER, SASL_MECHANISM};
+use settings::cluster_keys::{
+    BOOTSTRAP_SERVERS, REGISTRY_KEYS, SASL_JAAS_CONFIG, SASL_LOGIN_HANDLER, SASL_MECHANISM,
+    SECURITY_PROTOCOL, connection_keys,
+};
 use settings::secrets::{HIDDEN, has_private_key, is_secret_key, redact};
 
 use super::Api;
@@ -48,6 +51,9 @@ impl Api {
             let login = login.filter_map(|name| configs.get(name).map(|value| (name, value.as_str())));
             self.caller.require_inline_values(login)?;
         }
+        if changes_kerberos_login(configs, previous) {
+            self.caller.require_unlimited("sign in with the Kerberos keytab or tickets of a node")?;
+        }
         let mut changed = Vec::new();
         for (name, value) in configs.iter().filter(|(name, value)| previous.get(*name) != Some(*value)) {
             if is_stored(value) {
@@ -56,7 +62,7 @@ impl Api {
                     "must not be an encrypted value; send the secret itself",
                 ));
             }
-            let Some(key) = CLIENT_KEYS.keys.iter().find(|key| key.name == name.as_str()) else { continue };
+            let Some(key) = connection_keys().find(|key| key.name == name.as_str()) else { continue };
             if value == HIDDEN
                 && (is_secret_key(name) || previous.get(name).is_some_and(|old| redact(name, old) == HIDDEN))
             {
@@ -70,7 +76,10 @@ impl Api {
                     "must contain only certificates; remove the private key",
                 ));
             }
-            changed.push((key.name, value.clone()));
+            // A client file may name a registry that no link uses. Each request to a registry checks these values.
+            if !REGISTRY_KEYS.contains(name) {
+                changed.push((key.name, value.clone()));
+            }
         }
         self.catalog().catalog.may_store(configs)?;
         if changed.is_empty() {
@@ -113,6 +122,22 @@ impl Api {
     }
 }
 
+/// Returns true if a Kerberos login is new, or could be used for other brokers or another service.
+fn changes_kerberos_login(configs: &Configs, previous: &Configs) -> bool {
+    let is_login_key = |name: &&String| {
+        name.starts_with("sasl.") || [SECURITY_PROTOCOL.name, BOOTSTRAP_SERVERS.name].contains(&name.as_str())
+    };
+    configs.get(SASL_MECHANISM.name).is_some_and(|mechanism| mechanism.eq_ignore_ascii_case("GSSAPI"))
+        && configs
+            .get(SECURITY_PROTOCOL.name)
+            .is_some_and(|protocol| protocol.to_ascii_uppercase().starts_with("SASL_"))
+        && configs
+            .keys()
+            .chain(previous.keys())
+            .filter(is_login_key)
+            .any(|name| configs.get(name) != previous.get(name))
+}
+
 /// Checks the files, variables and endpoints that a value names. Each use checks them again.
 fn check_reference(
     name: &'static str,
@@ -129,7 +154,8 @@ fn check_reference(
         }
         return access.check_endpoint(value).map_err(|message| invalid(&message));
     }
-    let is_path = value.starts_with('/') && (name.ends_with(".location") || name.ends_with(".file"));
+    let is_path =
+        value.starts_with('/') && [".location", ".file", ".keytab"].iter().any(|end| name.ends_with(end));
     let parsed = if is_path { SecretValue::from_file(name, value) } else { SecretValue::new(name, value) };
     let parsed = parsed?;
     parsed.check(access)?;
@@ -163,6 +189,18 @@ impl From<KeyError> for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn removing_a_key_also_changes_a_kerberos_login() {
+        let login = |key: &str| -> Configs {
+            let configs = [("security.protocol", "SASL_SSL"), ("sasl.mechanism", "gssapi"), (key, "x")];
+            configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+        };
+        assert!(changes_kerberos_login(&login("client.id"), &Configs::new()));
+        assert!(changes_kerberos_login(&login("client.id"), &login("sasl.kerberos.keytab")));
+        assert!(!changes_kerberos_login(&login("client.id"), &login("client.rack")));
+        assert!(!changes_kerberos_login(&Configs::new(), &login("client.id")));
+    }
 
     #[test]
     fn a_token_endpoint_must_not_contain_a_password() {

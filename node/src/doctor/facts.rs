@@ -14,6 +14,7 @@ use settings::link_keys::AUTO_CREATE_FILTERS;
 
 use super::needs::{Needs, Resource};
 use super::reach::{Cause, Reach};
+use crate::registries::RegistryProbe;
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";
@@ -135,6 +136,7 @@ pub struct LinkFacts {
     pub dry_run: Option<Result<MirrorPlan, PreflightError>>,
     pub offsets: Option<Result<OffsetReport, String>>,
     pub acl_preview: Option<Result<AclPreview, String>>,
+    pub registries: Option<Result<RegistryProbe, String>>,
     /// The mirrors in the scope that have not stopped.
     pub mirrors: Vec<MirrorRow>,
     pub observed: Option<ObservedLink>,

@@ -27,6 +27,7 @@ use actors::sync::acls::preview::preview;
 use actors::sync::acls::settings::{AclSettings, own_principals_of};
 use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::DoctorReport;
+use catalog::schemas::SchemaPhase;
 use catalog::{Catalog, Cluster, Link};
 use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -37,6 +38,7 @@ use self::reach::Target;
 use crate::api::error::ApiResult;
 use crate::api::{Api, views};
 use crate::operations::{group_offsets, stop_forecast};
+use crate::registries;
 
 /// The limit for all questions to brokers after the connection check. All limits add up to less than the CLI's 60 s.
 const QUESTIONS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -144,7 +146,14 @@ async fn ask_clusters(
             facts.acl_preview = Some(within(deadline, preview(api.preflight.dial(), catalog, link)).await);
         }
     };
-    tokio::join!(Box::pin(inspect), Box::pin(topics), dry_run, offsets, Box::pin(acls));
+    let schemas = async {
+        if views::schemas::has_task(link) {
+            // After the sync has started, the destination has subjects.
+            let takes_over = link.schemas.takes_over || link.schemas.phase != SchemaPhase::Idle;
+            facts.registries = Some(registries::probe(api.preflight.dial(), catalog, link, takes_over).await);
+        }
+    };
+    tokio::join!(Box::pin(inspect), Box::pin(topics), dry_run, offsets, Box::pin(acls), Box::pin(schemas));
 }
 
 /// Checks a cluster. With `runs_trial`, it also tries the cluster and stores the result.

@@ -16,6 +16,7 @@ use super::reach::{self, Reach};
 use super::{checks, shell};
 use crate::api::views;
 use crate::operations::stop_forecast;
+use crate::registries::RegistryProbe;
 use crate::status::FleetSnapshot;
 use crate::status::snapshot::{ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 
@@ -311,4 +312,30 @@ fn share_groups_are_in_the_forecast_and_a_group_that_has_moved_is_no_error() {
     assert!(report.failover.unwrap().remarks.contains(&remark));
     let tasks = report.findings.iter().find(|finding| finding.check == "tasks");
     assert_eq!(tasks.map(|finding| finding.severity), Some(Severity::Warning));
+}
+
+#[test]
+fn a_registry_is_an_error_only_while_the_sync_needs_it() {
+    use Severity::{Error, NotChecked, Warning};
+    use catalog::schemas::SchemaPhase::{Idle, Importing, Released, Releasing};
+
+    for (phase, source, destination, worst) in [
+        (Importing, Some(3), Some(true), Severity::Ok),
+        (Idle, Some(3), Some(false), NotChecked),
+        (Importing, Some(3), Some(false), Error),
+        (Importing, None, Some(true), Error),
+        (Releasing { reserved_id: 9 }, Some(3), None, Error),
+        (Released { reserved_id: None }, None, Some(false), Warning),
+        (Released { reserved_id: None }, Some(3), Some(true), Warning),
+    ] {
+        let mut link = link(0, &[("schema.sync.enable", "true")]);
+        link.schemas.phase = phase;
+        let probe = RegistryProbe {
+            source: source.ok_or_else(String::new),
+            destination: destination.ok_or_else(String::new),
+        };
+        let findings = report(&link, |facts| facts.registries = Some(Ok(probe))).findings;
+        let first = findings.iter().find(|finding| finding.check == "schemas").unwrap();
+        assert_eq!(first.severity, worst, "{phase:?}: {first:?}");
+    }
 }

@@ -13,6 +13,7 @@ use actors::status::flow::{Budget, ClientActivity, PacerStatus, ThrottleReason};
 use actors::status::registry::StatusRegistry;
 use api_model::states::{Health, LinkState, MirrorStatus};
 use api_model::{LagRow, MirrorRow, Protection, ProtectionLevel};
+use catalog::risks::RiskKind;
 use catalog::{Catalog, Link};
 use consensus::Status;
 use relay::hub::HubStatus;
@@ -20,7 +21,7 @@ use runtime::declared_metric::{Declared, Gauge, Metric};
 
 use crate::api::views;
 use crate::metrics::{process, table};
-use crate::protection::Facts;
+use crate::protection::{Assessment, Facts};
 use crate::status::health;
 use crate::status::snapshot::{FleetSnapshot, node_name};
 
@@ -80,8 +81,10 @@ pub fn render(
         // Links on different destinations can have the same name.
         let labels = [&*link.name, &*link.destination];
         link_health(&mut gauges, labels, catalog, link, snapshot);
-        protection(&mut gauges, labels, &Facts { catalog, link, snapshot }.of_link().to_row(link));
-        for task in views::TASKS {
+        let assessed = Facts { catalog, link, snapshot }.of_link();
+        protection(&mut gauges, labels, &assessed.to_row(link));
+        schemas(&mut gauges, link, &assessed);
+        for task in views::task_names(link) {
             let state = views::task(task, link, observed.as_ref()).state;
             let labels = [labels[0], labels[1], task, state.name()];
             gauges.add(table::LINK_TASK_COUNT, labels, 1.0);
@@ -147,6 +150,21 @@ fn protection(gauges: &mut Gauges, [link, cluster]: [&str; 2], assessed: &Protec
     gauges.set(table::LINK_LOSS_MIN, [link, cluster], assessed.loss.offsets_min as f64);
     if let Some(offsets) = assessed.loss.offsets {
         gauges.set(table::LINK_LOSS, [link, cluster], offsets as f64);
+    }
+}
+
+fn schemas(gauges: &mut Gauges, link: &Link, assessed: &Assessment) {
+    let Some(row) = assessed.schemas.as_ref().filter(|_| views::schemas::has_task(link)) else { return };
+    let labels = [&*link.name, &*link.destination];
+    gauges.set(table::LINK_SCHEMA_SYNC, [labels[0], labels[1], row.state.name()], 1.0);
+    if !link.schemas.phase.has_ended() || assessed.level() != ProtectionLevel::Unprotected {
+        let is_synced = !assessed.has(RiskKind::SchemasNotSynced);
+        gauges.set(table::LINK_SCHEMAS_SYNCED, labels, f64::from(u8::from(is_synced)));
+    }
+    if let Some((versions, age_ms)) = row.versions.zip(row.age_ms) {
+        gauges.set(table::LINK_SCHEMA_VERSIONS, labels, versions as f64);
+        gauges.set(table::LINK_SCHEMA_CONFLICTS, labels, row.conflict_count as f64);
+        gauges.set(table::LINK_SCHEMAS_AGE, labels, age_ms as f64 / 1_000.0);
     }
 }
 

@@ -25,6 +25,16 @@ declare_metrics! {
         "1 if a failover of the whole link would land on a consistent cut. Only a running transactional link has a series.";
     LINK_CUT_AGE: Gauge("lockstep_link_cut_age_seconds", Seconds, [link, cluster])
         "Age of the cut on which a failover would land. A link without a cut has no series.";
+    LINK_SCHEMA_SYNC: Gauge("lockstep_link_schema_sync", Boolean, [link, cluster, state])
+        "1 for the current state of the link's schema sync. A link without the sync has no series.";
+    LINK_SCHEMAS_SYNCED: Gauge("lockstep_link_schemas_synced", Boolean, [link, cluster])
+        "0 while the link has the risk SCHEMAS_NOT_SYNCED, and 1 otherwise. The series ends when the link has stopped.";
+    LINK_SCHEMA_VERSIONS: Gauge("lockstep_link_schema_versions", Count, [link, cluster])
+        "Schema versions that the destination has under the source's subject, version and id.";
+    LINK_SCHEMA_CONFLICTS: Gauge("lockstep_link_schema_conflicts", Count, [link, cluster])
+        "Conflicts between the link's schema registries. There is no series before the first pass has ended.";
+    LINK_SCHEMAS_AGE: Gauge("lockstep_link_schemas_age_seconds", Seconds, [link, cluster])
+        "Time since the last recorded pass of the schema sync began. An unchanged result is recorded every 30 s.";
     LINK_NODE_AVAILABLE: Gauge("lockstep_link_node_available", Boolean, [link, cluster, node])
         "1 if the node can use both of the link's clusters, and 0 otherwise.";
     LINK_TASK_COUNT: Gauge("lockstep_link_task_count", Count, [link, cluster, task, state])

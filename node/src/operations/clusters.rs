@@ -13,7 +13,7 @@ use settings::validate;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use super::{ChangeOptions, rebuilt_cluster};
+use super::{ChangeOptions, rebuilt_cluster, schema_sync};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::paging::{self, PageQuery, SelectedPage};
 use crate::api::{Api, alter, find_cluster, views};
@@ -31,6 +31,7 @@ pub async fn create(
 ) -> ApiResult<Resource<ClusterRow>> {
     check_name("name", &body.name)?;
     let mut checked = validate::check_cluster(&body.configs)?;
+    schema_sync::leave_out_until_upgraded(&api.catalog().catalog, &mut checked);
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let ChangeOptions { validate_only, should_probe } = options;
     let (cluster_id, probed) = if should_probe {
@@ -61,11 +62,15 @@ pub async fn update(
     changes: &[ConfigChange],
     options: ChangeOptions,
 ) -> ApiResult<Resource<ClusterRow>> {
+    let mut changes = changes.to_vec();
+    let left_out = api.caller.leave_out_tolerated(&mut changes, ConfigChange::name_and_value);
     api.caller.require_inline_values(changes.iter().map(ConfigChange::name_and_value))?;
     let applied = api.catalog();
     let cluster = find_cluster(&applied.catalog, name)?;
-    let mut checked = alter::cluster(cluster, changes)?;
+    let mut checked = alter::cluster(cluster, &changes)?;
+    checked.warnings.extend(left_out);
     applied.catalog.check_relay_of(&cluster.name, &checked.configs)?;
+    schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
     api.check_secrets(&checked.configs, &cluster.configs).await?;
     let ChangeOptions { validate_only, should_probe } = options;
     let mut probed = None;
@@ -86,8 +91,9 @@ pub async fn update(
         expected: cluster.configs.clone(),
         configs: checked.configs.clone(),
     };
-    api.submit(action, validate_only).await?;
     let updated = Cluster { configs: checked.configs, ..Cluster::clone(cluster) };
+    checked.warnings.extend(schema_sync::check_cluster(api, &applied.catalog, &updated)?);
+    api.submit(action, validate_only).await?;
     let capabilities = api.current_capabilities(&cluster.cluster_id, probed);
     let mut row = views::cluster(&updated, &capabilities, state_after_change(should_probe), None);
     api.keep_capabilities(&cluster.cluster_id, capabilities, validate_only).await;

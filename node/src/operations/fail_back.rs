@@ -108,7 +108,10 @@ impl PlanWarnings {
     pub fn of(&mut self, catalog: &Catalog, link: &Link, plan: &ApiResult<FailbackPlan>) -> Vec<String> {
         let Ok(FailbackPlan { command, offsets, .. }) = plan else { return Vec::new() };
         let Some(back) = catalog.links.get(&command.mirror.mirror.link) else { return Vec::new() };
-        let of_link = self.0.entry(back.id.clone()).or_insert_with(|| reverse_syncs::warnings(link, back));
+        let of_link = self.0.entry(back.id.clone()).or_insert_with(|| {
+            let schemas = back.syncs_schemas().then(|| super::schema_sync::start_warning(back));
+            reverse_syncs::warnings(link, back).into_iter().chain(schemas).collect()
+        });
         of_link.iter().chain(&offsets.warning).cloned().collect()
     }
 }

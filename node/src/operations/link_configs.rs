@@ -7,10 +7,10 @@ use api_model::states::ConfigSource;
 use api_model::{ConfigChange, LinkConfigRow, Resource, Selection};
 use catalog::{Action, Link};
 use settings::link_keys;
-use settings::validate::{self, Dialect, spelling};
+use settings::validate::{self, Dialect, lookup, spelling};
 
 use super::clusters::check_cluster_id;
-use super::{ChangeOptions, links, selection};
+use super::{ChangeOptions, links, schema_sync, selection};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, alter, find_link, views};
 
@@ -35,13 +35,14 @@ pub async fn change(
     options: ChangeOptions,
     dialect: Dialect,
 ) -> ApiResult<AlteredLink> {
+    let left_out = api.caller.leave_out_tolerated(&mut changes, ConfigChange::name_and_value);
     api.caller.require_link_keys(changes.iter().map(|change| change.name.as_str()))?;
     api.caller.require_inline_values(changes.iter().map(ConfigChange::name_and_value))?;
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     let warnings = selection::add_to_changes(link, selection, &mut changes)?;
     let mut checked = alter::link(link, &changes)?;
-    checked.warnings.extend(warnings);
+    checked.warnings.extend([left_out, warnings].concat());
     crate::api::config_level::check_level(&checked.configs, applied.catalog.level())?;
     // The filters decide which groups receive commits at the source.
     if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
@@ -49,8 +50,11 @@ pub async fn change(
     {
         api.caller.require_source(&applied.catalog, link)?;
     }
+    schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
     api.check_secrets(&checked.configs, &link.configs).await?;
-    let changes_client_keys = changes.iter().any(|change| validate::is_client_key(&change.name));
+    let changes_client_keys = changes
+        .iter()
+        .any(|change| validate::is_client_key(&change.name) && !lookup::is_registry_key(&change.name));
     if changes_client_keys && options.should_probe {
         let info = api.preflight.probe("source", &checked.configs).await.map_err(ApiError::from_probe)?;
         check_cluster_id("bootstrap.servers", Some(&link.source_cluster_id), &info.cluster_id)?;
@@ -65,8 +69,11 @@ pub async fn change(
         expected: link.configs.clone(),
         configs: checked.configs.clone(),
     };
-    api.submit(action, options.validate_only).await?;
     let altered = Link { configs: checked.configs, ..Link::clone(link) };
+    checked.warnings.extend(
+        schema_sync::check_link(api, &applied.catalog, Some(link), &altered, options.should_probe).await?,
+    );
+    api.submit(action, options.validate_only).await?;
     if options.validate_only && changes.iter().any(|change| link_keys::ACL_SYNC_KEYS.contains(&change.name)) {
         checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
     }

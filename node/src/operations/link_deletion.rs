@@ -13,7 +13,7 @@ use catalog::{Action, Catalog, Command, CommandError, Link, LinkId, MirrorStatus
 use consensus::SubmitError;
 use tokio::time::{Instant, timeout_at};
 
-use super::{links, mirror_actions, rebuilt_cluster, staging_topics};
+use super::{links, mirror_actions, rebuilt_cluster, schema_sync, staging_topics};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, find_cluster, find_link, views};
 use crate::protection::{RESTART_ADVICE, is_stop_final};
@@ -61,19 +61,22 @@ pub async fn delete(
             Link::ORDERED
         ))),
         DeleteOptions { abandon: true, validate_only, .. } => {
-            let row = links::row(api, &applied.catalog, link, false).await;
+            let mut row = links::row(api, &applied.catalog, link, false).await;
             if !validate_only {
                 stop_all(api, link, abandon_steps, Instant::now() + STOP_TIMEOUT).await?;
-                if unstopped_mirrors(current_link(&api.catalog().catalog, link)?).next().is_some() {
+                let link = current_link(&api.catalog().catalog, link)?.clone();
+                if unstopped_mirrors(&link).next().is_some() {
                     let message =
                         format!("link '{}' still has mirrors to abandon; repeat the request", link.name);
                     return Err(ApiError::still_stopping(message));
                 }
+                row.body.warnings.extend(schema_sync::release(api, &link).await?);
                 api.submit(Action::DeleteLink { link: link.id.clone() }, false).await?;
             }
             Ok(row)
         }
         DeleteOptions { force: false, validate_only, .. } => {
+            schema_sync::wait_for_release(api, link).await;
             api.submit(Action::DeleteLink { link: link.id.clone() }, validate_only).await?;
             Ok(links::row(api, &applied.catalog, link, false).await)
         }
@@ -88,7 +91,12 @@ pub async fn delete(
             force_delete(api, link, STOP_TIMEOUT).await
         }
     }?;
-    if !options.validate_only {
+    row.body.warnings.extend(schema_sync::end_warnings(&applied.catalog, link));
+    if options.validate_only {
+        row.body
+            .warnings
+            .extend(schema_sync::preview_release(link).filter(|_| options.force || options.abandon));
+    } else {
         row.body.warnings.extend(Box::pin(staging_topics::delete(api, &applied.catalog, link)).await);
     }
     if let blocked @ 1.. =
@@ -141,7 +149,8 @@ pub async fn force_delete(api: &Api, link: &Link, limit: Duration) -> ApiResult<
         if !in_time {
             return Err(still_stopping(link, limit));
         }
-        let row = links::row(api, &applied.catalog, link, false).await;
+        let mut row = links::row(api, &applied.catalog, link, false).await;
+        row.body.warnings.extend(schema_sync::release(api, link).await?);
         match api.propose(Action::DeleteLink { link: link.id.clone() }).await {
             Ok(_) => return Ok(row),
             Err(SubmitError::Refused(CommandError::InUse { .. })) if Instant::now() < deadline => {}

@@ -11,11 +11,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::command::NewLink;
 use catalog::relays::relay_of;
 use catalog::{Action, Capabilities, Catalog, Cluster, Link, LinkId};
-use settings::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE};
+use settings::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE, SCHEMA_SYNC_ENABLE};
 use settings::validate::{self, Dialect, spelling};
 
 use super::clusters::check_cluster_id;
-use super::{rebuilt_cluster, selection};
+use super::{rebuilt_cluster, schema_sync, selection};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::paging::{self, PageQuery, SelectedPage};
 use crate::api::{Api, find_cluster, find_link, links_on, views};
@@ -42,6 +42,7 @@ pub async fn create(
     options: CreateOptions,
 ) -> ApiResult<Resource<LinkRow>> {
     let CreateOptions { validate_only, should_probe, half, dialect } = options;
+    let left_out = api.caller.leave_out_tolerated(&mut body.configs, |entry| (&*entry.name, &*entry.value));
     api.caller.require_link_keys(body.configs.iter().map(|entry| entry.name.as_str()))?;
     api.caller.require_inline_values(body.configs.iter().map(|entry| (&*entry.name, &*entry.value)))?;
     let missing =
@@ -77,6 +78,7 @@ pub async fn create(
         api.caller.require_readable(&applied.catalog, source)?;
     }
     check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, is_half)?;
+    schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let LinkSource { cluster_id: source_cluster_id, name: source, probed } = {
         let given = expected_source(&body)?;
@@ -124,12 +126,19 @@ pub async fn create(
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),
+        schemas: Default::default(),
         risks: Default::default(),
     };
     selection::check_acl_sync(api, &applied.catalog, &mut link, &mut selected, should_probe).await;
+    if body.selection.as_ref().is_some_and(|selection| selection.all) {
+        schema_sync::select(api, &applied.catalog, &mut link, &mut selected);
+    }
+    selected
+        .warnings
+        .extend(schema_sync::check_link(api, &applied.catalog, None, &link, should_probe).await?);
     new.configs.clone_from(&link.configs);
     let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
-    row.body.warnings = [checked.warnings, selected.warnings].concat();
+    row.body.warnings = [left_out, checked.warnings, selected.warnings].concat();
     row.body.selected_configs = selected.configs;
     let action = match new.source.clone().filter(|_| creates_both_halves) {
         Some(source) => {
@@ -138,7 +147,7 @@ pub async fn create(
                  exists on cluster '{source}'; use --cluster to select one of the two",
                 new.name
             ));
-            let back = NewLink {
+            let mut back = NewLink {
                 id: new_link_id(api),
                 name: new.name.clone(),
                 destination: source,
@@ -146,6 +155,10 @@ pub async fn create(
                 source_cluster_id: destination.cluster_id.clone(),
                 configs: new.configs.clone(),
             };
+            if link.syncs_schemas() {
+                back.configs.remove(SCHEMA_SYNC_ENABLE.name);
+                row.body.warnings.push(format!("only the link to '{}' syncs schemas", new.destination));
+            }
             Action::CreateBidirectionalLink { forward: new, reverse: back }
         }
         None => Action::CreateLink(new),

@@ -29,6 +29,7 @@ pub mod relays;
 pub mod restore;
 mod reverse_link;
 mod reverse_syncs;
+mod schema_sync;
 pub mod secret_keys;
 mod selection;
 mod staging_topics;

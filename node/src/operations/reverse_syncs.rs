@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::Link;
 use serde_json::Value;
-use settings::filters::EVERY_GROUP;
+use settings::filters::{EVERY_GROUP, EVERY_SUBJECT};
 use settings::key::Key;
 use settings::link_keys::*;
 use settings::topic::synced_topic_configs;
@@ -20,7 +20,7 @@ struct LinkSync {
     consequence: &'static str,
 }
 
-static SYNCS: [LinkSync; 3] = [
+static SYNCS: [LinkSync; 4] = [
     LinkSync {
         subject: "consumer offsets",
         enable: &OFFSET_SYNC_ENABLE,
@@ -41,6 +41,20 @@ static SYNCS: [LinkSync; 3] = [
         filters: None,
         settings: &[],
         consequence: "deleted records stay in the new mirrors",
+    },
+    LinkSync {
+        subject: "schemas",
+        enable: &SCHEMA_SYNC_ENABLE,
+        // Without filters, this sync selects everything.
+        filters: None,
+        settings: &[
+            &SCHEMA_SYNC_MS,
+            &SCHEMA_SUBJECT_FILTERS,
+            &SCHEMA_CONTEXT,
+            &SCHEMA_SOURCE_CONTEXT,
+            &SCHEMA_REQUEST_RATE,
+        ],
+        consequence: "consumers that return cannot decode records with newer schemas",
     },
 ];
 
@@ -111,6 +125,11 @@ pub fn configs(link: &Link) -> BTreeMap<String, String> {
 }
 
 fn reverse_value<'a>(key: &Key, link: &'a Link) -> Option<&'a str> {
+    let key = match key.name {
+        name if name == SCHEMA_CONTEXT.name => &SCHEMA_SOURCE_CONTEXT,
+        name if name == SCHEMA_SOURCE_CONTEXT.name => &SCHEMA_CONTEXT,
+        _ => key,
+    };
     let value = key.configured(&link.configs)?;
     // On the way back, this mode would delete the former source's own ACLs.
     let deletes_acls = key.name == ACL_SYNC_MODE.name && ACL_SYNC_MODE.keyword(&link.configs) == "mirror";
@@ -122,6 +141,14 @@ pub fn create_flags(link: &Link) -> String {
     let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).map(|sync| sync.flags(link));
     let others = cut_keys(link).chain([&TOPIC_CONFIG_SYNC_INCLUDE]);
     syncs.chain(others.filter_map(|key| config_flag(key, link))).collect()
+}
+
+fn returns_schemas(link: &Link, back: &Link) -> bool {
+    let [forward, reverse] = [link, back]
+        .map(|link| entries(SCHEMA_SUBJECT_FILTERS.configured(&link.configs).unwrap_or(EVERY_SUBJECT)));
+    covers(&reverse, &forward)
+        && back.schema_context() == link.source_schema_context()
+        && back.source_schema_context() == link.schema_context()
 }
 
 /// Returns a warning for each sync of `link` that the reverse link `back` lacks.
@@ -150,6 +177,12 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
         && link.operations.has_ended_auto_create
     {
         warnings.push(format!("{forward} mirrors new topics and {reverse} does not; select them with 'lockstep link update --topics'"));
+    }
+    if link.syncs_schemas() && back.syncs_schemas() && !returns_schemas(link, back) {
+        warnings.push(format!(
+            "{reverse} may not return all schemas to the context that {forward} reads; compare their \
+             {SCHEMA_SUBJECT_FILTERS}, and swap {SCHEMA_CONTEXT} and {SCHEMA_SOURCE_CONTEXT}"
+        ));
     }
     if link.is_transactional() && !back.is_transactional() {
         warnings.push(format!(
@@ -207,6 +240,19 @@ mod tests {
         back.remove(SOURCE_CLUSTER.name);
         assert_eq!(back, forward.configs);
         assert!(warnings(&forward, &link(&[]))[0].contains("consistent cut"));
+    }
+
+    #[test]
+    fn the_way_back_swaps_the_schema_contexts() {
+        let forward = link(&[(&SCHEMA_SYNC_ENABLE, "true"), (&SCHEMA_CONTEXT, ".east")]);
+        let back = Link { configs: configs(&forward), ..Link::default() };
+        assert_eq!(
+            (back.syncs_schemas(), back.source_schema_context(), back.schema_context()),
+            (true, "east", "")
+        );
+        assert!(warnings(&forward, &back).is_empty());
+        assert!(warnings(&forward, &forward)[0].contains("may not return all schemas"));
+        assert!(warnings(&forward, &link(&[]))[0].ends_with("schema.sync.source.context=.east"));
     }
 
     #[test]

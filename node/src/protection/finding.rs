@@ -12,7 +12,7 @@ use super::kinds::{self, Effect};
 use crate::api::views::rfc3339;
 
 /// The number of names in a message.
-const NAMED_MAX: usize = 5;
+pub(super) const NAMED_MAX: usize = 5;
 /// The number of different messages for one kind and severity. The remaining topics share one more risk.
 const MESSAGES_MAX: usize = 5;
 

@@ -34,6 +34,9 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
         | GroupOffsetObsolete | NotConsistent | RecordsLeftOut => (Warning, Effect::Incomplete),
         Stopped | ActiveAtSource | Paused | Behind | GroupNotSyncedBack | StatefulApplication
         | FillersReadable | OffsetsNotOrdered | OffsetsOld => (Warning, Effect::None),
+        SchemaConflict => (Error, Effect::Incomplete),
+        SchemasNotSynced => (Warning, Effect::Incomplete),
+        SchemaRegistryNotWritable => (Warning, Effect::None),
         LateStart => (Notice, Effect::LeavesOut),
         SyncOff | RepartitionPurged => (Notice, Effect::None),
     }
@@ -144,6 +147,17 @@ pub fn fix(kind: RiskKind) -> &'static str {
         HeldForReaders => {
             "Stop these consumers at the destination until the mirror is ACTIVE, or let them receive fillers \
              with 'lockstep link update LINK --config gap.fill.prefix=record'."
+        }
+        SchemasNotSynced => {
+            "A record cannot be decoded without its schema. 'lockstep doctor --link LINK' checks the sync and both \
+             registries."
+        }
+        SchemaConflict => {
+            "Lockstep overwrites no schema. 'lockstep doctor --link LINK' lists the conflicts and their fixes."
+        }
+        SchemaRegistryNotWritable => {
+            "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' shows the \
+             sync as RELEASED."
         }
         LateStart => "To keep all records, create the mirror without this setting.",
         RepartitionPurged => "Nothing is lost once the application's other topics have caught up.",

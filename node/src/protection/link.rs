@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors::lifecycle::auto_create;
+use actors::schemas;
 use actors::status::registry::GROUP_IN_USE;
 use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_configs};
 use api_model::ErrorRow;
@@ -34,6 +35,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
     }
     found.extend(unmirrored(facts));
     found.extend(link.held_mirrors().find_map(|mirror| super::cut::old(facts, mirror)));
+    found.extend(super::schemas::of_link(facts));
     let without_filters = syncs_without_filters(&link.configs);
     found.extend(without_filters.values().map(|warning| Finding::new(SyncWithoutFilters, warning)));
     if !OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
@@ -43,7 +45,10 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
     let Some(tasks) = running_tasks(facts) else { return found };
     // Auto-create is the only task whose trouble can hide records.
     let effect = |task: &str| if task == auto_create::TASK { Effect::HidesLoss } else { Effect::None };
-    for (task, errors) in tasks.iter().filter(|(task, _)| !without_filters.contains_key(task.as_str())) {
+    let has_own_risk = |task: &str| {
+        without_filters.contains_key(task) || (task == schemas::TASK && link.schemas.error.is_some())
+    };
+    for (task, errors) in tasks.iter().filter(|(task, _)| !has_own_risk(task)) {
         found.extend(task_errors(task, errors).map(|finding| finding.with_effect(effect(task))));
     }
     let enabled = [
@@ -87,7 +92,10 @@ fn task_error(task: &str, error: &ErrorRow) -> Finding {
 
 /// Returns the errors of the link's syncs that concern this mirror or all mirrors. They lower only the link's health.
 pub(super) fn sync_errors_of(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding> {
-    let syncs = running_tasks(facts).into_iter().flatten().filter(|(task, _)| *task != auto_create::TASK);
+    let syncs = running_tasks(facts)
+        .into_iter()
+        .flatten()
+        .filter(|(task, _)| ![auto_create::TASK, schemas::TASK].contains(&task.as_str()));
     let own = syncs.filter_map(|(task, errors)| {
         let is_by_topic = [topic_configs::TASK, log_starts::TASK].contains(&task.as_str());
         let error = errors.get(&*mirror.name).filter(|_| is_by_topic).or(errors.get(""))?;

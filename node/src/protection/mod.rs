@@ -4,9 +4,10 @@
 //! and decide nothing about it.
 //!
 //! - `loss` counts the missing offsets.
-//! - `mirror`, `link` and `applications` find the risks, and `finding` merges similar ones.
+//! - `mirror`, `link`, `applications` and `schemas` find the risks, and `finding` merges similar ones.
 //! - `cut` decides whether a failover is consistent.
 //! - `kinds` has the severity and the fix of each kind of risk.
+//! - `row` puts the assessment into words.
 
 mod applications;
 mod cut;
@@ -15,12 +16,15 @@ mod kinds;
 mod link;
 mod loss;
 mod mirror;
+mod row;
+mod schemas;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
-pub use api_model::{Cut, Loss, Protection, ProtectionLevel, RiskSeverity};
+use api_model::SchemaSyncRow;
+pub use api_model::{Cut, Loss, ProtectionLevel, RiskSeverity};
 use catalog::link_operation::LinkOperation;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind};
@@ -30,6 +34,8 @@ pub use self::cut::{RESTART_ADVICE, lands_on_cut};
 pub use self::finding::Finding;
 pub use self::kinds::Effect;
 pub use self::loss::{lags_without_foreign_records, last_known_lag, left_out_offsets};
+pub use self::schemas::{is_schema_pass_delayed, schema_dependents};
+use crate::api::views;
 use crate::status::FleetSnapshot;
 
 /// A mirror counts as behind from the lag at which its health starts to report waits.
@@ -49,6 +55,7 @@ pub struct Assessment {
     pub loss: Loss,
     pub findings: Vec<Finding>,
     pub cut: Option<Cut>,
+    pub schemas: Option<SchemaSyncRow>,
     offsets_age_ms: Option<i64>,
     subject: Subject,
 }
@@ -81,8 +88,10 @@ pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
 }
 
 /// Works like [`of_stopped`]. The result is not consistent if another topic of the link lacks something.
-pub fn of_stopped_in(link: &Link, mirror: &MirrorTopic) -> Option<Assessment> {
-    Some(without_verdict(mirror)?.with_cut(cut::of_stopped(mirror, Some(link))))
+pub fn of_stopped_in(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<Assessment> {
+    let mut assessed = without_verdict(mirror)?;
+    assessed.findings.extend(schemas::of_stopped(schemas::provider(catalog, link), std::iter::once(mirror)));
+    Some(assessed.with_cut(cut::of_stopped(mirror, Some(link))))
 }
 
 fn without_verdict(mirror: &MirrorTopic) -> Option<Assessment> {
@@ -111,8 +120,13 @@ pub fn of_link_stop(
                 .map(|finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding }),
         );
     }
-    let cut = cut::result(facts, &findings);
-    Assessment { loss, findings, cut: None, offsets_age_ms: None, subject: Subject::StoppedLink }
+    let provider = schemas::provider(facts.catalog, facts.link);
+    // After a round trip, the link imports again for mirrors that this operation did not stop.
+    if operation.back.is_none() || provider.id != facts.link.id || provider.schemas.phase.has_ended() {
+        findings.extend(schemas::of_stopped(provider, stopped.iter().copied()));
+    }
+    let (cut, schemas) = (cut::result(facts, &findings), facts.schema_row(usize::MAX));
+    Assessment { loss, findings, schemas, cut: None, offsets_age_ms: None, subject: Subject::StoppedLink }
         .with_cut(cut)
 }
 
@@ -127,7 +141,7 @@ impl Facts<'_> {
 
     /// Assesses one mirror topic.
     pub fn of_mirror(self, mirror: &MirrorTopic) -> Assessment {
-        of_stopped_in(self.link, mirror).unwrap_or_else(|| {
+        self.of_stopped(mirror).unwrap_or_else(|| {
             let mut assessed = self.with_link_risks(mirror, mirror.is_landing());
             // The link's assessment says whether its cut protects applications.
             assessed.findings.retain(|finding| mirror.cut.sealed.is_none() || !cut::rules_out(finding));
@@ -137,13 +151,26 @@ impl Facts<'_> {
 
     /// Assesses one mirror of a stop with the verdict `cut`. `lands` is true if that stop lands on the link's cut.
     pub fn of_mirror_in_stop(self, mirror: &MirrorTopic, lands: bool, cut: Option<Cut>) -> Assessment {
-        of_stopped_in(self.link, mirror).unwrap_or_else(|| self.with_link_risks(mirror, lands).with_cut(cut))
+        self.of_stopped(mirror).unwrap_or_else(|| Assessment {
+            schemas: self.schema_row(1),
+            ..self.with_link_risks(mirror, lands).with_cut(cut)
+        })
+    }
+
+    fn of_stopped(self, mirror: &MirrorTopic) -> Option<Assessment> {
+        let assessed = of_stopped_in(self.catalog, self.link, mirror)?;
+        Some(Assessment { schemas: self.schema_row(1), ..assessed })
+    }
+
+    fn schema_row(self, listed_max: usize) -> Option<SchemaSyncRow> {
+        views::schemas::row(self.link, self.snapshot.taken_at_ms, listed_max)
     }
 
     fn with_link_risks(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
         let mut assessed = self.of_running(mirror, lands);
         assessed.findings.extend(cut::old(self, mirror));
         assessed.findings.extend(link::sync_errors_of(self, mirror));
+        assessed.findings.extend(schemas::of_running(self));
         assessed.findings.extend(link::not_checked(self));
         assessed
     }
@@ -151,6 +178,9 @@ impl Facts<'_> {
     /// Assesses a stop of these mirrors, for a person who is about to request it.
     pub fn of_stop(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
         let mut assessed = self.of_selection(mirrors, kind).stopped_by(kind);
+        if matches!(assessed.subject, Subject::Forecast(_)) {
+            assessed.findings.extend(schemas::of_stop(self, mirrors, kind));
+        }
         if assessed.is_consistent() {
             return assessed;
         }
@@ -243,8 +273,8 @@ impl Facts<'_> {
             findings.retain(|finding| finding.kind != RiskKind::SyncOff);
         }
         let cut = cut::of_link(self, &findings, lands).filter(|_| is_failover);
-        Assessment { loss, findings, cut: None, offsets_age_ms: age_ms.filter(|_| running > 0), subject }
-            .with_cut(cut)
+        let (schemas, offsets_age_ms) = (self.schema_row(usize::MAX), age_ms.filter(|_| running > 0));
+        Assessment { loss, findings, schemas, cut: None, offsets_age_ms, subject }.with_cut(cut)
     }
 }
 
@@ -262,6 +292,7 @@ impl Assessment {
             loss: if hides_loss(&findings) { loss.at_least() } else { loss },
             findings,
             cut: None,
+            schemas: None,
             offsets_age_ms: None,
             subject,
         }
@@ -308,7 +339,7 @@ impl Assessment {
         self
     }
 
-    fn has(&self, kind: RiskKind) -> bool {
+    pub fn has(&self, kind: RiskKind) -> bool {
         self.findings.iter().any(|finding| finding.kind == kind)
     }
 
@@ -324,55 +355,6 @@ impl Assessment {
             _ if self.loss.offsets.is_none() || self.has(RiskKind::NotChecked) => ProtectionLevel::Unknown,
             Some(RiskSeverity::Warning) => ProtectionLevel::Partial,
             Some(RiskSeverity::Notice) | None => ProtectionLevel::Protected,
-        }
-    }
-
-    /// Returns the number of missing records, followed by what that number does not count.
-    pub fn describe_loss(&self) -> String {
-        let mut text = self.loss.amount("record");
-        if self.findings.iter().any(|finding| finding.effect == Effect::LeavesOut) {
-            text.push_str(", not counting what an operator chose to leave out");
-        }
-        if let expired @ 1.. = self.loss.offsets_expired {
-            text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
-        }
-        text
-    }
-
-    fn summary(&self, link: &Link) -> String {
-        let stopped = |verb| format!("mirroring has ended with a {verb} to '{}'", link.destination);
-        let start = match self.subject {
-            Subject::Forecast(StopKind::FailOver) => "a failover now loses",
-            Subject::Forecast(StopKind::Promote) => "the destination now lacks",
-            Subject::StoppedLink => "the link has stopped, and lost",
-            Subject::StoppedMirror => "the mirror has stopped, and lost",
-            Subject::AllStopped(StopKind::FailOver) => return stopped("failover"),
-            Subject::AllStopped(StopKind::Promote) => return stopped("promotion"),
-            Subject::NoMirrors => return "there is no mirror to fail over".to_owned(),
-        };
-        let mut text = format!("{start} {}", self.describe_loss());
-        text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));
-        text.extend(
-            self.offsets_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)),
-        );
-        text
-    }
-
-    /// Returns the findings with one entry for all topics that share a message, the most severe first.
-    pub fn merged_findings(&self) -> Vec<Finding> {
-        finding::merge(self.findings.clone())
-    }
-
-    /// Returns the assessment as the API shows it.
-    pub fn to_row(&self, link: &Link) -> Protection {
-        let risks = self.merged_findings().iter().map(|finding| finding.to_risk(link)).collect();
-        Protection {
-            level: self.level(),
-            summary: self.summary(link),
-            loss: self.loss.clone(),
-            offsets_age_ms: self.offsets_age_ms,
-            cut: self.cut.clone(),
-            risks,
         }
     }
 }

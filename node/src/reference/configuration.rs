@@ -142,6 +142,8 @@ fn values(key: &Key) -> String {
         ValueType::IntegerOrAuto { min, max } => format!("{min} to {max}, or `{AUTO}`"),
         ValueType::TopicConfigs => "names, separated by commas".to_owned(),
         ValueType::GroupFilters => format("group filters"),
+        ValueType::SubjectFilters => format("subject filters"),
+        ValueType::SchemaContext => "name of a context".into(),
         ValueType::AclFilters => format("ACL filters"),
         ValueType::TopicFilters => format("topic filters"),
         ValueType::Principals => "`User:NAME`, separated by `;`".to_owned(),
@@ -196,12 +198,12 @@ fn add_value_formats(page: &mut Page) {
          new connection, so a rotated secret needs no restart.",
     );
     page.paragraph(
-        "**Topic filters** and **group filters** are JSON. `patternType` is `LITERAL`, `PREFIXED` or\n\
+        "**Topic filters**, **group filters** and **subject filters** are JSON. `patternType` is `LITERAL`, `PREFIXED` or\n\
          [`REGEX`](../guides/consumer-offsets.md#filters), and\n\
          `filterType` is `INCLUDE` or `EXCLUDE`. An `EXCLUDE` filter overrides an `INCLUDE` filter. These\n\
-         filters select every topic and every group:",
+         filters select every topic, group and subject:",
     );
-    page.code_block(&format!("{}\n{}", filters::EVERY_TOPIC, filters::EVERY_GROUP));
+    page.code_block(&[filters::EVERY_TOPIC, filters::EVERY_GROUP, filters::EVERY_SUBJECT].join("\n"));
     page.paragraph("**ACL filters** are JSON. This filter selects every ACL:");
     page.code_block(settings::acl_filters::EXAMPLE);
 }

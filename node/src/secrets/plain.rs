@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::{Action, Feature};
 use kafka::config::secret::{is_reference, is_stored};
-use settings::secrets::{has_private_key, is_secret_key, is_url_with_query};
+use settings::secrets::{has_private_key, is_secret_key, is_secret_url};
 
 use super::{FleetKeys, KeyError};
 
@@ -19,9 +19,10 @@ type Configs = BTreeMap<String, String>;
 /// Returns true if the value is a secret in plain text, which a fleet at this command level stores encrypted.
 pub fn needs_encryption(name: &str, value: &str, level: u32) -> bool {
     // An older member accepts a private key among certificates, and could not read its ciphertext.
-    let is_bundle =
-        level >= Feature::StoredSecrets.level() && CERTIFICATE_KEYS.contains(&name) && has_private_key(value);
-    let is_secret = is_secret_key(name) || is_bundle || is_url_with_query(name, value);
+    let is_bundle = level >= Feature::StoredSecrets.level()
+        && CERTIFICATE_KEYS.contains(&name.trim_start_matches(kafka::registry::KEY_PREFIX))
+        && has_private_key(value);
+    let is_secret = is_secret_key(name) || is_bundle || is_secret_url(name, value);
     is_secret && !value.is_empty() && !is_reference(value) && !is_stored(value)
 }
 

@@ -10,7 +10,7 @@ use kafka::config::properties::{self, Entry, is_continued};
 use kafka::text::decode;
 use serde_json::{Map, Value, json};
 use settings::cluster_keys::SASL_PASSWORD;
-use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
+use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, SCHEMA_SUBJECT_FILTERS};
 use settings::validate::lookup::{Lookup, Owner, trim_name};
 
 use super::{Place, Setting};
@@ -21,9 +21,10 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const SETTINGS_MAX: usize = 1_000;
 
 /// The top-level field of each kind of filter JSON, and the key that takes that JSON.
-const FILTER_KEYS: [(&str, &str); 3] = [
+const FILTER_KEYS: [(&str, &str); 4] = [
     ("aclFilters", ACL_FILTERS.name),
     ("groupFilters", OFFSET_GROUP_FILTERS.name),
+    ("subjectFilters", SCHEMA_SUBJECT_FILTERS.name),
     ("topicFilters", AUTO_CREATE_FILTERS.name),
 ];
 
@@ -115,7 +116,7 @@ fn parse_filters(text: &str, owner: Option<Owner>, place: impl Fn(usize) -> Plac
     if owner != Some(Owner::Link) || !is_complete {
         parsed.problems.push(format!(
             "{}: the file is JSON, but --config takes key=value lines; only a link takes a JSON file, whose \
-             fields are aclFilters, groupFilters or topicFilters",
+             fields are aclFilters, groupFilters, subjectFilters or topicFilters",
             place(1)
         ));
         return parsed;

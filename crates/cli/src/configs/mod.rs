@@ -18,7 +18,7 @@ use api_model::{ConfigChange, ConfigEntry, ConfigOperation};
 use clap::Args;
 use kafka::config::secret::is_reference;
 use settings::key::ValueType;
-use settings::secrets::is_url_with_query;
+use settings::secrets::is_secret_url;
 use settings::validate::lookup::{self, Lookup, Owner, canonical_name, has_key_form};
 use settings::validate::providers::Providers;
 use settings::validate::{self, ignored_warning};
@@ -188,7 +188,7 @@ impl Input {
                 owner.map(|owner| owner.lookup(&name)),
                 Some(Lookup::Declared(key)) if key.value_type == ValueType::SecretReference
             );
-            let is_secret = is_secret_key || is_url_with_query(&name, &value);
+            let is_secret = is_secret_key || is_secret_url(&name, &value);
             if is_secret && !value.is_empty() && !is_reference(&value) && !value.contains("${") {
                 self.warnings.push(secret_warning(&name));
             }
@@ -219,6 +219,10 @@ impl Input {
                     Ok((value, warnings)) => {
                         self.warnings.extend(warnings.iter().map(|warning| setting.message(warning)));
                         setting.value = value;
+                    }
+                    // The node leaves the unresolved value out, or refuses it if the login needs it.
+                    Err(problem) if lookup::is_tolerated(&setting.name) => {
+                        self.warnings.push(setting.message(problem));
                     }
                     Err(problem) => self.problems.push(setting.message(problem)),
                 },

@@ -70,9 +70,8 @@ fn a_later_value_replaces_an_earlier_one_under_any_name() {
 
 #[test]
 fn values_of_foreign_keys_are_not_sent() {
-    let input =
-        from_file("basic.auth.user.info=u:hunter2\nshop.token=hunter2\nhunter2==\nhunter2.x", CLUSTER);
-    assert_eq!(shown(&input), ["basic.auth.user.info -> "]);
+    let input = from_file("confluent.license=u:hunter2\nshop.token=hunter2\nhunter2==\nhunter2.x", CLUSTER);
+    assert_eq!(shown(&input), ["confluent.license -> "]);
     assert_eq!(input.warnings.len(), 3);
     assert!(!input.warnings.concat().contains("hunter2"), "{:?}", input.warnings);
 }

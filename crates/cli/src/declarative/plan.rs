@@ -2,8 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use settings::link_keys::{self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, TOPIC_PREFIX};
+use settings::link_keys::{
+    self, ACL_SYNC_ENABLE, ACL_SYNC_MODE, AUTO_CREATE_ENABLE, PAUSED, SCHEMA_SYNC_ENABLE, TOPIC_PREFIX,
+};
 use settings::secrets::{HIDDEN, redact};
+use settings::validate::lookup::is_registry_key;
 use settings::validate::{SOURCE_CLUSTER, is_bidirectional};
 
 use super::file::{MirrorState, written};
@@ -38,6 +41,8 @@ pub struct Plan {
     /// The reasons why no step may be applied.
     pub problems: Vec<String>,
     options: Options,
+    /// The objects whose update concerns only a schema registry. No failover depends on such an update.
+    registry_updates: BTreeSet<Object>,
 }
 
 impl Plan {
@@ -75,6 +80,9 @@ impl Plan {
     }
 
     fn push(&mut self, verb: Verb, object: Object, changes: Vec<Change>, needs: Vec<Object>) -> &mut Step {
+        if verb == Verb::Update && changes.iter().all(|change| is_registry_key(&change.name)) {
+            self.registry_updates.insert(object.clone());
+        }
         let index = self.steps.len();
         self.steps.push(Step { verb, object, changes, needs, risk: None, is_half: false });
         &mut self.steps[index]
@@ -97,6 +105,12 @@ impl Plan {
                 }
             }
             if let Some(variable) = to.and_then(|to| to.strip_prefix(UNSET)) {
+                if is_registry_key(name) {
+                    self.notes.push(format!(
+                        "{object}: {name}: is not changed, because the variable {variable} is not set"
+                    ));
+                    continue;
+                }
                 self.problems.push(format!("{object}: {name}: set the variable {variable} for this command"));
             }
             changes.push(Change { name: name.clone(), from: from.cloned(), to: to.cloned() });
@@ -148,8 +162,12 @@ impl Plan {
                 |configs| ACL_SYNC_ENABLE.is_enabled(configs) && ACL_SYNC_MODE.keyword(configs) == "mirror";
             let step = self.push(verb, object, changes, link_needs(name, link));
             step.is_half = current.is_none() && is_bidirectional(&link.configs) && !is_pair;
+            let ends_schema_sync =
+                SCHEMA_SYNC_ENABLE.is_enabled(before) && !SCHEMA_SYNC_ENABLE.is_enabled(&link.configs);
             step.risk = (deletes_acls(&link.configs) && !deletes_acls(before))
-                .then_some("acl.sync.mode=mirror deletes matching ACLs that the source does not have");
+                .then_some("acl.sync.mode=mirror deletes matching ACLs that the source does not have")
+                .or(ends_schema_sync
+                    .then_some("the schema sync ends, and the destination's registry becomes writable"));
         }
         postponed
     }
@@ -264,6 +282,7 @@ impl Plan {
         if verb == Verb::Failover {
             // A change of the source's configs fails when the source is down, which is the time for a failover.
             needs = vec![Object::Cluster(name.destination.clone()), Object::Link(name.clone())];
+            needs.retain(|need| !self.registry_updates.contains(need));
         }
         self.push(verb, object, Vec::new(), needs).risk = risk;
     }

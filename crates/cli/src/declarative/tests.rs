@@ -287,3 +287,31 @@ fn prune_keeps_the_reverse_link_and_the_mirrors_of_a_failback() {
     let listed = steps(&(FILE.to_owned() + &back("")), &fleet, PRUNE).expect("a plan");
     assert_eq!(listed, ["delete mirror 'other' of link 'back' on 'east'"]);
 }
+
+#[test]
+fn an_export_keeps_the_schema_sync_and_a_file_without_it_needs_consent() {
+    let registry = "b:1], schema.registry.url: 'http://r.invalid', basic.auth.user.info: {from_env: SET}";
+    let sync = "schema.sync.enable: true
+    schema.sync.subject.filters: {subjectFilters: [{name: a, patternType: PREFIXED, filterType: INCLUDE}]}";
+    let mut fleet = state(&FILE.replace("b:1]", registry).replace("batch.coalesce: off", sync));
+    for (key, value) in fleet.clusters.values_mut().flatten() {
+        *value = settings::secrets::redact(key, value);
+    }
+    let exported = serde_json::to_string(&export(&fleet)).expect("JSON");
+    assert!(exported.contains("r.invalid") && exported.contains(r#"{"subjectFilters":["#), "{exported}");
+    assert!(!exported.contains("hunter2"), "{exported}");
+    assert_eq!(steps(&exported, &fleet, PRUNE), Ok(Vec::new()));
+    let plan = Plan::new(&state(FILE), &fleet, PRUNE);
+    assert!(plan.steps.iter().any(|step| step.risk.is_some_and(|risk| risk.contains("schema sync ends"))));
+}
+
+#[test]
+fn the_keys_of_a_registry_never_block_a_failover() {
+    let registry =
+        "c:1, schema.registry.url: 'https://r.invalid', basic.auth.user.info: {from_env: MISSING},";
+    let file = FILE.replace("c:1,", registry).replace("- orders", "- {topic: orders, state: failed-over}");
+    let plan = Plan::new(&state(&file), &running(), STOP);
+    assert_eq!(plan.problems, [""; 0]);
+    let send = |step: &Step| if step.verb.is_stop() { Ok(()) } else { Err(Failure::new("no")) };
+    assert_eq!(schedule::run(&plan.steps, false, send), [Outcome::Failed("no".into()), Outcome::Done]);
+}

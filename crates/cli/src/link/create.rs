@@ -49,7 +49,8 @@ pub struct Create {
     /// Registered cluster to mirror to, by name or Kafka cluster id
     #[arg(long, visible_alias = "cluster", env = "LOCKSTEP_CLUSTER", value_name = "CLUSTER")]
     destination: String,
-    /// Select all topics, consumer groups and ACLs, with settings for disaster recovery. --config overrides any of them
+    /// Select all topics, consumer groups and ACLs, and the schemas if both clusters have a registry, with settings for
+    /// disaster recovery. --config overrides any of them
     #[arg(long)]
     all: bool,
     #[command(flatten)]

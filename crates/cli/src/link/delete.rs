@@ -47,7 +47,7 @@ impl Delete {
             if failover_mirrors { LinkDeletion::FailOverMirrors } else { LinkDeletion::RequireStopped };
         if failover_mirrors && !dry_run {
             // The node refuses if the failovers could never finish.
-            client.delete_link(&link, deletion, true)?;
+            warn_of_schemas(&client.delete_link(&link, deletion, true)?.body);
         }
         let rows: Vec<MirrorRow> = match failover_mirrors {
             true => client.mirrors(&link, None)?.body,
@@ -60,6 +60,7 @@ impl Delete {
         }
         if dry_run {
             let found = client.delete_link(&link, deletion, true)?;
+            warn_of_schemas(&found);
             not_stopped.iter().for_each(|row| print_message(&format!("Would {}.", planned_action(row))));
             print_message(&format!("Would delete link '{name}'."));
             return output::show(remote.output, &found.json, String::new);
@@ -82,6 +83,13 @@ impl Delete {
     }
 }
 
+/// Prints the warnings of a dry run if the link syncs schemas. Otherwise they only repeat the planned actions.
+fn warn_of_schemas(row: &LinkRow) {
+    if row.protection.as_ref().is_some_and(|protection| protection.schemas.is_some()) {
+        output::warn(&row.warnings);
+    }
+}
+
 fn abandon(
     remote: &Remote,
     client: &Client,
@@ -90,6 +98,7 @@ fn abandon(
     dry_run: bool,
 ) -> Result<(), Failure> {
     let mut found = client.delete_link(link, LinkDeletion::AbandonMirrors, true)?;
+    warn_of_schemas(&found);
     let LinkRow { link_name, destination_cluster, topic_names, .. } = &found.body;
     let what =
         format!("link '{link_name}' to cluster '{destination_cluster}' with {} mirror(s)", topic_names.len());

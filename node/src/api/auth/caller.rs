@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use kafka::config::access::jaas_reads_from_node;
 use kafka::config::secret::is_reference;
 use serde::{Deserialize, Serialize};
-use settings::validate::lookup::{canonical_name, has_key_form, trim_name};
+use settings::validate::lookup::{canonical_name, has_key_form, is_tolerated, trim_name};
 use settings::{link_keys, validate};
 use utoipa::ToSchema;
 
@@ -163,7 +163,7 @@ impl Caller {
     }
 
     /// Checks that the caller is not limited to clusters. `what` completes the phrase "cannot".
-    pub(super) fn require_unlimited(&self, what: &str) -> ApiResult<()> {
+    pub(crate) fn require_unlimited(&self, what: &str) -> ApiResult<()> {
         if self.clusters.is_none() { Ok(()) } else { Err(self.outside_limit(what)) }
     }
 
@@ -202,6 +202,27 @@ impl Caller {
         }
     }
 
+    /// Removes the optional keys of a client file that the caller may not set, and returns a warning for each. A request
+    /// that has no other key stays as it is, so that the checks above refuse it.
+    pub(crate) fn leave_out_tolerated<T>(
+        &self,
+        entries: &mut Vec<T>,
+        parts: fn(&T) -> (&str, &str),
+    ) -> Vec<String> {
+        let is_denied = |entry: &T| {
+            let (name, value) = parts(entry);
+            is_tolerated(name)
+                && (self.role < Role::Admin || (self.clusters.is_some() && reads_from_node(name, value)))
+        };
+        if entries.iter().all(is_denied) {
+            return Vec::new();
+        }
+        let warning = |entry: T| {
+            format!("{}: was ignored, because {} may not set it", parts(&entry).0, self.describe())
+        };
+        entries.extract_if(.., |entry| is_denied(entry)).map(warning).collect()
+    }
+
     fn outside_limit(&self, what: &str) -> ApiError {
         let (key, clusters) = (self.describe(), self.clusters.as_deref().unwrap_or_default().join(", "));
         ApiError::forbidden(format!(
@@ -235,8 +256,8 @@ fn reads_from_node(name: &str, value: &str) -> bool {
     }
     let value = value.trim().to_ascii_lowercase();
     // The given name decides, because `ssl.key.location` takes a path although its stored key does not.
-    let is_path =
-        [".location", ".file"].iter().any(|end| trim_name(name).ends_with(end)) && !value.is_empty();
+    let is_path = [".location", ".file", ".keytab"].iter().any(|end| trim_name(name).ends_with(end))
+        && !value.is_empty();
     let name = canonical_name(name);
     // Without its own credentials, a cloud login falls back to those of the node.
     let is_cloud_key = ["sasl.aws.", "sasl.google."].iter().any(|prefix| name.starts_with(prefix));

@@ -89,7 +89,7 @@ pub async fn topics(
             protection_level: Facts { catalog, link, snapshot: &snapshot }.of_mirror(mirror).level(),
             lag: (mirror.status != MirrorStatus::Stopped)
                 .then(|| measures::topic_lag(&measured, link, mirror)),
-            stop_summary: views::stop_result::of(link, mirror).map(|result| result.summary),
+            stop_summary: views::stop_result::of(catalog, link, mirror).map(|result| result.summary),
         }
     };
     let throttles = measured.iter().filter_map(|(node, links)| {

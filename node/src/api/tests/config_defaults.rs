@@ -33,6 +33,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),
+        schemas: Default::default(),
         risks: Default::default(),
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
@@ -55,6 +56,11 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
             link.auto_creates_mirrors(),
             Link::group_prefix(configs),
             is_bidirectional(configs),
+        ),
+        (
+            link.syncs_schemas(),
+            link_keys::SCHEMA_SYNC_MS.number(configs),
+            link_keys::SCHEMA_REQUEST_RATE.number(configs),
         ),
         (link_keys::CLIENT_WRITES_FIRST.is_enabled(configs), cluster.links_max()),
     );

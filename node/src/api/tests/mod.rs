@@ -16,6 +16,7 @@ mod mirror_actions;
 mod openapi;
 mod relays;
 mod resources;
+mod schemas;
 mod secrets;
 mod selection;
 mod tasks;

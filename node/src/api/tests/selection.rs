@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{LINKS, TestNode};
 
-async fn create_all(node: &TestNode, name_and_query: &str, configs: &[(&str, &str)]) -> Value {
+pub(super) async fn create_all(node: &TestNode, name_and_query: &str, configs: &[(&str, &str)]) -> Value {
     let configs = configs.iter().chain(&[("source.cluster", "east")]);
     let configs: Vec<Value> = configs.map(|(name, value)| json!({"name": name, "value": value})).collect();
     let body = json!({"configs": configs, "selection": {"all": true}});

@@ -89,6 +89,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),
+        schemas: Default::default(),
         risks: Default::default(),
     };
     let mut catalog = Catalog::default();

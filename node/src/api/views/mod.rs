@@ -10,6 +10,7 @@ pub(crate) mod link_operation;
 pub(crate) mod omissions;
 mod partitions;
 pub(crate) mod relays;
+pub(crate) mod schemas;
 pub(crate) mod stop_result;
 pub(crate) mod topics;
 
@@ -42,6 +43,11 @@ use crate::status::snapshot::{FleetSnapshot, ObservedLink};
 pub const TASKS: [&str; 5] =
     ["ConsumerOffsetSync", "AclSync", "AutoCreateMirror", "TopicConfigsSync", LOG_START_SYNC];
 
+/// Returns the tasks that this link shows, whether or not a node reports them.
+pub fn task_names<'a>(link: &Link) -> Vec<&'a str> {
+    TASKS.into_iter().chain(schemas::has_task(link).then_some(SCHEMA_SYNC)).collect()
+}
+
 /// The maximum length of a list of errors, remarks or warnings.
 const LIST_ITEMS_MAX: usize = 60;
 
@@ -55,6 +61,7 @@ pub fn task(name: &str, link: &Link, observed: Option<&ObservedLink>) -> TaskRow
         ACL_SYNC => AclSettings::of(&link.configs).is_some(),
         AUTO_CREATE_MIRROR => link.auto_creates_mirrors(),
         LOG_START_SYNC => log_starts::is_enabled(&link.configs),
+        SCHEMA_SYNC => schemas::has_task(link),
         _ => errors.is_some(),
     };
     let state = match (observed.map(|link| &link.state), errors) {
@@ -97,6 +104,7 @@ pub fn truncate_list<T>(all: impl Iterator<Item = T>, left_out: impl Fn(usize) -
 const TOPIC_CONFIGS_SYNC: &str = actors::sync::topic_configs::TASK;
 const CONSUMER_OFFSET_SYNC: &str = actors::sync::group_offsets::TASK;
 const ACL_SYNC: &str = actors::sync::acls::TASK;
+const SCHEMA_SYNC: &str = actors::schemas::TASK;
 const LOG_START_SYNC: &str = log_starts::TASK;
 const AUTO_CREATE_MIRROR: &str = actors::lifecycle::auto_create::TASK;
 
@@ -188,8 +196,8 @@ pub fn link(
         tasks: if include_tasks {
             // A node reports an internal task only while that task waits or has an error.
             let reported = seen.into_iter().flat_map(|seen| seen.tasks.keys()).map(String::as_str);
-            let internal = reported.filter(|name| !TASKS.contains(name));
-            TASKS.into_iter().chain(internal).map(|name| task(name, link, seen)).collect()
+            let internal = reported.filter(|name| !TASKS.contains(name) && *name != SCHEMA_SYNC);
+            task_names(link).into_iter().chain(internal).map(|name| task(name, link, seen)).collect()
         } else {
             Vec::new()
         },
@@ -332,7 +340,7 @@ pub fn mirror(
         set_up_failed: failure.is_some() && mirror.producer.is_none(),
         state_time_ms: mirror.status_since_ms.max(link_since_ms.unwrap_or_default()),
         mirror_state_transition_errors: transition_errors(mirror),
-        stop_result: stop_result::of(link, mirror),
+        stop_result: stop_result::of(catalog, link, mirror),
     };
     resource("KafkaMirrorData", mirror_path(link, &mirror.name), row)
 }

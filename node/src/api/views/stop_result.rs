@@ -6,14 +6,14 @@ use catalog::model::MirrorPartition;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
 use catalog::writers::FenceDecision;
-use catalog::{Link, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 
 use crate::api::views::format_partition_list;
 use crate::protection::{self, Finding};
 
 /// Returns `None` until the mirror has stopped.
-pub fn of(link: &Link, mirror: &MirrorTopic) -> Option<StopResult> {
-    let (assessed, stop) = (protection::of_stopped_in(link, mirror)?, mirror.stop.as_ref()?);
+pub fn of(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<StopResult> {
+    let (assessed, stop) = (protection::of_stopped_in(catalog, link, mirror)?, mirror.stop.as_ref()?);
     let with_ends = || (0..).zip(mirror.partitions.iter().zip(&stop.ends));
     let partitions_where = |expected| -> Vec<u32> {
         let matching = with_ends().filter(|(_, (p, end))| ends_inside_transaction(stop, p, end) == expected);
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     fn of(mirror: &MirrorTopic) -> Option<StopResult> {
-        super::of(&Link::default(), mirror)
+        super::of(&Catalog::default(), &Link::default(), mirror)
     }
 
     fn stopped(kind: StopKind, source_end: Option<i64>) -> MirrorTopic {

@@ -5,6 +5,7 @@ mod clusters;
 mod failover;
 pub(super) mod mirrors;
 mod relays;
+mod schemas;
 mod syncs;
 
 use std::cmp::Reverse;
@@ -50,6 +51,8 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         mirrors::unmirrored(scope, facts),
         mirrors::progress(scope, facts),
         access::writers(scope, destination),
+        schemas::registries(scope, facts),
+        schemas::conflicts(scope),
         syncs::tasks(scope, facts),
         syncs::groups(scope, facts),
         syncs::acls(scope, facts),

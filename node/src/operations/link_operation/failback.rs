@@ -18,7 +18,7 @@ use super::{describe, find_supported_link, start};
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::views::link_operation::{NAMED_MAX, Plan, describe_failback, source_name};
-use crate::operations::{reverse_link, reverse_syncs};
+use crate::operations::{reverse_link, reverse_syncs, schema_sync};
 
 /// The time limit for planning all topics. It is below the time for which the command line waits for a plan.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(540);
@@ -97,6 +97,7 @@ pub(super) async fn plan_topics(
     catalog.capabilities = api.catalog().catalog.capabilities.clone();
     plan.back_link = Some((back.name.to_string(), is_new));
     plan.warnings.extend(reverse_syncs::warnings(link, &back));
+    plan.warnings.extend(schema_sync::check_reverse_link(api, &catalog, &back).await);
     let planner = &FailbackPlanner::new(api.preflight.dial(), &catalog, link, &back)?;
     if !link.mirrors.is_empty() {
         planner.check_clusters().await?;

@@ -37,7 +37,9 @@ pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOpe
     let mut pending: Vec<_> = with_status(link, MirrorStatus::PendingStopped).collect();
     pending.extend(back.into_iter().flat_map(|back| with_status(back, MirrorStatus::PendingMirror)));
     let snapshot = match pending.len() {
-        _ if !view::is_running(catalog, link, operation) => FleetSnapshot::default(),
+        _ if !view::is_running(catalog, link, operation) => {
+            FleetSnapshot { taken_at_ms: api.clock.now_ms(), ..FleetSnapshot::default() }
+        }
         1..=DETAILED_MAX => {
             // Any mirror of the link brings the link's tasks into the snapshot.
             pending.extend(with_status(link, MirrorStatus::Stopped).take(1));

@@ -17,7 +17,7 @@ use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::views::link_operation::{Plan, source_name};
 use crate::operations::{reverse_link, stop_forecast};
-use crate::protection::{BEHIND_FROM_MS, Facts, is_stop_final};
+use crate::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_stop_final};
 
 const BLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -119,6 +119,8 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
              Lockstep; grant them READ on it first"
         } else if mirror.waits_for_filler_removal() {
             "the mirror still has to remove fillers, and writers would be blocked meanwhile; try again later"
+        } else if is_schema_pass_delayed(catalog, link) {
+            "the schema sync fails or is in its first pass, and writers would be blocked meanwhile; let it complete a pass first"
         } else if loss.ms >= Some(BEHIND_FROM_MS) || loss.partitions_unmeasured > 0 {
             "the lag is above a minute or unknown, and writers would be blocked meanwhile; let the mirror catch up first"
         } else {

@@ -81,7 +81,9 @@ fn nothing_is_consistent_while_any_topic_is_known_to_lack_something() {
         change(&mut case);
         let forecast = case.at(0);
         case.land();
-        for assessed in [forecast, case.at(0), of_stopped_in(&case.link, &case.link.mirrors["b"]).unwrap()] {
+        for assessed in
+            [forecast, case.at(0), of_stopped_in(&case.catalog, &case.link, &case.link.mirrors["b"]).unwrap()]
+        {
             assert!(!assessed.is_consistent() && assessed.has(RiskKind::NotConsistent));
         }
     }

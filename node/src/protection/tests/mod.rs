@@ -1,9 +1,11 @@
 //! Tests the assessment that follows from given facts.
 
 mod cuts;
+mod schemas;
 
 use std::sync::Arc;
 
+use api_model::Protection;
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::ordering::Membership;
@@ -89,7 +91,7 @@ impl Case {
             remarks: Vec::new(),
             reversal: None,
         });
-        views::stop_result::of(&Link::default(), mirror).unwrap().complete
+        views::stop_result::of(&Catalog::default(), &Link::default(), mirror).unwrap().complete
     }
 
     fn snapshot(&self) -> FleetSnapshot {
@@ -251,7 +253,12 @@ fn health_the_forecast_and_the_stop_agree_on_an_observed_risk() {
         case.record(kind, false);
         case.check(AtRisk, "DEGRADED", offsets);
         assert_eq!(case.stop(StopKind::Promote), is_complete, "{kind:?}");
-        assert!(views::stop_result::of(&Link::default(), case.first()).unwrap().summary.ends_with("; why"));
+        assert!(
+            views::stop_result::of(&Catalog::default(), &Link::default(), case.first())
+                .unwrap()
+                .summary
+                .ends_with("; why")
+        );
     }
 }
 

@@ -160,6 +160,7 @@ impl TestFleet {
             has_used_filler_records: false,
             operations: Default::default(),
             cuts: Default::default(),
+            schemas: Default::default(),
             risks: Default::default(),
         };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };

@@ -1,6 +1,9 @@
 //! Tests of the text, the exit codes and the wait of an operation.
 
-use api_model::{OperationKind, OperationSummary, OutcomeGroup, TopicOutcome};
+use api_model::{
+    Loss, OperationKind, OperationSummary, OutcomeGroup, Protection, ProtectionLevel, SchemaSyncRow,
+    TopicOutcome,
+};
 
 use super::*;
 
@@ -65,4 +68,39 @@ fn describe_shows_the_operation_and_the_end_of_auto_create() {
     let operation = OperationSummary { started_at: Some("then".into()), ..row(1, "RUNNING").body.operation };
     let shown = fields(Some(&operation), true);
     assert_eq!((shown[0].1.as_str(), shown[1].0), ("FAILOVER RUNNING, started then", "Auto-create"));
+}
+
+fn with_schemas(state: &str, error: Option<&str>) -> Received<LinkOperationRow> {
+    let sync = SchemaSyncRow {
+        state: state.into(),
+        reserved_id: Some(9),
+        error: error.map(Into::into),
+        ..Default::default()
+    };
+    let mut row = row(1, "DONE");
+    row.body.protection = Some(Protection {
+        level: ProtectionLevel::Unprotected,
+        summary: String::new(),
+        loss: Loss::NONE,
+        offsets_age_ms: None,
+        cut: None,
+        schemas: Some(sync),
+        risks: Vec::new(),
+    });
+    row
+}
+
+#[test]
+fn a_wait_shows_the_release_of_the_registry_but_never_depends_on_it() {
+    let shown = |error, next: fn() -> Result<Option<Received<LinkOperationRow>>, Failure>| {
+        let last = wait::follow(with_schemas("RELEASING", error), Duration::MAX, next).expect("a result");
+        Report::default().notices(&last).remove(1)
+    };
+    assert_eq!(
+        shown(None, || Ok(Some(with_schemas("RELEASED", None)))),
+        "Schemas: RELEASED; new schemas get ids above 9"
+    );
+    assert_eq!(shown(None, || Ok(Some(with_schemas("RELEASING", None)))), "Schemas: RELEASING");
+    assert_eq!(shown(None, || Err(Failure::new("no node"))), "Schemas: RELEASING");
+    assert_eq!(shown(Some("down"), || panic!("no poll")), "Schemas: RELEASING");
 }

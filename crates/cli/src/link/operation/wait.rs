@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use api_model::{LinkOperationRow, OperationState};
+use api_model::{LinkOperationRow, OperationState, SchemaSyncState};
 
 use crate::client::Received;
 use crate::failure::Failure;
@@ -11,6 +11,8 @@ use crate::output::print_message;
 use crate::terminal::progress::{ProgressBar, Share};
 
 const POLL: Duration = Duration::from_millis(500);
+/// The time to wait for the release of the schema registry, once the mirrors have stopped.
+const RELEASE_WAIT: Duration = Duration::from_secs(3);
 
 type Row = Received<LinkOperationRow>;
 
@@ -44,5 +46,19 @@ pub fn follow(
             }
         }
     }
+    let deadline = Instant::now() + RELEASE_WAIT.min(limit.saturating_sub(started.elapsed()));
+    while is_releasing(&row) && Instant::now() < deadline {
+        thread::sleep(POLL);
+        match fetch() {
+            Ok(Some(latest)) if latest.operation == row.operation => row = latest,
+            // The operation has ended, and its result says that the registry is not writable yet.
+            _ => break,
+        }
+    }
     Ok(row)
+}
+
+fn is_releasing(row: &LinkOperationRow) -> bool {
+    let sync = row.protection.as_ref().and_then(|protection| protection.schemas.as_ref());
+    sync.is_some_and(|sync| sync.state == SchemaSyncState::Releasing && sync.error.is_none())
 }

@@ -28,7 +28,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         let (outcome, message) = match (catalog.topic_state(link, operation, (name, topic)), &topic.failback)
         {
             (TopicState::Done, Some(method)) => describe_failback(method, &source),
-            (TopicState::Done, None) => describe_stop(link, mirror),
+            (TopicState::Done, None) => describe_stop(facts, mirror),
             (TopicState::Unchanged, _) => (TopicOutcome::Unchanged, "mirroring continues".into()),
             (TopicState::Lost { had_topic }, _) => (TopicOutcome::Lost, describe_lost(had_topic).into()),
             (TopicState::Failed(why), _) => (TopicOutcome::Failed, why.to_string()),
@@ -93,9 +93,12 @@ fn state_phrase(state: &OperationState) -> &'static str {
     }
 }
 
-fn describe_stop(link: &Link, mirror: Option<&MirrorTopic>) -> (TopicOutcome, String) {
-    let Some((mirror, stop, result)) =
-        mirror.and_then(|mirror| Some((mirror, mirror.stop.as_ref()?, stop_result::of(link, mirror)?)))
+fn describe_stop(
+    Facts { catalog, link, .. }: Facts<'_>,
+    mirror: Option<&MirrorTopic>,
+) -> (TopicOutcome, String) {
+    let Some((mirror, stop, result)) = mirror
+        .and_then(|mirror| Some((mirror, mirror.stop.as_ref()?, stop_result::of(catalog, link, mirror)?)))
     else {
         return (TopicOutcome::Stopped, "the mirror has stopped, and was deleted or reversed since".into());
     };
@@ -156,9 +159,16 @@ fn waiting_for(Facts { link, snapshot, .. }: Facts<'_>, operation: &LinkOperatio
     let remark = || snapshot.links.get(&link.id)?.remarks.get(TASK)?.get("").cloned();
     match block_error {
         Some(error) => Some(format!("a retry, because {}", error.error_message)),
-        None if operation.is_running() => remark(),
+        None if operation.is_running() => remark().or_else(|| last_schema_pass(link)),
         None => Some("the write block to be removed".into()),
     }
+}
+
+fn last_schema_pass(link: &Link) -> Option<String> {
+    let sync = &link.schemas;
+    let is_wanted = link.syncs_schemas() && !sync.phase.has_ended() && sync.wanted_pass > sync.finished_pass;
+    let error = sync.error.as_ref().map(|error| format!(", which fails: {error}")).unwrap_or_default();
+    is_wanted.then(|| format!("the last pass of the schema sync{error}"))
 }
 
 fn warnings(operation: &LinkOperation, stopped: &[&MirrorTopic]) -> Vec<String> {

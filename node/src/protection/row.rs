@@ -1,0 +1,59 @@
+//! Puts an assessment into the words and the row that the API shows.
+
+use api_model::Protection;
+use catalog::Link;
+use catalog::stop::StopKind;
+
+use super::{Assessment, Effect, Finding, Subject, finding};
+
+impl Assessment {
+    /// Returns the number of missing records, followed by what that number does not count.
+    pub fn describe_loss(&self) -> String {
+        let mut text = self.loss.amount("record");
+        if self.findings.iter().any(|finding| finding.effect == Effect::LeavesOut) {
+            text.push_str(", not counting what an operator chose to leave out");
+        }
+        if let expired @ 1.. = self.loss.offsets_expired {
+            text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
+        }
+        text
+    }
+
+    fn summary(&self, link: &Link) -> String {
+        let stopped = |verb| format!("mirroring has ended with a {verb} to '{}'", link.destination);
+        let start = match self.subject {
+            Subject::Forecast(StopKind::FailOver) => "a failover now loses",
+            Subject::Forecast(StopKind::Promote) => "the destination now lacks",
+            Subject::StoppedLink => "the link has stopped, and lost",
+            Subject::StoppedMirror => "the mirror has stopped, and lost",
+            Subject::AllStopped(StopKind::FailOver) => return stopped("failover"),
+            Subject::AllStopped(StopKind::Promote) => return stopped("promotion"),
+            Subject::NoMirrors => return "there is no mirror to fail over".to_owned(),
+        };
+        let mut text = format!("{start} {}", self.describe_loss());
+        text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));
+        text.extend(
+            self.offsets_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)),
+        );
+        text
+    }
+
+    /// Returns the findings with one entry for all topics that share a message, the most severe first.
+    pub fn merged_findings(&self) -> Vec<Finding> {
+        finding::merge(self.findings.clone())
+    }
+
+    /// Returns the assessment as the API shows it.
+    pub fn to_row(&self, link: &Link) -> Protection {
+        let risks = self.merged_findings().iter().map(|finding| finding.to_risk(link)).collect();
+        Protection {
+            level: self.level(),
+            summary: self.summary(link),
+            loss: self.loss.clone(),
+            offsets_age_ms: self.offsets_age_ms,
+            cut: self.cut.clone(),
+            schemas: self.schemas.clone(),
+            risks,
+        }
+    }
+}
