@@ -411,3 +411,31 @@ tests:
             exp_annotations:
               summary: A failover of link dr to west would not be consistent.
               runbook_url: docs/operations/runbook.md#locksteplinknotconsistent
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_link_schema_conflicts{job="lockstep",instance="a",link="dr",cluster="west"}
+        values: 0x9 3x90
+    alert_rule_test:
+      - {alertname: LockstepSchemaConflicts, eval_time: 11m}
+      - alertname: LockstepSchemaConflicts
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: dr, cluster: west}
+            exp_annotations:
+              summary: The schema registries of link dr to west have conflicts.
+              runbook_url: docs/operations/runbook.md#lockstepschemaconflicts
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_link_schemas_synced{job="lockstep",instance="a",link="dr",cluster="west"}
+        values: 1x9 0x90
+    alert_rule_test:
+      - {alertname: LockstepSchemasNotSynced, eval_time: 19m}
+      - alertname: LockstepSchemasNotSynced
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: dr, cluster: west}
+            exp_annotations:
+              summary: New schemas of link dr may not reach west.
+              runbook_url: docs/operations/runbook.md#lockstepschemasnotsynced

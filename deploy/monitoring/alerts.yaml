@@ -160,6 +160,25 @@ groups:
           summary: Link {{ $labels.link }} cannot commit consumer offsets at its destination.
           runbook_url: docs/operations/runbook.md#lockstepoffsetcommitsfailing
 
+      - alert: LockstepSchemaConflicts
+        expr: max by (job, link, cluster) (lockstep_link_schema_conflicts) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The schema registries of link {{ $labels.link }} to {{ $labels.cluster }} have conflicts.
+          runbook_url: docs/operations/runbook.md#lockstepschemaconflicts
+
+      # The delay leaves time for the first copy.
+      - alert: LockstepSchemasNotSynced
+        expr: min by (job, link, cluster) (lockstep_link_schemas_synced) == 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: New schemas of link {{ $labels.link }} may not reach {{ $labels.cluster }}.
+          runbook_url: docs/operations/runbook.md#lockstepschemasnotsynced
+
   - name: lockstep-fleet
     rules:
       # A leader that has lost its majority still reports lockstep_raft_leader as 1.
