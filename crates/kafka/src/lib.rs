@@ -2,6 +2,7 @@
 //!
 //! A module imports only from the modules below it in this list.
 //!
+//! - `registry` sends HTTP requests to the schema registry of a cluster.
 //! - `api` has the typed requests, such as Fetch, Produce and the admin requests.
 //! - `client` represents one cluster. It finds leaders and coordinators, and opens and shares connections.
 //! - `auth` logs in with SASL, and fetches tokens and cloud credentials.
@@ -25,6 +26,7 @@ pub mod error;
 mod keystore;
 pub mod net;
 pub mod record;
+pub mod registry;
 pub mod text;
 
 pub use auth::login_context::LoginContext;

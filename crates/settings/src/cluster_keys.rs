@@ -156,6 +156,62 @@ declare_keys! {
         HTTPS_CA_PEM = Key::new("https.ca.pem", Text);
     }
 
+    REGISTRY_KEYS: "Schema registry" {
+        /// The URLs of the cluster's schema registry, separated by commas. A URL can have a path. With `USER:PASSWORD@`
+        /// in a URL, the value is stored and hidden like a secret. Only a link with `schema.sync.enable` uses it.
+        REGISTRY_URL = Key::new(kafka::registry::URL_KEY, Text).live();
+        /// `USER_INFO`, `URL`, or `SASL_INHERIT` for the user and password of the brokers. By default the credentials
+        /// that are set decide.
+        REGISTRY_BASIC_SOURCE = Key::new("basic.auth.credentials.source", Text).live();
+        /// The login to the registry, as `USER:PASSWORD`.
+        REGISTRY_USER_INFO = Key::new("basic.auth.user.info", SecretReference).live();
+        /// `STATIC_TOKEN`, `OAUTHBEARER`, or `SASL_OAUTHBEARER_INHERIT` for the OAuth settings of the brokers.
+        REGISTRY_BEARER_SOURCE = Key::new("bearer.auth.credentials.source", Text).live();
+        /// A bearer token for the registry.
+        REGISTRY_TOKEN = Key::new("bearer.auth.token", SecretReference).live();
+        /// Like `sasl.oauthbearer.token.endpoint.url`, for the registry.
+        REGISTRY_ISSUER_URL = Key::new(kafka::registry::ISSUER_KEY, Text).live();
+        /// The OAuth client id for the registry, or a reference to it.
+        REGISTRY_CLIENT_ID = Key::new("bearer.auth.client.id", Text).live();
+        /// The OAuth client secret for the registry.
+        REGISTRY_CLIENT_SECRET = Key::new("bearer.auth.client.secret", SecretReference).live();
+        /// The scopes to request for the registry, separated by spaces.
+        REGISTRY_SCOPE = Key::new("bearer.auth.scope", Text).live();
+        /// The registry's id in Confluent Cloud.
+        REGISTRY_LOGICAL_CLUSTER = Key::new("bearer.auth.logical.cluster", Text).live();
+        /// The identity pool in Confluent Cloud.
+        REGISTRY_IDENTITY_POOL = Key::new("bearer.auth.identity.pool.id", Text).live();
+        /// Like `ssl.truststore.certificates`, for the registry.
+        REGISTRY_TRUSTSTORE_CERTIFICATES = Key::new("schema.registry.ssl.truststore.certificates", Text).live();
+        /// Like `ssl.truststore.location`, for the registry.
+        REGISTRY_TRUSTSTORE_LOCATION = Key::new("schema.registry.ssl.truststore.location", Text).live();
+        /// Like `ssl.truststore.type`, for the registry.
+        REGISTRY_TRUSTSTORE_TYPE = Key::new("schema.registry.ssl.truststore.type", Text).live();
+        /// Like `ssl.truststore.password`, for the registry.
+        REGISTRY_TRUSTSTORE_PASSWORD =
+            Key::new("schema.registry.ssl.truststore.password", SecretReference).live();
+        /// Like `ssl.keystore.key`, for the registry.
+        REGISTRY_KEYSTORE_KEY = Key::new("schema.registry.ssl.keystore.key", SecretReference).live();
+        /// Like `ssl.keystore.certificate.chain`, for the registry.
+        REGISTRY_KEYSTORE_CERTIFICATE_CHAIN =
+            Key::new("schema.registry.ssl.keystore.certificate.chain", Text).live();
+        /// Like `ssl.keystore.location`, for the registry.
+        REGISTRY_KEYSTORE_LOCATION = Key::new("schema.registry.ssl.keystore.location", Text).live();
+        /// Like `ssl.keystore.type`, for the registry.
+        REGISTRY_KEYSTORE_TYPE = Key::new("schema.registry.ssl.keystore.type", Text).live();
+        /// Like `ssl.keystore.password`, for the registry.
+        REGISTRY_KEYSTORE_PASSWORD = Key::new("schema.registry.ssl.keystore.password", SecretReference).live();
+        /// Like `ssl.key.password`, for the registry.
+        REGISTRY_KEY_PASSWORD = Key::new("schema.registry.ssl.key.password", SecretReference).live();
+        /// Like `ssl.endpoint.identification.algorithm`, for the registry.
+        REGISTRY_ENDPOINT_IDENTIFICATION =
+            Key::new("schema.registry.ssl.endpoint.identification.algorithm", AnyText).live();
+        /// Like `ssl.enabled.protocols`, for the registry.
+        REGISTRY_ENABLED_PROTOCOLS = Key::new("schema.registry.ssl.enabled.protocols", Text).live();
+        /// Like `ssl.protocol`, for the registry.
+        REGISTRY_PROTOCOL = Key::new("schema.registry.ssl.protocol", Text).live();
+    }
+
     DESTINATION_KEYS: "Limits of a destination" {
         /// The maximum number of links that have this cluster as their destination. Each link has its own
         /// connections to every broker.
@@ -180,6 +236,11 @@ declare_keys! {
         )
         .live();
     }
+}
+
+/// Returns the keys that say how to reach a cluster and its registry. A link without a registered source has them too.
+pub fn connection_keys() -> impl Iterator<Item = &'static Key> {
+    CLIENT_KEYS.keys.iter().chain(REGISTRY_KEYS.keys)
 }
 
 /// Returns every key of the table.

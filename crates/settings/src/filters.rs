@@ -1,11 +1,12 @@
-//! Name filters that select the groups or topics of a sync, in Confluent's JSON format. An EXCLUDE filter
-//! overrides an INCLUDE filter.
+//! Name filters that select the groups, topics or subjects of a sync, in Confluent's JSON format. An EXCLUDE
+//! filter overrides an INCLUDE filter.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::link_keys::SCHEMA_SUBJECT_FILTERS;
 use super::name_regex::{NameRegex, fixed_start, pattern_of_glob};
 
 /// The filter JSON that matches every group.
@@ -14,6 +15,9 @@ pub const EVERY_GROUP: &str =
 /// The filter JSON that matches every topic.
 pub const EVERY_TOPIC: &str =
     r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+/// The filter JSON that matches every subject.
+pub const EVERY_SUBJECT: &str =
+    r#"{"subjectFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 
 /// The maximum number of filters in one config value.
 pub const FILTERS_MAX: usize = 1_000;
@@ -34,6 +38,12 @@ struct GroupFiltersJson {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 struct TopicFiltersJson {
     topic_filters: Vec<Filter>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct SubjectFiltersJson {
+    subject_filters: Vec<Filter>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +89,15 @@ impl Filters {
     pub fn parse_topics(json: &str) -> Result<Self, String> {
         let found = serde_json::from_str::<TopicFiltersJson>(json).map(|found| found.topic_filters);
         Self::check(found, EVERY_TOPIC, "topic")
+    }
+
+    /// Parses subject filters.
+    ///
+    /// # Errors
+    /// Returns a message that says why the JSON is invalid.
+    pub fn parse_subjects(json: &str) -> Result<Self, String> {
+        let found = serde_json::from_str::<SubjectFiltersJson>(json).map(|found| found.subject_filters);
+        Self::check(found, EVERY_SUBJECT, "subject")
     }
 
     fn check(found: serde_json::Result<Vec<Filter>>, form: &str, what: &str) -> Result<Self, String> {
@@ -196,7 +215,18 @@ impl Filters {
     }
 }
 
-/// Rewrites group or topic filters into the form that nodes of every version parse: keywords are in upper case,
+/// Returns the subject filters of a link, or `None` if the link syncs all subjects.
+///
+/// # Errors
+/// Returns a message that names the key and says why the JSON is invalid.
+pub fn subject_filters(configs: &BTreeMap<String, String>) -> Result<Option<Filters>, String> {
+    let json = SCHEMA_SUBJECT_FILTERS.configured(configs).filter(|json| !json.is_empty());
+    json.map(Filters::parse_subjects)
+        .transpose()
+        .map_err(|cause| format!("{SCHEMA_SUBJECT_FILTERS}: {cause}"))
+}
+
+/// Rewrites name filters into the form that nodes of every version parse: keywords are in upper case,
 /// and `topicTypes` is removed. Returns the JSON, and a warning for each removed field. JSON that needs no
 /// change or is invalid is returned as it is.
 pub fn normalize(json: &str) -> (String, Vec<String>) {

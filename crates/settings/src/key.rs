@@ -49,6 +49,10 @@ pub enum ValueType {
     AclFilters,
     /// Topic filters, as JSON.
     TopicFilters,
+    /// Filters for the subjects of a schema registry, as JSON.
+    SubjectFilters,
+    /// The name of a context in a schema registry, with an optional leading dot.
+    SchemaContext,
     /// Principals, separated by semicolons.
     Principals,
     /// `earliest`, `latest` or a time.

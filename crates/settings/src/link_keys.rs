@@ -3,8 +3,9 @@
 //! The catalog reads a few of these keys itself, so it defines their names. A link that does not name a
 //! registered source also accepts the client keys in [`cluster_keys`](super::cluster_keys).
 
-use catalog::Link;
+use catalog::{Link, schemas};
 
+use super::cluster_keys::REGISTRY_KEYS;
 use super::key::{AUTO, DefaultValue, Key, Section, Update, ValueType, declare_keys};
 
 /// The values of `gap.fill`. The first one is the default.
@@ -168,6 +169,22 @@ declare_keys! {
         /// it if Lockstep authenticates with a certificate, or if the brokers have principal mapping rules.
         ACL_OWN_PRINCIPALS = Key::new("acl.sync.own.principals", ValueType::Principals).live();
     }
+
+    SCHEMA_SYNC_KEYS: "Schema sync" {
+        /// Copies the source's schemas to the destination's registry under the same ids. Both clusters need
+        /// `schema.registry.url`.
+        SCHEMA_SYNC_ENABLE = Key::boolean(schemas::SYNC_ENABLE_KEY, false).live();
+        /// The subjects to sync, by their names at the source. Without this key, all subjects are selected.
+        SCHEMA_SUBJECT_FILTERS = Key::new("schema.sync.subject.filters", ValueType::SubjectFilters).live();
+        /// The interval between two passes of the schema sync.
+        SCHEMA_SYNC_MS = Key::integer("schema.sync.ms", 2_000, (100, 24 * HOUR_MS)).live();
+        /// The context of the destination's registry that receives the schemas, instead of the default context.
+        SCHEMA_CONTEXT = Key::new(schemas::CONTEXT_KEY, ValueType::SchemaContext).live();
+        /// The context of the source's registry that is copied, instead of the default context.
+        SCHEMA_SOURCE_CONTEXT = Key::new(schemas::SOURCE_CONTEXT_KEY, ValueType::SchemaContext).live();
+        /// The most requests that the sync sends to each registry in a second.
+        SCHEMA_REQUEST_RATE = Key::integer("schema.sync.requests.per.second", 100, (1, 10_000)).live();
+    }
 }
 
 /// Returns every key of the table.
@@ -177,7 +194,8 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
 
 /// Returns true if a change of the link config `name` applies without restarting the link.
 pub fn applies_without_restart(name: &str) -> bool {
-    name.starts_with(SPELLING_PREFIX) || all().any(|key| key.name == name && key.update == Update::Live)
+    name.starts_with(SPELLING_PREFIX)
+        || all().chain(REGISTRY_KEYS.keys).any(|key| key.name == name && key.update == Update::Live)
 }
 
 /// Returns true if the link config `name` is fixed when a link is created.

@@ -10,6 +10,9 @@ pub const ALIASES: &[(&str, &str)] = &[
     ("sasl.oauthbearer.assertion.jwt.template.file", "sasl.oauthbearer.assertion.template.file"),
     ("sasl.oauthbearer.client.credentials.client.id", "sasl.oauthbearer.client.id"),
     ("sasl.oauthbearer.client.credentials.client.secret", "sasl.oauthbearer.client.secret"),
+    ("schema.registry.ssl.ca.location", "schema.registry.ssl.truststore.location"),
+    ("schema.registry.ssl.certificate.location", "schema.registry.ssl.keystore.certificate.chain"),
+    ("schema.registry.ssl.key.location", "schema.registry.ssl.keystore.key"),
     ("ssl.ca.location", "ssl.truststore.location"),
     ("ssl.ca.pem", "ssl.truststore.certificates"),
     ("ssl.certificate.location", "ssl.keystore.certificate.chain"),
@@ -19,7 +22,12 @@ pub const ALIASES: &[(&str, &str)] = &[
 ];
 
 /// The aliases whose value is a path, although their stored key takes the content of the file or a reference.
-pub const PATH_ALIASES: [&str; 2] = ["ssl.certificate.location", "ssl.key.location"];
+pub const PATH_ALIASES: [&str; 4] = [
+    "schema.registry.ssl.certificate.location",
+    "schema.registry.ssl.key.location",
+    "ssl.certificate.location",
+    "ssl.key.location",
+];
 
 /// The other keys of Kafka's Java producer, consumer and admin client, separated by whitespace.
 const JAVA: &str = "
@@ -80,8 +88,7 @@ const LINK_TUNING: &str = "
     link.fetcher.flow.control num.cluster.link.fetchers remote.link.connection.mode replica.fetch.backoff.ms
     replica.socket.receive.buffer.bytes replica.socket.timeout.ms reverse.connection.setup.timeout.ms";
 
-/// The beginnings of keys that belong to other programs that share a client's file, such as a schema registry's
-/// client.
+/// The beginnings of keys that belong to other programs that share a client's file, such as serializers.
 pub const FOREIGN_PREFIXES: &[&str] = &[
     "admin.",
     "application.",

@@ -2,8 +2,9 @@
 
 use kafka::config::secret::{is_reference, is_stored};
 
-use crate::cluster_keys::{CLIENT_KEYS, OAUTH_TOKEN_ENDPOINT_URL};
+use crate::cluster_keys::{OAUTH_TOKEN_ENDPOINT_URL, REGISTRY_ISSUER_URL, REGISTRY_URL, connection_keys};
 use crate::key::ValueType;
+use crate::validate::lookup::without_registry_prefix;
 
 pub const HIDDEN: &str = "[hidden]";
 
@@ -15,24 +16,24 @@ pub fn is_sensitive(key: &str) -> bool {
 /// Returns [`HIDDEN`] if the value is a secret, and the value otherwise.
 pub fn redact(key: &str, value: &str) -> String {
     let is_secret =
-        is_sensitive(key) || is_stored(value) || has_private_key(value) || is_url_with_query(key, value);
+        is_sensitive(key) || is_stored(value) || has_private_key(value) || is_secret_url(key, value);
     if is_secret && !is_reference(value) { HIDDEN.to_owned() } else { value.to_owned() }
 }
 
 pub fn is_secret_key(name: &str) -> bool {
-    CLIENT_KEYS
-        .keys
-        .iter()
-        .any(|key| key.name == name && matches!(key.value_type, ValueType::SecretReference))
+    let name = without_registry_prefix(name);
+    connection_keys().any(|key| key.name == name && matches!(key.value_type, ValueType::SecretReference))
 }
 
 pub fn has_private_key(value: &str) -> bool {
     value.contains("PRIVATE KEY-----")
 }
 
-/// Returns true for a token URL with a query. A parameter of any name can hold a credential.
-pub fn is_url_with_query(name: &str, value: &str) -> bool {
-    name.eq_ignore_ascii_case(OAUTH_TOKEN_ENDPOINT_URL.name) && value.contains('?')
+/// Returns true for a URL with a query or a password. A parameter of any name can hold a credential.
+pub fn is_secret_url(name: &str, value: &str) -> bool {
+    let is = |key: &str| without_registry_prefix(name).eq_ignore_ascii_case(key);
+    (is(OAUTH_TOKEN_ENDPOINT_URL.name) && value.contains('?'))
+        || ((is(REGISTRY_URL.name) || is(REGISTRY_ISSUER_URL.name)) && value.contains(['?', '@']))
 }
 
 #[cfg(test)]
@@ -55,6 +56,11 @@ mod tests {
             ("sasl.password", "env:WEST_PASSWORD", "env:WEST_PASSWORD"),
             ("sasl.password", "${file:/run/login:password}", "${file:/run/login:password}"),
             ("ssl.keystore.key", "file:/run/secrets/key.pem", "file:/run/secrets/key.pem"),
+            ("basic.auth.user.info", "u:p", HIDDEN),
+            ("schema.registry.bearer.auth.token", "t", HIDDEN),
+            ("bearer.auth.issuer.endpoint.url", "https://a/token?key=k", HIDDEN),
+            ("schema.registry.url", "https://a,https://u:p@b", HIDDEN),
+            ("schema.registry.url", "https://a", "https://a"),
             ("bootstrap.servers", "a:9092", "a:9092"),
         ] {
             assert_eq!(redact(key, value), expected, "{key}");

@@ -1,16 +1,21 @@
-//! Sends one HTTP/1.1 request to a token or credentials endpoint.
+//! Sends one HTTP/1.1 request to a token or credentials endpoint. The client of a schema registry uses the same
+//! steps on connections that it keeps.
 //!
 //! A request carries a secret, so it goes only to an endpoint that the node allows, and a redirect is never
 //! followed. Each request has its own connection, a deadline and a size limit for the response. Errors contain
 //! no part of a body, a header or a query.
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 pub use hyper::Method;
 use hyper::Request;
+use hyper::client::conn::http1;
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper_util::rt::TokioIo;
 use runtime::stream::BoxedStream;
@@ -108,6 +113,11 @@ impl HttpError {
     pub fn transient(message: impl Into<String>) -> Self {
         Self { message: message.into(), is_transient: true, retry_after: Duration::ZERO }
     }
+
+    /// Makes the endpoint the subject of the message.
+    pub(crate) fn at(self, endpoint: &Endpoint) -> Self {
+        Self { message: format!("{endpoint} {}", self.message), ..self }
+    }
 }
 
 /// Sends a request once and returns the response.
@@ -123,16 +133,23 @@ pub async fn request(dial: &Arc<dyn Dial>, request: HttpRequest) -> Result<HttpR
     let timeout = request.timeout;
     let send = async {
         let message = build(&endpoint, &request)?;
-        let stream = connect(dial, &endpoint, request.trust.clone()).await?;
-        exchange(stream, message, dial.now()).await
+        let config = if endpoint.is_tls {
+            let (trust, secrets) = (request.trust.clone(), dial.login_context().secrets);
+            let config = blocking::read(move || tls::https_config(trust.as_ref(), &secrets)).await;
+            Some(config.map_err(|error| HttpError::permanent(format!("cannot be verified: {error}")))?)
+        } else {
+            None
+        };
+        let mut connection = HttpConnection::open(dial, &endpoint, config).await?;
+        connection.exchange(message, RESPONSE_BYTES_MAX, dial.now()).await
     };
     let result = tokio::time::timeout(timeout, send).await;
     result
         .unwrap_or_else(|_| Err(HttpError::transient(format!("did not respond within {timeout:?}"))))
-        .map_err(|error| HttpError { message: format!("{endpoint} {}", error.message), ..error })
+        .map_err(|error| error.at(&endpoint))
 }
 
-fn build(endpoint: &Endpoint, request: &HttpRequest) -> Result<Request<Full<Bytes>>, HttpError> {
+pub(crate) fn build(endpoint: &Endpoint, request: &HttpRequest) -> Result<Request<Full<Bytes>>, HttpError> {
     let mut builder = Request::builder()
         .method(request.method.clone())
         .uri(endpoint.path_and_query.as_str())
@@ -154,15 +171,8 @@ fn build(endpoint: &Endpoint, request: &HttpRequest) -> Result<Request<Full<Byte
 async fn connect(
     dial: &Arc<dyn Dial>,
     endpoint: &Endpoint,
-    trust: Option<TlsSettings>,
+    config: Option<Arc<rustls::ClientConfig>>,
 ) -> Result<BoxedStream, HttpError> {
-    let config = if endpoint.is_tls {
-        let secrets = dial.login_context().secrets;
-        let config = blocking::read(move || tls::https_config(trust.as_ref(), &secrets)).await;
-        Some(config.map_err(|error| HttpError::permanent(format!("cannot be verified: {error}")))?)
-    } else {
-        None
-    };
     let stream = dial.dial(endpoint.address.clone()).await;
     let stream = stream.map_err(|error| HttpError::transient(format!("is unreachable: {error}")))?;
     let Some(config) = config else { return Ok(stream) };
@@ -178,41 +188,77 @@ async fn connect(
     })
 }
 
-async fn exchange(
-    stream: BoxedStream,
-    message: Request<Full<Bytes>>,
+/// A connection for one request at a time. It has no task, so dropping it closes the stream at once.
+pub(crate) struct HttpConnection {
+    sender: http1::SendRequest<Full<Bytes>>,
+    /// The future that moves the bytes, until the connection ends.
+    driver: Option<Driver>,
+}
+
+type Driver = Pin<Box<http1::Connection<TokioIo<BoxedStream>, Full<Bytes>>>>;
+
+impl HttpConnection {
+    pub async fn open(
+        dial: &Arc<dyn Dial>,
+        endpoint: &Endpoint,
+        tls: Option<Arc<rustls::ClientConfig>>,
+    ) -> Result<Self, HttpError> {
+        let stream = connect(dial, endpoint, tls).await?;
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(RESPONSE_BYTES_MAX).title_case_headers(true);
+        let (sender, driver) = builder.handshake(TokioIo::new(stream)).await.map_err(protocol_error)?;
+        Ok(Self { sender, driver: Some(Box::pin(driver)) })
+    }
+
+    /// Returns the connection if it is still open and can take another request.
+    pub async fn reuse(mut self) -> Option<Self> {
+        let driver = self.driver.as_mut()?;
+        let is_open = poll_fn(|context| Poll::Ready(driver.as_mut().poll(context).is_pending())).await;
+        (is_open && self.sender.is_ready()).then_some(self)
+    }
+
+    pub async fn exchange(
+        &mut self,
+        message: Request<Full<Bytes>>,
+        bytes_max: usize,
+        now: SystemTime,
+    ) -> Result<HttpResponse, HttpError> {
+        let sent = self.sender.send_request(message);
+        let mut receive =
+            pin!(async move { read(sent.await.map_err(protocol_error)?, bytes_max, now).await });
+        // The errors of the driver also reach `receive`.
+        if let Some(driver) = &mut self.driver {
+            tokio::select! {
+                biased;
+                response = &mut receive => return response,
+                _ = driver => {}
+            }
+        }
+        self.driver = None;
+        receive.await
+    }
+}
+
+async fn read(
+    response: hyper::Response<hyper::body::Incoming>,
+    bytes_max: usize,
     now: SystemTime,
 ) -> Result<HttpResponse, HttpError> {
-    let mut builder = hyper::client::conn::http1::Builder::new();
-    builder.max_buf_size(RESPONSE_BYTES_MAX).title_case_headers(true);
-    let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(protocol_error)?;
-    let receive = async move {
-        let response = sender.send_request(message).await.map_err(protocol_error)?;
-        let status = response.status().as_u16();
-        if response.status().is_redirection() {
-            return Err(HttpError::permanent(format!(
-                "responded with a redirect (status {status}), which Lockstep does not follow; configure the \
-                 final URL"
-            )));
-        }
-        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
-        let retry_after = retry_after.and_then(|text| parse_retry_after(text, now)).unwrap_or_default();
-        match Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await {
-            Ok(body) => Ok(HttpResponse { status, body: body.to_bytes(), retry_after }),
-            Err(error) if error.is::<LengthLimitError>() => {
-                Err(HttpError::permanent(format!("sent a response of more than {RESPONSE_BYTES_MAX} bytes")))
-            }
-            Err(_) => Err(HttpError::transient("closed the connection before the end of its response")),
-        }
-    };
-    // The connection must be polled to make progress. Its errors also reach `receive`.
-    let mut receive = std::pin::pin!(receive);
-    tokio::select! {
-        biased;
-        response = &mut receive => return response,
-        _ = connection => {}
+    let status = response.status().as_u16();
+    if response.status().is_redirection() {
+        return Err(HttpError::permanent(format!(
+            "responded with a redirect (status {status}), which Lockstep does not follow; configure the final URL"
+        )));
     }
-    receive.await
+    let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+    let retry_after = retry_after.and_then(|text| parse_retry_after(text, now)).unwrap_or_default();
+    match Limited::new(response.into_body(), bytes_max).collect().await {
+        Ok(body) => Ok(HttpResponse { status, body: body.to_bytes(), retry_after }),
+        Err(error) if error.is::<LengthLimitError>() => {
+            Err(HttpError::permanent(format!("sent a response of more than {bytes_max} bytes")))
+        }
+        Err(_) => Err(HttpError::transient("closed the connection before the end of its response")),
+    }
 }
 
 /// Parses a number of seconds or a date (RFC 9110, section 10.2.3).

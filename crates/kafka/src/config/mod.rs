@@ -29,7 +29,7 @@ pub use security::oauth;
 pub use security::{
     ClientIdentity, Credentials, Mechanism, SaslSettings, Security, TlsSettings, TlsVersions,
 };
-pub(crate) use security::{Keys, Password, Provider};
+pub(crate) use security::{Keys, Password, Provider, registry};
 
 /// The default of `request.timeout.ms`, which is the same as in the Java client.
 pub const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;

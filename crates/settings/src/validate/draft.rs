@@ -6,10 +6,10 @@ use api_model::ConfigEntry;
 use api_model::error::InvalidRequest;
 use kafka::ClientConfig;
 
-use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker, trim_name};
+use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker, is_tolerated, trim_name};
 use super::problems::{Problems, line};
 use super::providers::Providers;
-use super::{ValidatedConfigs, check_sizes, values};
+use super::{ValidatedConfigs, check_sizes, registry, values};
 use crate::cluster_keys::{
     BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
 };
@@ -88,6 +88,7 @@ impl Draft {
                         None => self.configs.remove(key.name),
                     };
                 }
+                Err(problem) if is_tolerated(name) => self.warn(name, &format!("was ignored: {problem}")),
                 Err(problem) => self.problems.add(key.name, problem),
             },
             Lookup::Provider => {}
@@ -152,6 +153,7 @@ impl Draft {
             is_incomplete |=
                 !["request.timeout.ms", "connections.max.idle.ms", "client.id", "client.rack"].contains(&key);
         }
+        self.warnings.extend(registry::review(&mut self.configs));
     }
 
     /// Leaves out a key with a warning, if it is set.

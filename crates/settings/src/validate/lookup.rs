@@ -1,7 +1,7 @@
 //! Decides what the name of a config key means to Lockstep.
 
 use super::providers;
-use crate::cluster_keys::{self, CLIENT_KEYS};
+use crate::cluster_keys::{self, CLIENT_KEYS, REGISTRY_KEYS};
 use crate::key::Key;
 use crate::link_keys;
 use crate::other_keys::{ALIASES, FOREIGN_PREFIXES, without_effect};
@@ -39,7 +39,7 @@ impl Owner {
     fn keys(self) -> Vec<&'static Key> {
         match self {
             Self::Cluster => cluster_keys::all().collect(),
-            Self::Link => link_keys::all().chain(CLIENT_KEYS.keys).collect(),
+            Self::Link => link_keys::all().chain(cluster_keys::connection_keys()).collect(),
         }
     }
 
@@ -55,6 +55,8 @@ impl Owner {
             return Lookup::Ignored;
         }
         let known = keys.iter().map(|key| key.name).chain(ALIASES.iter().map(|(alias, _)| *alias));
+        // Earlier versions accepted every name that is close to one of these keys.
+        let known = known.filter(|known| !is_registry_key(known));
         match nearest(name, known.chain([providers::LIST_KEY])) {
             Some(known) => Lookup::Misspelled(known),
             None if FOREIGN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => Lookup::Ignored,
@@ -83,8 +85,24 @@ pub fn canonical_name(name: &str) -> &str {
     let name = trim_name(name);
     match ALIASES.iter().find(|(alias, _)| *alias == name) {
         Some((_, stored)) if !CLIENT_KEYS.contains(name) => stored,
-        _ => name,
+        _ => without_registry_prefix(name),
     }
+}
+
+/// Removes the prefix that Confluent's Java client also accepts before the keys of its login.
+pub(crate) fn without_registry_prefix(name: &str) -> &str {
+    name.strip_prefix(kafka::registry::KEY_PREFIX).filter(|rest| REGISTRY_KEYS.contains(rest)).unwrap_or(name)
+}
+
+/// Returns true if `name` is a key of a cluster's schema registry, under any of its names.
+pub fn is_registry_key(name: &str) -> bool {
+    REGISTRY_KEYS.contains(canonical_name(name))
+}
+
+/// Returns true if an unusable value of this key is left out with a warning. Client files have such keys whether or
+/// not Lockstep needs them, and earlier versions ignored them.
+pub fn is_tolerated(name: &str) -> bool {
+    is_registry_key(name)
 }
 
 /// Returns true if `name` has the form of a config key. Other text in the place of a key may be part of a

@@ -8,6 +8,7 @@ mod draft;
 pub mod lookup;
 mod problems;
 pub mod providers;
+pub mod registry;
 pub mod spelling;
 #[cfg(test)]
 mod tests;
@@ -20,8 +21,10 @@ use api_model::error::InvalidRequest;
 use catalog::Link;
 
 pub use self::draft::{Draft, ignored_warning};
-use self::lookup::{Lookup, Owner, canonical_name};
-use crate::cluster_keys::{BOOTSTRAP_SERVERS, CLIENT_KEYS, CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS};
+use self::lookup::{Lookup, Owner, canonical_name, is_registry_key, is_tolerated};
+use crate::cluster_keys::{
+    BOOTSTRAP_SERVERS, CLIENT_KEYS, CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS, connection_keys,
+};
 use crate::idle_syncs::IdleSyncs;
 use crate::key::Key;
 use crate::link_keys;
@@ -60,9 +63,9 @@ pub fn check_each(owner: Owner, entries: &[ConfigEntry]) -> Result<ValidatedConf
     Draft::new(owner, BTreeMap::new(), entries)?.finish()
 }
 
-/// Returns true if `name` is a Kafka client key that Lockstep uses, under any of its names.
+/// Returns true if `name` is a key that Lockstep uses to reach a cluster or its registry, under any of its names.
 pub fn is_client_key(name: &str) -> bool {
-    CLIENT_KEYS.contains(canonical_name(name))
+    CLIENT_KEYS.contains(canonical_name(name)) || is_registry_key(name)
 }
 
 /// Looks up a link's config key. Returns `None` for a key of another program that Lockstep does not store.
@@ -113,8 +116,9 @@ pub fn finish_link(mut draft: Draft) -> Result<(ValidatedConfigs, Option<String>
         let message = format!(
             "belongs to the registered cluster '{source}'; set it on that cluster, or omit {SOURCE_CLUSTER}"
         );
-        // Earlier versions ignored these two keys, so existing link files may have them.
-        for key in [CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS] {
+        // Earlier versions ignored these keys, so existing link files may have them.
+        let tolerated = connection_keys().copied().filter(|key| is_tolerated(key.name));
+        for key in tolerated.chain([CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS]) {
             draft.ignore(key.name, &message);
         }
         for key in draft.configs.keys().filter(|key| is_client_key(key)) {

@@ -12,7 +12,12 @@ pub const LIST_KEY: &str = "config.providers";
 const PREFIX: &str = "config.providers.";
 
 /// The keys that are not secrets, but whose references a node resolves for each new connection.
-const RESOLVED_BY_NODE: [&str; 11] = [
+const RESOLVED_BY_NODE: [&str; 16] = [
+    "schema.registry.url",
+    "schema.registry.ssl.truststore.certificates",
+    "schema.registry.ssl.keystore.certificate.chain",
+    "bearer.auth.client.id",
+    "bearer.auth.scope",
     "sasl.oauthbearer.scope",
     "sasl.oauthbearer.extensions",
     "sasl.oauthbearer.assertion.claim.iss",

@@ -220,7 +220,7 @@ fn foreign_keys_are_left_out_and_only_near_names_are_suggested() {
     let foreign = [SERVERS, ("basic.auth.user.info", "u:hunter2"), ("orders.topic", "hunter2")];
     let (stored, warned) = cluster(&foreign).expect("valid");
     assert_eq!(stored, ["bootstrap.servers=a:1"]);
-    assert_eq!(warned, ["basic.auth.user.info", "orders.topic"]);
+    assert_eq!(warned, ["orders.topic", "basic.auth.user.info"]);
     assert_eq!(link(&foreign).expect_err("unknown"), "orders.topic: is not a configuration key of a link");
     assert_eq!(link(&[SERVERS, ("num.cluster.link.fetchers", "4")]).expect("valid").0.warnings.len(), 1);
     for name in ["bootstrap.server", "BOOTSTRAP_SERVERS", "bootsrtap.servers"] {

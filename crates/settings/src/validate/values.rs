@@ -41,7 +41,9 @@ pub fn normalize(
         false => providers.replace(value, |_| Err(NO_REFERENCE.to_owned()))?,
     };
     let (value, mut warnings) = match key.value_type {
-        ValueType::GroupFilters | ValueType::TopicFilters => filters::normalize(&value),
+        ValueType::GroupFilters | ValueType::TopicFilters | ValueType::SubjectFilters => {
+            filters::normalize(&value)
+        }
         _ if is_path && !value.starts_with("file:") => (format!("file:{value}"), Vec::new()),
         _ if key.name == BOOTSTRAP_SERVERS.name => (bootstrap_list(value), Vec::new()),
         _ if key.name == REQUEST_TIMEOUT_MS.name => request_timeout(value),
@@ -101,12 +103,16 @@ pub fn check_value(key: &Key, value: &str) -> Result<Vec<String>, String> {
         ValueType::GroupFilters => return Ok(Filters::parse_groups(value)?.warnings()),
         ValueType::AclFilters => return Ok(AclFilters::parse(value)?.warnings()),
         ValueType::TopicFilters => return Ok(Filters::parse_topics(value)?.warnings()),
+        ValueType::SubjectFilters => return Ok(Filters::parse_subjects(value)?.warnings()),
+        ValueType::SchemaContext if value.starts_with("..") => {
+            Some("must not start with two dots".to_owned())
+        }
         ValueType::Principals => principals(value).err(),
         ValueType::StartOffset => StartOffsetSpec::parse(value).err(),
         ValueType::ReplicationFactor => crate::topic::LinkFactor::parse(value)
             .is_none()
             .then(|| format!("must be an integer from 1 to {}, or source", i16::MAX)),
-        ValueType::TopicPrefix => check_prefix(key.name, value)
+        ValueType::TopicPrefix | ValueType::SchemaContext => check_prefix(key.name, value)
             .err()
             .map(|error| error.message.replacen(&format!("{key}: "), "", 1)),
     };

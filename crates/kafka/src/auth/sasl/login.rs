@@ -12,7 +12,9 @@ use crate::auth::oauth::{self, Token, TokenError};
 use crate::config::access::SecretAccess;
 use crate::config::oauth::OAuthLogin;
 use crate::config::secret::Secret;
-use crate::config::{ClientConfig, ConfigError, Credentials, Mechanism, Password, SaslSettings, TlsSettings};
+use crate::config::{
+    ClientConfig, ConfigError, Credentials, Mechanism, Password, RelayRoute, SaslSettings, TlsSettings,
+};
 use crate::error::Error;
 
 /// The name that a token without a subject is given. librdkafka requires a name, and brokers never see it.
@@ -32,19 +34,32 @@ pub(crate) struct LoginScope {
 
 impl LoginScope {
     pub fn new(config: &ClientConfig, dial: Arc<dyn Dial>) -> Self {
-        let (context, addresses) = (dial.login_context(), config.bootstrap.join(","));
-        let cluster = match &config.relay {
+        Self::for_servers(
+            config.bootstrap.join(","),
+            config.relay.as_ref(),
+            config.security.tls.clone(),
+            dial,
+        )
+    }
+
+    pub fn for_servers(
+        addresses: String,
+        relay: Option<&RelayRoute>,
+        trust: Option<TlsSettings>,
+        dial: Arc<dyn Dial>,
+    ) -> Self {
+        let context = dial.login_context();
+        let cluster = match relay {
             Some(route) => {
                 format!("{addresses} through {} {}", route.name, route.carries_token_requests).into()
             }
             None => addresses.into(),
         };
-        let token_dial: Arc<dyn Dial> =
-            match config.relay.as_ref().filter(|route| route.carries_token_requests) {
-                Some(route) => Arc::new(ThroughRelay { dial: dial.clone(), relay: route.name.clone() }),
-                None => dial.clone(),
-            };
-        Self { dial, token_dial, context, cluster, trust: config.security.tls.clone() }
+        let token_dial: Arc<dyn Dial> = match relay.filter(|route| route.carries_token_requests) {
+            Some(route) => Arc::new(ThroughRelay { dial: dial.clone(), relay: route.name.clone() }),
+            None => dial.clone(),
+        };
+        Self { dial, token_dial, context, cluster, trust }
     }
 }
 

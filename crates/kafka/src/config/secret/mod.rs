@@ -121,6 +121,11 @@ impl SecretValue {
         Ok(Self { key, source: SecretSource::File(path.into()) })
     }
 
+    /// Returns the same value under another key. A stored secret decrypts only under the key that it was set for.
+    pub(crate) fn with_key(self, key: &'static str) -> Self {
+        Self { key, ..self }
+    }
+
     pub fn key(&self) -> &'static str {
         self.key
     }

@@ -11,6 +11,7 @@ use crate::config::secret::SecretValue;
 mod cloud;
 pub mod oauth;
 mod password;
+pub(crate) mod registry;
 mod sasl;
 mod tls;
 

@@ -133,6 +133,31 @@ impl OAuthSettings {
         })
     }
 
+    /// Reads the OAuth keys of a schema registry's client. They override the settings that it inherits.
+    pub(super) fn for_registry(keys: &Keys<'_>, inherited: Option<Self>) -> Result<Self, ConfigError> {
+        let inherits = inherited.is_some();
+        let mut settings = inherited.map_or_else(|| Self::from_keys(&Keys(&BTreeMap::new())), Ok)?;
+        for (role, key) in [
+            (ENDPOINT, super::registry::ISSUER_KEY),
+            (CLIENT_ID, "bearer.auth.client.id"),
+            (CLIENT_SECRET, "bearer.auth.client.secret"),
+            (SCOPE, "bearer.auth.scope"),
+        ] {
+            let value = keys.value(key)?;
+            if role == ENDPOINT && value.is_some() {
+                settings.token_file = value.clone().filter(|url| url.path().is_some());
+            }
+            if value.is_none() && !inherits && role != SCOPE && settings.token_file.is_none() {
+                return Err(ConfigError::new(
+                    key,
+                    "required with bearer.auth.credentials.source OAUTHBEARER",
+                ));
+            }
+            settings.values.extend(value.map(|value| (role, value)));
+        }
+        Ok(settings)
+    }
+
     /// Returns true if [`resolve`](Self::resolve) may access the file system.
     pub(crate) fn reads_files(&self) -> bool {
         self.values.values().any(|value| !value.is_literal())
