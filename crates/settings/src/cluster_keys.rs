@@ -3,8 +3,8 @@
 //! [`kafka::ClientConfig`] parses the client keys, and validates their values and their combinations.
 
 use catalog::Cluster;
-use kafka::config::limits;
 use kafka::config::{CLIENT_ID_DEFAULT, IDLE_MAX_DEFAULT_MS, REQUEST_TIMEOUT_DEFAULT_MS};
+use kafka::config::{kerberos, limits};
 
 use super::key::ValueType::{AnyText, Integer, SecretReference, Text};
 use super::key::{DefaultValue, Key, Section, declare_keys};
@@ -39,15 +39,22 @@ declare_keys! {
         /// `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`. Credentials and certificates that the protocol
         /// does not use are rejected.
         SECURITY_PROTOCOL = Key::new("security.protocol", Text).with_default_text("PLAINTEXT");
-        /// `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN`, `OAUTHBEARER` or `AWS_MSK_IAM`. Required with SASL.
+        /// `SCRAM-SHA-512`, `SCRAM-SHA-256`, `PLAIN`, `GSSAPI`, `OAUTHBEARER` or `AWS_MSK_IAM`. Required with SASL,
+        /// unless the other keys describe a Kerberos login.
         SASL_MECHANISM = Key::new("sasl.mechanism", Text);
         /// The SASL user name, or a reference to it. It requires `sasl.password`.
         SASL_USERNAME = Key::new("sasl.username", Text);
         /// The password of `sasl.username`.
         SASL_PASSWORD = Key::new("sasl.password", SecretReference);
         /// A JAAS line for `PlainLoginModule` or `ScramLoginModule`, instead of `sasl.username` and
-        /// `sasl.password`, or for `OAuthBearerLoginModule`.
+        /// `sasl.password`, or for `OAuthBearerLoginModule` or `Krb5LoginModule`.
         SASL_JAAS_CONFIG = Key::new("sasl.jaas.config", SecretReference);
+        /// The first part of the brokers' Kerberos principals. The default is `serviceName` of the JAAS line, or `kafka`.
+        KERBEROS_SERVICE = Key::new(kerberos::SERVICE_KEY, Text);
+        /// Lockstep's Kerberos principal. The default is the principal of the keytab or the ticket cache.
+        KERBEROS_PRINCIPAL = Key::new(kerberos::PRINCIPAL_KEY, Text);
+        /// The absolute path of a keytab. Without this key and a JAAS line, the node's default ticket cache is used.
+        KERBEROS_KEYTAB = Key::new(kerberos::KEYTAB_KEY, Text);
         /// The region of an MSK cluster. By default it comes from the broker's name, and then from the node's AWS
         /// settings.
         SASL_AWS_REGION = Key::new("sasl.aws.region", Text);

@@ -47,7 +47,7 @@ const JAVA: &str = "
     partitioner.availability.timeout.ms partitioner.class partitioner.ignore.keys rebalance.timeout.ms
     receive.buffer.bytes reconnect.backoff.max.ms reconnect.backoff.ms retries retry.backoff.max.ms
     retry.backoff.ms sasl.client.callback.handler.class sasl.kerberos.kinit.cmd
-    sasl.kerberos.min.time.before.relogin sasl.kerberos.service.name sasl.kerberos.ticket.renew.jitter
+    sasl.kerberos.min.time.before.relogin sasl.kerberos.ticket.renew.jitter
     sasl.kerberos.ticket.renew.window.factor sasl.login.class
     sasl.login.refresh.buffer.seconds sasl.login.refresh.min.period.seconds
     sasl.login.refresh.window.factor sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms
@@ -74,7 +74,7 @@ const LIBRDKAFKA: &str = "
     produce.offset.report queue.buffering.backpressure.threshold queue.buffering.max.kbytes
     queue.buffering.max.messages queue.buffering.max.ms queued.max.messages.kbytes queued.min.messages
     queuing.strategy receive.message.max.bytes reconnect.backoff.jitter.ms request.required.acks
-    sasl.kerberos.keytab sasl.kerberos.principal sasl.oauthbearer.config
+    sasl.oauthbearer.config
     sasl.oauthbearer.metadata.authentication.type sasl.oauthbearer.method socket.blocking.max.ms
     socket.keepalive.enable socket.max.fails socket.nagle.disable socket.receive.buffer.bytes
     socket.send.buffer.bytes socket.timeout.ms ssl.ca.certificate.stores ssl.crl.location ssl.curves.list

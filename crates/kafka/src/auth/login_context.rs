@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::auth::aws::KeyCache;
 use crate::auth::google::GrantCache;
+use crate::auth::kerberos::TicketCache;
 use crate::auth::oauth::{Cache, Token};
 use crate::config::access::SecretAccess;
 use crate::config::oauth::TokenRequest;
@@ -16,6 +17,7 @@ pub struct LoginContext {
     pub(crate) tokens: Cache<(Arc<str>, TokenRequest), Token>,
     pub(crate) aws: KeyCache,
     pub(crate) google: GrantCache,
+    pub(crate) kerberos: TicketCache,
 }
 
 impl LoginContext {

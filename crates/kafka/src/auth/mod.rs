@@ -6,6 +6,7 @@ pub(crate) mod blocking;
 pub mod dial;
 mod google;
 pub mod http;
+mod kerberos;
 pub(crate) mod login_context;
 pub(crate) mod machine;
 pub mod oauth;

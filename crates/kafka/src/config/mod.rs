@@ -25,11 +25,11 @@ pub(crate) mod url;
 
 pub use relay::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY, RelayRoute};
 pub use security::CloudSettings;
-pub use security::oauth;
 pub use security::{
     ClientIdentity, Credentials, Mechanism, SaslSettings, Security, TlsSettings, TlsVersions,
 };
 pub(crate) use security::{Keys, Password, Provider, registry};
+pub use security::{kerberos, oauth};
 
 /// The default of `request.timeout.ms`, which is the same as in the Java client.
 pub const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;

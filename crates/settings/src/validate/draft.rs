@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use api_model::ConfigEntry;
 use api_model::error::InvalidRequest;
 use kafka::ClientConfig;
+use kafka::config::{Mechanism, kerberos};
 
 use super::lookup::{Lookup, MIRROR_MAKER, Owner, canonical_name, is_mirror_maker, is_tolerated, trim_name};
 use super::problems::{Problems, line};
 use super::providers::Providers;
 use super::{ValidatedConfigs, check_sizes, registry, values};
 use crate::cluster_keys::{
-    BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
+    BOOTSTRAP_SERVERS, SASL_JAAS_CONFIG, SASL_MECHANISM, SASL_PASSWORD, SASL_USERNAME, SECURITY_PROTOCOL,
 };
 use crate::link_keys;
 
@@ -24,6 +25,8 @@ pub struct Draft {
     pub configs: BTreeMap<String, String>,
     pub problems: Problems,
     warnings: Vec<String>,
+    /// The tolerated keys whose values were unusable, each with the cause.
+    left_out: Vec<(&'static str, String)>,
 }
 
 /// Returns the warning for a name that is [`Lookup::Ignored`] or [`Lookup::Unknown`].
@@ -55,7 +58,8 @@ impl Draft {
         if is_mirror_maker(&pairs().map(|(name, _)| name).collect::<Vec<_>>()) {
             return Err(InvalidRequest::field("configs", MIRROR_MAKER));
         }
-        let mut draft = Self { configs, problems: Problems::default(), warnings: Vec::new() };
+        let mut draft =
+            Self { configs, problems: Problems::default(), warnings: Vec::new(), left_out: Vec::new() };
         let mut last = BTreeMap::new();
         for (name, value) in pairs() {
             if last.insert(canonical_name(name), (name, value)).is_some() {
@@ -88,7 +92,10 @@ impl Draft {
                         None => self.configs.remove(key.name),
                     };
                 }
-                Err(problem) if is_tolerated(name) => self.warn(name, &format!("was ignored: {problem}")),
+                Err(problem) if is_tolerated(name) => {
+                    self.warn(name, &format!("was ignored: {problem}"));
+                    self.left_out.push((key.name, problem));
+                }
                 Err(problem) => self.problems.add(key.name, problem),
             },
             Lookup::Provider => {}
@@ -154,6 +161,26 @@ impl Draft {
                 !["request.timeout.ms", "connections.max.idle.ms", "client.id", "client.rack"].contains(&key);
         }
         self.warnings.extend(registry::review(&mut self.configs));
+        self.settle_kerberos();
+    }
+
+    /// Stores an implied GSSAPI, because the JAAS line that implies it is stored encrypted. Any other login loses the
+    /// Kerberos keys, which many files have from a template.
+    fn settle_kerberos(&mut self) {
+        let Ok(config) = ClientConfig::from_configs(&self.configs) else { return };
+        if config.security.sasl.is_some_and(|sasl| sasl.mechanism == Mechanism::Gssapi) {
+            self.configs
+                .entry(SASL_MECHANISM.name.to_owned())
+                .or_insert_with(|| Mechanism::Gssapi.name().to_owned());
+            // Without its keytab or principal, the login would fall back to another identity.
+            for (name, problem) in self.left_out.iter().filter(|(name, _)| kerberos::KEYS.contains(name)) {
+                self.problems.add(name, problem);
+            }
+        } else {
+            kerberos::KEYS
+                .iter()
+                .for_each(|key| self.ignore(key, "has no effect without sasl.mechanism GSSAPI"));
+        }
     }
 
     /// Leaves out a key with a warning, if it is set.

@@ -56,7 +56,7 @@ impl Owner {
         }
         let known = keys.iter().map(|key| key.name).chain(ALIASES.iter().map(|(alias, _)| *alias));
         // Earlier versions accepted every name that is close to one of these keys.
-        let known = known.filter(|known| !is_registry_key(known));
+        let known = known.filter(|known| !is_tolerated(known));
         match nearest(name, known.chain([providers::LIST_KEY])) {
             Some(known) => Lookup::Misspelled(known),
             None if FOREIGN_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => Lookup::Ignored,
@@ -102,7 +102,7 @@ pub fn is_registry_key(name: &str) -> bool {
 /// Returns true if an unusable value of this key is left out with a warning. Client files have such keys whether or
 /// not Lockstep needs them, and earlier versions ignored them.
 pub fn is_tolerated(name: &str) -> bool {
-    is_registry_key(name)
+    is_registry_key(name) || kafka::config::kerberos::KEYS.contains(&trim_name(name))
 }
 
 /// Returns true if `name` has the form of a config key. Other text in the place of a key may be part of a

@@ -240,6 +240,21 @@ fn unused_credentials_are_left_out_only_if_the_protocol_was_chosen() {
 }
 
 #[test]
+fn kerberos_keys_are_stored_only_for_a_kerberos_login() {
+    let (sasl, service) = (("security.protocol", "SASL_SSL"), ("sasl.kerberos.service.name", "kafka"));
+    let (stored, warned) =
+        cluster(&[SERVERS, sasl, service, ("sasl.kerberos.kinit.cmd", "kinit")]).expect("valid");
+    assert_eq!(stored[1..3], ["sasl.kerberos.service.name=kafka", "sasl.mechanism=GSSAPI"]);
+    assert_eq!(warned, ["sasl.kerberos.kinit.cmd"]);
+    let mut template =
+        [&PROVIDERS[..], &[SERVERS, service, ("sasl.kerberos.keytab", "${vault:a:b}")]].concat();
+    assert_eq!(cluster(&template).expect("no login").0, ["bootstrap.servers=a:1"]);
+    template.push(sasl);
+    assert_eq!(names_in(&cluster(&template).expect_err("no keytab")), ["sasl.kerberos.keytab"]);
+    assert!(link(&[("source.cluster", "east"), service]).expect("valid").0.configs.is_empty());
+}
+
+#[test]
 fn all_problems_are_reported_in_one_error() {
     let error = link(&[
         ("bootstrap.servers", "hunter2"),

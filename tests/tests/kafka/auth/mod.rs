@@ -5,6 +5,7 @@ pub(crate) mod api_security;
 pub(crate) mod client_files;
 pub(crate) mod cloud_logins;
 pub(crate) mod doctor;
+pub(crate) mod kerberos;
 pub(crate) mod key_stores;
 pub(crate) mod oauth;
 pub(crate) mod permissions;

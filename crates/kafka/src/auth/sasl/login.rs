@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use super::cloud::{CloudLogin, CloudProof};
 use crate::auth::blocking;
 use crate::auth::dial::{Dial, ThroughRelay};
+use crate::auth::kerberos::{KerberosLogin, KerberosProof};
 use crate::auth::login_context::LoginContext;
 use crate::auth::oauth::{self, Token, TokenError};
 use crate::config::access::SecretAccess;
@@ -68,6 +69,7 @@ pub(crate) enum Login {
     Password(Password),
     OAuth(OAuthLogin),
     Cloud(CloudLogin),
+    Kerberos(KerberosLogin),
 }
 
 /// The credentials that are presented to a broker.
@@ -75,6 +77,7 @@ pub(crate) enum Proof {
     Password(Password),
     Bearer { token: Token, login: OAuthLogin },
     Cloud(CloudProof),
+    Kerberos(Box<KerberosProof>),
 }
 
 impl Login {
@@ -91,6 +94,7 @@ impl Login {
             Credentials::Jaas(line) => Password::from_jaas(mechanism, line, secrets).map(Self::Password),
             Credentials::OAuth(settings) => settings.resolve(secrets).map(Self::OAuth),
             Credentials::Cloud(settings) => CloudLogin::read(settings, mechanism, secrets).map(Self::Cloud),
+            Credentials::Kerberos(settings) => KerberosLogin::read(settings, secrets).map(Self::Kerberos),
         }
     }
 
@@ -103,6 +107,7 @@ impl Login {
             Self::Password(login) if !login.is_delegation_token => {
                 Some(format!("User:{}", String::from_utf8_lossy(login.username.reveal())))
             }
+            Self::Kerberos(login) => login.short_name().map(|name| format!("User:{name}")),
             _ => None,
         }
     }
@@ -115,6 +120,15 @@ impl Login {
         match self {
             Self::Password(password) => Ok(Proof::Password(password)),
             Self::Cloud(login) => login.prove(scope, address).await.map(Proof::Cloud),
+            Self::Kerberos(login) => {
+                match scope.context.kerberos.prove(scope.cluster.clone(), login, address).await {
+                    Ok(proof) => Ok(Proof::Kerberos(Box::new(proof))),
+                    Err(cause) => Err(Error::Authentication {
+                        address: address.to_owned(),
+                        reason: format!("GSSAPI: {}", super::shorten(&cause)),
+                    }),
+                }
+            }
             Self::OAuth(login) => match oauth::token(&login.source, scope).await {
                 Ok(token) => Ok(Proof::Bearer { token, login }),
                 Err(TokenError::Config(error)) => Err(error.into()),
@@ -132,8 +146,13 @@ impl SaslSettings {
     /// token. This may block on the file system.
     ///
     /// # Errors
-    /// Returns a [`ConfigError`] that names the key, also for a delegation token.
+    /// Returns a [`ConfigError`] that names the key, also for a delegation token and for Kerberos.
     pub fn user_and_password(&self, secrets: &SecretAccess) -> Result<Option<(Secret, Secret)>, ConfigError> {
+        if self.mechanism == Mechanism::Gssapi {
+            let message = "'lockstep verify' cannot log in with Kerberos; give it a listener with another login, in \
+                           --source-config or --destination-config";
+            return Err(ConfigError::new("sasl.mechanism", message));
+        }
         match Login::read(self, secrets)? {
             Login::Password(login) if login.is_delegation_token => Err(ConfigError::new(
                 "sasl.jaas.config",
@@ -174,7 +193,7 @@ pub async fn bearer_token(config: &ClientConfig, dial: Arc<dyn Dial>) -> Result<
     let (token, extensions) = match login.prove(&scope, &address).await? {
         Proof::Bearer { token, login } => (token, login.extensions),
         Proof::Cloud(proof) => (proof.into_token().ok_or_else(no_token)?, Vec::new()),
-        Proof::Password(_) => return Err(no_token().into()),
+        Proof::Password(_) | Proof::Kerberos(_) => return Err(no_token().into()),
     };
     let principal = token.subject().unwrap_or_else(|| UNNAMED_PRINCIPAL.to_owned());
     Ok(BearerToken { token: token.value, principal, expires_at: token.expires_at, extensions })

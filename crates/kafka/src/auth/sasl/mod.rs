@@ -6,9 +6,10 @@
 //!
 //! SCRAM is implemented here with the primitives of `ring`, which TLS already needs. A SASL crate would add
 //! dependencies and take the nonce from a random source that the simulation cannot seed. Error messages
-//! contain the mechanism and the broker's message, but never the user name, the password or the token.
+//! contain the mechanism and the broker's message, but never a password, its user name or a token.
 
 mod cloud;
+mod kerberos;
 mod login;
 mod scram;
 
@@ -81,6 +82,13 @@ pub(crate) async fn authenticate(
             Exchange::start(connection, login.mechanism).await?.password(login, scope.dial.random()).await
         }
         Proof::Cloud(proof) => proof.present(connection, scope).await,
+        Proof::Kerberos(proof) => {
+            let result = Exchange::start(connection, Mechanism::Gssapi).await?.kerberos(proof).await;
+            if matches!(result, Ok(_) | Err(Error::Authentication { .. })) {
+                scope.context.kerberos.report(proof, result.is_ok());
+            }
+            result
+        }
         Proof::Bearer { token, login } => {
             let exchange = Exchange::start(connection, Mechanism::OAuthBearer).await?;
             let result = exchange.bearer(token, &login.extensions).await;

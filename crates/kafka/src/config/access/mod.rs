@@ -26,8 +26,8 @@ pub(crate) const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// The entry of an allow-list that allows nothing.
 const NONE: &str = "none";
 
-/// Returns true if an option of a JAAS line can make a node use its own files, variables or AWS identity. The
-/// line is parsed, because escapes can disguise any name or value. An invalid line is never used.
+/// Returns true if an option of a JAAS line can make a node use its own files, variables, tickets or AWS identity.
+/// The line is parsed, because escapes can disguise any name or value. An invalid line is never used.
 pub fn jaas_reads_from_node(line: &str) -> bool {
     let Ok(jaas) = Jaas::parse(line) else { return false };
     let takes_plain_text = matches!(jaas.module(), "PlainLoginModule" | "ScramLoginModule");
@@ -37,7 +37,7 @@ pub fn jaas_reads_from_node(line: &str) -> bool {
             || is_reference(value.trim())
             || has_placeholder(value)
     };
-    !takes_plain_text && jaas.with_prefix("").any(reads)
+    jaas.module() == super::kerberos::MODULE || (!takes_plain_text && jaas.with_prefix("").any(reads))
 }
 
 /// The holder of the fleet's keys.

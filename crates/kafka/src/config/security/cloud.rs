@@ -81,7 +81,7 @@ impl CloudSettings {
     }
 }
 
-fn reject(keys: &Keys<'_>, unused: &[&str], when: &str) -> Result<(), ConfigError> {
+pub(super) fn reject(keys: &Keys<'_>, unused: &[&str], when: &str) -> Result<(), ConfigError> {
     match unused.iter().find(|key| keys.get(key).is_some()) {
         Some(key) => Err(ConfigError::unused_key(key, &format!("{when}; remove this key"))),
         None => Ok(()),

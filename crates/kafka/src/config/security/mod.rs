@@ -9,6 +9,7 @@ use super::{ConfigError, NO_REFERENCE, is_reference};
 use crate::config::secret::SecretValue;
 
 mod cloud;
+pub mod kerberos;
 pub mod oauth;
 mod password;
 pub(crate) mod registry;

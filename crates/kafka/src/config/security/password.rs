@@ -47,7 +47,7 @@ impl Password {
             // Java's PLAIN client takes the credentials of either module.
             "ScramLoginModule" => {}
             "PlainLoginModule" if !is_scram => {}
-            "Krb5LoginModule" => return Err(error("Kerberos (GSSAPI) is not supported".into())),
+            "Krb5LoginModule" => return Err(error("Krb5LoginModule needs sasl.mechanism GSSAPI".into())),
             _ => {
                 let module = if is_scram { "ScramLoginModule" } else { "PlainLoginModule" };
                 return Err(error(format!("sasl.mechanism {} needs {module}", mechanism.name())));

@@ -1,6 +1,7 @@
 //! Parses the SASL keys of a client config: the mechanism and its credentials.
 
 use super::cloud::CloudSettings;
+use super::kerberos::{self, KerberosSettings};
 use super::oauth::{self, OAuthSettings};
 use super::{Keys, Password};
 use crate::config::ConfigError;
@@ -10,7 +11,7 @@ use crate::config::secret::SecretValue;
 pub(super) const SASL_KEYS: [&str; 6] =
     ["sasl.mechanism", "sasl.jaas.config", "sasl.username", "sasl.password", oauth::ENDPOINT, oauth::HANDLER];
 
-const MECHANISMS: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or AWS_MSK_IAM";
+const MECHANISMS: &str = "SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, GSSAPI, OAUTHBEARER or AWS_MSK_IAM";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mechanism {
@@ -19,6 +20,7 @@ pub enum Mechanism {
     ScramSha512,
     OAuthBearer,
     AwsMskIam,
+    Gssapi,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +39,7 @@ pub enum Credentials {
     },
     OAuth(OAuthSettings),
     Cloud(CloudSettings),
+    Kerberos(KerberosSettings),
 }
 
 impl Mechanism {
@@ -48,16 +51,21 @@ impl Mechanism {
             Self::ScramSha512 => "SCRAM-SHA-512",
             Self::OAuthBearer => "OAUTHBEARER",
             Self::AwsMskIam => "AWS_MSK_IAM",
+            Self::Gssapi => "GSSAPI",
         }
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let known = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer, Self::AwsMskIam];
+        let known = [
+            Self::Plain,
+            Self::ScramSha256,
+            Self::ScramSha512,
+            Self::OAuthBearer,
+            Self::AwsMskIam,
+            Self::Gssapi,
+        ];
         match known.into_iter().find(|m| m.name().eq_ignore_ascii_case(text)) {
             Some(mechanism) => Ok(mechanism),
-            None if text.eq_ignore_ascii_case("GSSAPI") => {
-                Err(format!("GSSAPI (Kerberos) is not supported; use {MECHANISMS}"))
-            }
             None => Err(format!("unknown mechanism; use {MECHANISMS}")),
         }
     }
@@ -65,7 +73,8 @@ impl Mechanism {
 
 impl SaslSettings {
     pub(super) fn from_keys(keys: &Keys<'_>) -> Result<Self, ConfigError> {
-        let mechanism = keys.keyword("sasl.mechanism")?.ok_or_else(|| {
+        let implied = || kerberos::is_implied(keys).then_some(Mechanism::Gssapi.name());
+        let mechanism = keys.keyword("sasl.mechanism")?.or_else(implied).ok_or_else(|| {
             required("sasl.mechanism", &format!("{MECHANISMS}, whichever the listener supports"))
         })?;
         let mechanism = Mechanism::parse(mechanism).map_err(|m| ConfigError::new("sasl.mechanism", m))?;
@@ -74,6 +83,7 @@ impl SaslSettings {
         }
         let credentials = match mechanism {
             Mechanism::OAuthBearer => Credentials::OAuth(OAuthSettings::from_keys(keys)?),
+            Mechanism::Gssapi => Credentials::Kerberos(KerberosSettings::from_keys(keys)?),
             _ => password_credentials(keys, mechanism)?,
         };
         let settings = Self { mechanism, credentials };
@@ -93,7 +103,7 @@ impl SaslSettings {
             }
             Credentials::Jaas(line) => Password::from_jaas(self.mechanism, line, secrets).map(drop),
             Credentials::OAuth(settings) => settings.resolve(secrets).map(drop),
-            Credentials::Cloud(_) => Ok(()),
+            Credentials::Cloud(_) | Credentials::Kerberos(_) => Ok(()),
         }
     }
 
@@ -103,7 +113,7 @@ impl SaslSettings {
             Credentials::Jaas(value) => !value.is_literal(),
             Credentials::Pair { username, password } => !username.is_literal() || !password.is_literal(),
             Credentials::OAuth(settings) => settings.reads_files(),
-            Credentials::Cloud(_) => true,
+            Credentials::Cloud(_) | Credentials::Kerberos(_) => true,
         }
     }
 }

@@ -124,7 +124,7 @@ fn contradictions_name_the_key_and_the_fix() {
             "SASL_SSL",
             vec![user, password],
             "sasl.mechanism",
-            "required: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER or AWS_MSK_IAM, whichever the listener supports".into(),
+            "required: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, GSSAPI, OAUTHBEARER or AWS_MSK_IAM, whichever the listener supports".into(),
         ),
         (
             "SASL_SSL",
@@ -223,7 +223,7 @@ fn contradictions_name_the_key_and_the_fix() {
 #[test]
 fn unsupported_mechanisms_are_rejected_by_name() {
     for (mechanism, reason) in [
-        ("gssapi", "GSSAPI (Kerberos) is not supported"),
+        ("GSS-SPNEGO", "unknown mechanism"),
         ("EXTERNAL", "unknown mechanism"),
         ("env:MECHANISM", "must be a literal value"),
     ] {
