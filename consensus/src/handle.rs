@@ -111,6 +111,25 @@ impl Consensus {
         Self::start_in(dir, options, StartMode::Join).await
     }
 
+    /// Works like [`Consensus::join`] for a node that may instead call [`Consensus::create_group`]. Its store is
+    /// that of an interrupted bootstrap, so a later start may use either mode.
+    pub async fn undecided(options: Options) -> Result<Self, OpenError> {
+        let dir =
+            DataDir::open_or_create(&options.data_dir, CreateMode::NewGroup, || fresh_identity(&options))?;
+        Self::start_in(dir, options, StartMode::Join).await
+    }
+
+    /// Returns true if this node has a vote or a log entry of any Raft group.
+    pub async fn has_group(&self) -> Result<bool, OpenError> {
+        self.inner.raft.is_initialized().await.map_err(|e| start_failed(&self.inner.path, e))
+    }
+
+    /// Creates a Raft group with this node as its only voter, unless the node has a group.
+    pub async fn create_group(&self) -> Result<(), OpenError> {
+        let path = &self.inner.path;
+        self.initialize_group(StartMode::Bootstrap, false, path, path).await
+    }
+
     /// Opens the existing node in the data directory.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
         let dir = DataDir::open(&options.data_dir)?;

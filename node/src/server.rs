@@ -20,6 +20,7 @@ use consensus::{Consensus, Options};
 use kafka::LoginContext;
 use kafka::client::{Dial, NodeDial};
 use metrics_exporter_prometheus::PrometheusHandle;
+use peers::dial::TcpListen;
 use peers::{Call, Security, Tls, Transport};
 use runtime::clock::WallClock;
 use runtime::entropy::Entropy;
@@ -39,6 +40,7 @@ use crate::metrics::telemetry;
 use crate::peering::dial::RacingDial;
 use crate::peering::join_handler::JoinHandler;
 use crate::peering::membership::Membership;
+use crate::peering::search::{SearchOutcome, search};
 use crate::peering::{PeeringConfig, trust};
 use crate::relays;
 use crate::secrets::SecretStore;
@@ -167,7 +169,7 @@ async fn node(
     let credit = CreditLimits { node_bytes_max: settings.memory_bytes_max, ..CreditLimits::default() };
     let start = Startup { setup, wiring: wiring.clone(), data, clocks, dial, credit };
     let running = tokio::select! {
-        started = tokio::spawn(start.run(peer_listener)) => started.context("cannot start the data plane")?,
+        started = tokio::spawn(start.run(TcpListen(peer_listener))) => started.context("cannot start the data plane")?,
         reason = wiring.task_failed() => {
             tracing::error!("{reason}");
             Err(anyhow::anyhow!(reason))
@@ -224,8 +226,9 @@ async fn open(settings: &Settings, name: String, peers: &DeferredTransport) -> a
         peers: Arc::new(peers.clone()),
         ..Options::new(&settings.data_dir, name)
     };
-    Ok(match (settings.bootstrap, settings.join.is_empty()) {
-        (true, _) => Consensus::bootstrap(options).await?,
+    Ok(match (settings.bootstrap, settings.peers().is_empty()) {
+        (true, false) => Consensus::undecided(options).await?,
+        (true, true) => Consensus::bootstrap(options).await?,
         (false, false) => Consensus::join(options).await?,
         (false, true) => Consensus::open(options).await?,
     })
@@ -249,21 +252,24 @@ struct RunningNode {
 }
 
 impl Startup {
-    async fn run(self, listener: TcpListener) -> anyhow::Result<RunningNode> {
+    async fn run(self, mut listener: TcpListen) -> anyhow::Result<RunningNode> {
         let Self { setup, wiring, data, clocks, dial, credit } = &self;
         let consensus = &wiring.consensus;
         let description = setup.description(&consensus.status().node_name);
-        let (membership, recorded) = match Membership::load(setup, consensus)? {
-            Some(held) => (held, false),
-            // The node may already have been added to a Raft group without knowing its fleet yet.
-            None if consensus.status().voters != [consensus.node_id()] => {
-                if setup.join.is_empty() {
-                    anyhow::bail!(
-                        "this node has not joined a fleet yet; start it with --join and --join-token"
-                    );
+        let mut held = Membership::load(setup, consensus)?;
+        if held.is_none() && consensus.status().voters != [consensus.node_id()] {
+            match search(setup, consensus, &mut listener).await? {
+                SearchOutcome::Admitted(admitted) => {
+                    held = Some(Membership::admitted(setup, consensus.node_id(), admitted)?);
                 }
-                (Membership::join(setup, consensus).await?, false)
+                SearchOutcome::NoFleet => {
+                    tracing::info!("creating a fleet, because no peer has one");
+                    consensus.create_group().await?;
+                }
             }
+        }
+        let (membership, recorded) = match held {
+            Some(held) => (held, false),
             // This is the first node of a new fleet, or its data directory predates multi-node fleets.
             None => {
                 wiring.record_start(&description).await?;
@@ -300,7 +306,7 @@ impl Startup {
         &self,
         membership: Membership,
         description: &NodeDescription,
-        listener: TcpListener,
+        listener: TcpListen,
     ) -> anyhow::Result<(Transport, Tls)> {
         let Self { setup, wiring, .. } = self;
         let (consensus, node) = (wiring.consensus.clone(), wiring.consensus.node_id());
@@ -320,7 +326,7 @@ impl Startup {
         let (address, shared) = (setup.address.clone(), setup.shared.clone());
         let join_handler =
             JoinHandler { consensus, node, address, shared, own_certificates: setup.own.is_some() };
-        let transport = wiring.connect(options, Box::new(peers::dial::TcpListen(listener)), join_handler);
+        let transport = wiring.connect(options, Box::new(listener), join_handler);
         tracing::info!(address = %setup.address, "accepting peer connections");
         Ok((transport, tls))
     }

@@ -36,6 +36,20 @@ async fn a_node_that_waits_keeps_its_identity_however_often_it_starts() {
     assert!(refused.to_string().contains("--join"), "{refused}");
 }
 
+#[tokio::test]
+async fn an_undecided_node_has_no_group_until_it_creates_one() {
+    let dir = TempDir::new().expect("a directory");
+    Consensus::undecided(options(dir.path())).await.expect("it waits").shutdown().await;
+    let node = Consensus::undecided(options(dir.path())).await.expect("it waits");
+    assert!(!node.has_group().await.expect("running"));
+    node.create_group().await.expect("created");
+    assert!(node.has_group().await.expect("running"));
+    node.shutdown().await;
+    let again = Consensus::bootstrap(options(dir.path())).await.expect("opened");
+    assert_eq!(again.status().voters, [node.node_id()]);
+    again.shutdown().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_disk_is_another_node() {
     let options = || Options::new(Path::new("memory"), "same-name");

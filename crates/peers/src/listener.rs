@@ -28,11 +28,11 @@ use crate::tls::handshake::{self, SecuredStream};
 use crate::traffic_class::TrafficClass;
 
 /// The timeout from the first packet to the hello. It covers the caller's connect timeout.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The maximum number of connections that have not identified themselves. Each can make this node buffer 64
 /// KiB.
-const HANDSHAKES_MAX: usize = 128;
+pub(crate) const HANDSHAKES_MAX: usize = 128;
 
 /// The maximum number of concurrent joins.
 const JOINS_MAX: usize = 8;
@@ -45,7 +45,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The delay after a failed accept. The system usually has no resources for another connection until some are
 /// closed.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+pub(crate) const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) struct Listener {
     shared: Arc<TransportState>,
@@ -258,7 +258,7 @@ async fn send_rejection(mut stream: BoxedStream, rejection: &HandshakeError) {
 
 /// Reads and discards the remaining input. Closing a socket with unread data makes the kernel discard the
 /// data that was just sent.
-async fn drain(mut stream: BoxedStream) {
+pub(crate) async fn drain(mut stream: BoxedStream) {
     let drained = async {
         let mut rest = [0; 1_024];
         let _ = stream.shutdown().await;

@@ -29,12 +29,18 @@ impl Settings {
         Ok(PeeringConfig {
             data_dir: self.data_dir.clone(),
             address: address.into(),
-            join: self.join.clone(),
+            join: self.peers().to_vec(),
+            may_found: self.bootstrap,
             token: self.join_token.clone(),
             shared: shared.transpose()?.unwrap_or_default(),
             own: self.own_certificates.clone(),
             unreachable_error: self.unreachable_error(listens),
         })
+    }
+
+    /// Returns the addresses at which a node with an empty data directory looks for its fleet.
+    pub fn peers(&self) -> &[String] {
+        if self.bootstrap { &self.bootstrap_peers } else { &self.join }
     }
 
     /// Returns the address that the node announces to relays. `listens` is the address that their listener is
@@ -46,17 +52,22 @@ impl Settings {
         })
     }
 
-    /// Returns an error message if `--join` names a remote node, but this node listens only on loopback and
+    /// Returns an error message if a peer is remote, but this node listens only on loopback and
     /// advertises no address.
     fn unreachable_error(&self, listens: SocketAddr) -> Option<String> {
         let is_reachable = self.advertise.is_some() || !listens.ip().is_loopback();
-        let join = self.join.iter().find(|address| !is_reachable && !is_on_this_machine(address))?.clone();
-        Some(ConfigError::Unreachable { join, listens }.to_string())
+        let join = self.peers().iter().find(|address| !is_reachable && !is_on_this_machine(address))?.clone();
+        let flag = if self.bootstrap { "--bootstrap-peers" } else { "--join" };
+        Some(ConfigError::Unreachable { flag, join, listens }.to_string())
     }
 
     pub(super) fn check_fleet(&self) -> Result<(), ConfigError> {
         if self.bootstrap && !self.join.is_empty() {
             return Err(ConfigError::BootstrapAndJoin);
+        }
+        let uses_shared_secret = self.join_token_file.is_some() && self.join_token.is_none();
+        if self.bootstrap && !self.bootstrap_peers.is_empty() && !uses_shared_secret {
+            return Err(ConfigError::NoSharedSecret);
         }
         if !self.join.is_empty() && self.join_token.is_none() && self.join_token_file.is_none() {
             return Err(ConfigError::NoToken);
@@ -143,6 +154,17 @@ mod tests {
             ("LOCKSTEP_ADVERTISE", "c:3"),
         ];
         assert_eq!(settings(&["--data-dir", "d"], &variables, None).expect("settings").join, ["a:1", "b:2"]);
+    }
+
+    #[test]
+    fn bootstrap_peers_need_the_shared_secret_and_apply_only_with_bootstrap() {
+        let of = |flags: &[&str]| {
+            settings(&[&["--data-dir=d", "--bootstrap-peers=a:1, b:2"], flags].concat(), &[], None)
+        };
+        assert_eq!(of(&["--bootstrap", "--join-token-file=t"]).expect("settings").peers(), ["a:1", "b:2"]);
+        assert_eq!(of(&["--join=c:3", "--join-token-file=t"]).expect("settings").peers(), ["c:3"]);
+        assert!(of(&["--bootstrap"]).expect_err("no secret").contains("needs --join-token-file"));
+        assert!(of(&["--bootstrap-peers=c"]).expect_err("no port").contains("HOST:PORT"));
     }
 
     #[test]

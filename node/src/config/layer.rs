@@ -61,6 +61,10 @@ pub struct Layer {
     /// Create a new fleet if the data directory is empty [env: LOCKSTEP_BOOTSTRAP]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", value_parser = switch_flag)]
     pub(super) bootstrap: Option<bool>,
+    /// Peer addresses of all nodes. --bootstrap then creates a fleet only when each confirms that it has none, and
+    /// otherwise joins theirs or waits. Needs --join-token-file [env: LOCKSTEP_BOOTSTRAP_PEERS]
+    #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
+    pub(super) bootstrap_peers: Option<Vec<String>>,
     /// Name of this node (default: its previous name, or the host name on the first start) [env:
     /// LOCKSTEP_NODE_NAME]
     #[arg(long, value_name = "NAME")]
@@ -131,6 +135,7 @@ impl Layer {
             peer_key: reader.path("peer_key"),
             peer_authority: reader.path("peer_authority"),
             bootstrap: reader.switch("bootstrap"),
+            bootstrap_peers: reader.list("bootstrap_peers"),
             node_name: reader.text("node_name"),
             tls_cert: reader.path("tls_cert"),
             tls_key: reader.path("tls_key"),
@@ -185,6 +190,7 @@ impl Layer {
             peer_key: self.peer_key.or(below.peer_key),
             peer_authority: self.peer_authority.or(below.peer_authority),
             bootstrap: self.bootstrap.or(below.bootstrap),
+            bootstrap_peers: self.bootstrap_peers.or(below.bootstrap_peers),
             node_name: self.node_name.or(below.node_name),
             tls_cert: self.tls_cert.or(below.tls_cert),
             tls_key: self.tls_key.or(below.tls_key),
@@ -206,6 +212,7 @@ impl Layer {
         let tidy = |list: Option<Vec<String>>| entries(list?.iter().map(String::as_str));
         Self {
             join: tidy(self.join),
+            bootstrap_peers: tidy(self.bootstrap_peers),
             allowed_hosts: tidy(self.allowed_hosts),
             secrets_allow: tidy(self.secrets_allow),
             token_endpoints_allow: tidy(self.token_endpoints_allow),
@@ -224,6 +231,11 @@ impl Layer {
                 self.relay_advertise
                     .as_deref()
                     .is_none_or(|address| relay::agent::split_address(address).is_some()),
+            ),
+            (
+                "bootstrap_peers",
+                HOST_PORT,
+                self.bootstrap_peers.iter().flatten().all(|address| fleet::is_host_port(address)),
             ),
             ("join", HOST_PORT, self.join.iter().flatten().all(|address| fleet::is_host_port(address))),
             (

@@ -63,6 +63,8 @@ pub struct Settings {
     pub relay_listen: Option<SocketAddr>,
     pub relay_advertise: Option<String>,
     pub bootstrap: bool,
+    /// The nodes that must have no fleet before `bootstrap` creates one.
+    pub bootstrap_peers: Vec<String>,
     /// The peer addresses of the fleet to join. Empty if the node does not join a fleet.
     pub join: Vec<String>,
     pub join_token: Option<String>,
@@ -113,10 +115,10 @@ pub enum ConfigError {
     )]
     NoAdvertise(SocketAddr),
     #[error(
-        "--join {join}: remote nodes cannot reach this node at its peer listen address {listens}; set \
+        "{flag} {join}: remote nodes cannot reach this node at its peer listen address {listens}; set \
          --peer-listen 0.0.0.0:{port} and --advertise HOST:{port}", port = .listens.port()
     )]
-    Unreachable { join: String, listens: SocketAddr },
+    Unreachable { flag: &'static str, join: String, listens: SocketAddr },
     #[error("--relay-advertise: needs --relay-listen; set both or neither")]
     NoRelayListener,
     #[error("--join: needs --join-token TOKEN (from 'lockstep node token') or --join-token-file FILE")]
@@ -125,8 +127,15 @@ pub enum ConfigError {
     Token { flag: &'static str, message: String },
     #[error("--peer-certificate, --peer-key and --peer-authority must be set together")]
     OwnCertificates,
-    #[error("--bootstrap and --join cannot be used together: a node either creates a fleet or joins one")]
+    #[error(
+        "--bootstrap and --join cannot be used together: a node either creates a fleet or joins one. To \
+         create a fleet only if the other nodes have none, list them in --bootstrap-peers"
+    )]
     BootstrapAndJoin,
+    #[error(
+        "--bootstrap-peers: needs --join-token-file with the same secret on every node, and no --join-token"
+    )]
+    NoSharedSecret,
     #[error(
         "node_name: must be 1 to {NODE_NAME_CHARS_MAX} characters long and contain no control characters"
     )]
@@ -177,6 +186,7 @@ impl Layer {
             relay_listen: self.relay_listen,
             relay_advertise: self.relay_advertise,
             bootstrap: self.bootstrap.unwrap_or_default(),
+            bootstrap_peers: self.bootstrap_peers.unwrap_or_default(),
             join: self.join.unwrap_or_default(),
             join_token: self.join_token,
             join_token_file: self.join_token_file,

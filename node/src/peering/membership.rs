@@ -1,10 +1,8 @@
 //! Obtains the node's fleet id and peer certificate: from the data directory, by signing one with an
 //! authority from the catalog, or by joining a fleet.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use base64::Engine as _;
@@ -13,7 +11,7 @@ use catalog::fleet::{Authority, Fleet};
 use catalog::{Action, CommandError, FleetId, NodeId};
 use consensus::{Consensus, SubmitError};
 use peers::address_book::Addresses;
-use peers::join::{Admitted, Channel, Joiner, join};
+use peers::join::Admitted;
 use peers::pki::authority;
 use peers::pki::identity::{Identity, NodeKey};
 use peers::tls::TlsMaterial;
@@ -21,12 +19,6 @@ use runtime::clock::system_now_ms;
 use rustls::pki_types::CertificateDer;
 
 use super::{OwnCertificates, PeeringConfig};
-use crate::config::join_token;
-
-/// The pause between two rounds of join attempts. The other nodes may still be starting.
-const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause if one node rejected the join, and others that might accept it could not be reached.
-const JOIN_RETRY_INTERVAL_AFTER_REJECTION: Duration = Duration::from_secs(10);
 
 /// The identity and addresses that a node needs to connect to its peers.
 pub struct Membership {
@@ -85,64 +77,11 @@ impl Membership {
         Self::load(setup, consensus)?.context("the fleet was created, but it is missing from the catalog")
     }
 
-    /// Sends join requests to the `--join` addresses until one node admits this node.
+    /// Saves the certificate and the addresses with which a member has admitted this node.
     ///
     /// # Errors
-    /// Fails if every address rejects this node permanently.
-    pub async fn join(setup: &PeeringConfig, consensus: &Consensus) -> anyhow::Result<Self> {
-        if let Some(why) = &setup.unreachable_error {
-            bail!("{why}");
-        }
-        let (node, name) = (consensus.node_id(), consensus.status().node_name);
-        let tokens = match &setup.token {
-            Some(text) => vec![join_token(text)?],
-            None => setup.shared.clone(),
-        };
-        anyhow::ensure!(!tokens.is_empty(), "no join token");
-        let mut tokens: Vec<_> = tokens.into_iter().enumerate().collect();
-        let key = match &setup.own {
-            Some(_) => None,
-            None => Some(Arc::new(NodeKey::open_or_create(&setup.data_dir)?)),
-        };
-        let joiner = Joiner { node, description: setup.description(&name), key, channel: Channel::Tls };
-        let mut last_errors = BTreeMap::new();
-        loop {
-            let mut refusals = Vec::new();
-            let attempts: Vec<_> =
-                tokens.iter().flat_map(|token| std::iter::repeat(token).zip(&setup.join)).collect();
-            for ((form, token), address) in attempts {
-                let error =
-                    match join(&super::dial::RacingDial, &address.as_str().into(), token, &joiner).await {
-                        Ok(admitted) => return Self::admitted(setup, node, admitted),
-                        Err(error) => error,
-                    };
-                let why = error.to_string();
-                // Log only when the error for an address changes, instead of on every attempt.
-                if last_errors.insert((address, *form), why.clone()).as_ref() != Some(&why) {
-                    tracing::warn!("{why}");
-                }
-                if !error.is_retriable() {
-                    refusals.push(why);
-                }
-            }
-            if refusals.len() == setup.join.len() * tokens.len() {
-                refusals.dedup();
-                bail!("cannot join the fleet: {}", refusals.join("; "));
-            }
-            // The forms take turns to go first, so that a wrong one cannot use up a member's limit on attempts.
-            tokens.rotate_left(1);
-            // Back off after a rejection, because each rejected request may have added a command to the Raft
-            // log.
-            tokio::time::sleep(if refusals.is_empty() {
-                JOIN_RETRY_INTERVAL
-            } else {
-                JOIN_RETRY_INTERVAL_AFTER_REJECTION
-            })
-            .await;
-        }
-    }
-
-    fn admitted(setup: &PeeringConfig, node: NodeId, admitted: Admitted) -> anyhow::Result<Self> {
+    /// Fails if the certificate does not fit this node or a file cannot be written.
+    pub fn admitted(setup: &PeeringConfig, node: NodeId, admitted: Admitted) -> anyhow::Result<Self> {
         let Admitted { fleet, certificate, authorities, members } = admitted;
         let material = match (&setup.own, certificate) {
             (Some(own), _) => material(own)?,

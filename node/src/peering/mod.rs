@@ -1,6 +1,7 @@
 //! Connects this node to the other nodes of its fleet.
 //!
 //! - `membership` creates a fleet, joins one, or loads an existing membership.
+//! - `search` asks the peers of a new node for their fleet.
 //! - `dial` opens connections to other nodes.
 //! - `join_handler` admits new nodes.
 //! - `services` dispatches requests from other members.
@@ -9,6 +10,7 @@
 pub(crate) mod dial;
 pub mod join_handler;
 pub(crate) mod membership;
+pub(crate) mod search;
 pub mod services;
 pub(crate) mod trust;
 
@@ -25,7 +27,10 @@ pub struct PeeringConfig {
     pub data_dir: PathBuf,
     /// The `host:port` at which other nodes reach this node.
     pub address: Arc<str>,
+    /// The addresses in `--join` or `--bootstrap-peers`.
     pub join: Vec<String>,
+    /// True if the node creates a fleet when no node in `join` has one.
+    pub may_found: bool,
     /// A single-use join token, or a `file:` reference to one. It is read only when the node joins.
     pub token: Option<String>,
     /// The accepted forms of the join secret that all nodes share.

@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use catalog::command::NodeDescription;
 use catalog::{NodeId, codec};
+use runtime::stream::BoxedStream;
+use tokio::time::{Instant, timeout_at};
 
-use super::proof::{self, Role};
+use super::proof::{self, ChannelBinding, Role};
 use super::server::SignedJoinRequest;
-use super::{Admitted, JoinError};
+use super::{Admitted, JoinError, WaitingNode};
 use crate::dial::Dial;
 use crate::frame::{Frame, FrameError, FrameKind, HandshakeStream};
 use crate::handshake_error::HandshakeError;
 use crate::hello::JoinHello;
 use crate::pki::identity::NodeKey;
-use crate::tls::{errors, handshake};
+use crate::tls::{anonymous, errors};
 use crate::token::Token;
 
 /// The timeout of a join. It covers connecting, three round trips, and a catalog command that may have to
@@ -51,37 +53,91 @@ pub async fn join(
     token: &Token,
     joiner: &Joiner,
 ) -> Result<Admitted, JoinError> {
-    let unreachable = |why: String| JoinError::Unreachable { address: address.to_string(), why };
-    let attempt = async {
-        let stream = dial.dial(address.clone()).await.map_err(|error| unreachable(error.to_string()))?;
-        let secured = handshake::join(joiner.channel, stream).await;
-        let mut secured = secured.map_err(|error| unreachable(errors::describe(&error)))?;
-        let binding = secured.binding;
-        let mut handshake_stream = HandshakeStream(&mut secured.stream);
-        let proof = proof::make(&token.secret, Role::Joiner, &binding);
-        let hello = JoinHello { token: token.id.to_string(), proof };
-        let response =
-            exchange(&mut handshake_stream, Frame::new(FrameKind::JoinHello, hello.encode()), address)
-                .await?;
-        if response.kind != FrameKind::JoinProof
-            || !proof::verify(&token.secret, Role::Member, &binding, &response.body)
-        {
-            return Err(JoinError::Unproven { address: address.to_string() });
-        }
+    JoinSession::open(dial, address.clone(), token, joiner.channel).await?.request(joiner).await
+}
+
+/// A connection to a member on which both sides have proved the secret.
+pub struct JoinSession {
+    address: Arc<str>,
+    stream: BoxedStream,
+    binding: ChannelBinding,
+    deadline: Instant,
+}
+
+impl JoinSession {
+    /// Connects to `address` and exchanges the proofs. This changes nothing in the fleet.
+    ///
+    /// # Errors
+    /// Returns a [`JoinError`] unless the peer is a member that knows the token.
+    pub async fn open(
+        dial: &dyn Dial,
+        address: Arc<str>,
+        token: &Token,
+        channel: Channel,
+    ) -> Result<Self, JoinError> {
+        let deadline = Instant::now() + JOIN_TIMEOUT;
+        let attempt = async {
+            let stream = dial.dial(address.clone()).await.map_err(|error| unreachable(&address, &error))?;
+            let secured = anonymous::connect(channel, stream).await;
+            let (mut stream, binding) =
+                secured.map_err(|error| unreachable(&address, &errors::describe(&error)))?;
+            exchange_proofs(&mut HandshakeStream(&mut stream), &address, token, &binding).await?;
+            Ok::<_, JoinError>(Self { address: address.clone(), stream, binding, deadline })
+        };
+        timeout_at(deadline, attempt).await.map_err(|_| timed_out(&address))?
+    }
+
+    /// Asks the member to admit this node.
+    ///
+    /// # Errors
+    /// Fails like [`join`].
+    pub async fn request(self, joiner: &Joiner) -> Result<Admitted, JoinError> {
+        let Self { address, mut stream, binding, deadline } = self;
         let signed = SignedJoinRequest::new(joiner, &binding).ok_or_else(|| {
-            unreachable("cannot sign the join request: the system provided no random bytes".into())
+            unreachable(&address, "cannot sign the join request: the system provided no random bytes")
         })?;
         let request = Frame::new(FrameKind::JoinRequest, codec::encode(&signed));
-        let reply = exchange(&mut handshake_stream, request, address).await?;
+        let reply =
+            timeout_at(deadline, exchange(&mut HandshakeStream(&mut stream), request, &address)).await;
+        let reply = reply.map_err(|_| timed_out(&address))??;
         if reply.kind != FrameKind::Admitted {
-            return Err(unreachable("the member sent an unexpected response".into()));
+            return Err(unreachable(&address, "the member sent an unexpected response"));
         }
-        codec::decode(&reply.body).map_err(|error| unreachable(error.to_string()))
-    };
-    match tokio::time::timeout(JOIN_TIMEOUT, attempt).await {
-        Ok(reply) => reply,
-        Err(_) => Err(unreachable(format!("no response within {JOIN_TIMEOUT:?}"))),
+        codec::decode(&reply.body).map_err(|error| unreachable(&address, &error))
     }
+}
+
+async fn exchange_proofs(
+    stream: &mut HandshakeStream<'_>,
+    address: &Arc<str>,
+    token: &Token,
+    binding: &ChannelBinding,
+) -> Result<(), JoinError> {
+    let proof = proof::make(&token.secret, Role::Joiner, binding);
+    let hello = JoinHello { token: token.id.to_string(), proof };
+    let response = exchange(stream, Frame::new(FrameKind::JoinHello, hello.encode()), address).await;
+    // A member closes the connection after a rejection. A node without a fleet sends one more frame.
+    if matches!(response, Err(JoinError::RetryLater { .. }))
+        && let Ok(frame) = stream.receive().await
+        && let Some(peer) = WaitingNode::verified(&frame, &token.secret, binding)
+    {
+        return Err(JoinError::NoFleet { address: address.to_string(), peer });
+    }
+    let response = response?;
+    if response.kind != FrameKind::JoinProof
+        || !proof::verify(&token.secret, Role::Member, binding, &response.body)
+    {
+        return Err(JoinError::Unproven { address: address.to_string() });
+    }
+    Ok(())
+}
+
+fn unreachable(address: &str, why: &(impl ToString + ?Sized)) -> JoinError {
+    JoinError::Unreachable { address: address.to_owned(), why: why.to_string() }
+}
+
+fn timed_out(address: &str) -> JoinError {
+    unreachable(address, &format!("no response within {JOIN_TIMEOUT:?}"))
 }
 
 async fn exchange(

@@ -17,6 +17,7 @@ mod client;
 pub(crate) mod proof;
 mod rate_limit;
 pub(crate) mod server;
+mod waiting;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -26,7 +27,8 @@ use catalog::command::NodeDescription;
 use catalog::{FleetId, NodeId};
 use serde::{Deserialize, Serialize};
 
-pub use client::{Channel, Joiner, join};
+pub use client::{Channel, JoinSession, Joiner, join};
+pub use waiting::{WaitingNode, WaitingServer};
 
 use crate::handshake_error::HandshakeError;
 
@@ -81,6 +83,9 @@ pub enum JoinError {
     /// The member rejected the join temporarily, and `why` is its message. A retry may succeed.
     #[error("{address} cannot admit this node at the moment: {why}")]
     RetryLater { address: String, why: String },
+    /// The peer has proved that it knows the secret and has no fleet. A retry may succeed.
+    #[error("{address} has no fleet yet")]
+    NoFleet { address: String, peer: WaitingNode },
     /// The peer does not know the secret, or the connection is being intercepted.
     #[error(
         "{address} did not prove that it knows the join secret: it is not a member of the fleet, or the \
@@ -92,6 +97,6 @@ pub enum JoinError {
 impl JoinError {
     /// Returns true if a retry at the same address may succeed.
     pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::RetryLater { .. })
+        matches!(self, Self::Unreachable { .. } | Self::RetryLater { .. } | Self::NoFleet { .. })
     }
 }

@@ -15,6 +15,8 @@ pub(crate) const EXPORTER_LABEL: &[u8] = b"EXPORTER-lockstep-join-1";
 pub(crate) enum Role {
     Joiner,
     Member,
+    /// A called node that has no fleet.
+    Waiting,
 }
 
 impl Role {
@@ -22,6 +24,7 @@ impl Role {
         match self {
             Self::Joiner => b"lockstep join 1: joiner",
             Self::Member => b"lockstep join 1: member",
+            Self::Waiting => b"lockstep join 1: waiting",
         }
     }
 }

@@ -175,7 +175,7 @@ fn invalid_token_message(token: &str, known: bool) -> String {
     }
 }
 
-async fn refuse(
+pub(super) async fn refuse(
     stream: &mut HandshakeStream<'_>,
     rejection: HandshakeError,
 ) -> Result<JoinOutcome, FrameError> {
