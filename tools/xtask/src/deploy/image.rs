@@ -125,6 +125,11 @@ fn check_container(buildah: &Buildah, container: &str) -> Result<Findings> {
         .expect(succeeded && version.contains(env!("CARGO_PKG_VERSION")), format!("--version: {version}"));
     let (has_audit, text) = exec::capture(&mut buildah.inside(container, &["verify", "--help"]))?;
     findings.expect(has_audit, format!("verify --help: {text}"));
+    // The loader reports on stderr if it cannot load the library or one of its dependencies.
+    let preload = ["run", "--isolation", "chroot", "--env", "LD_PRELOAD=libgssapi_krb5.so.2", container];
+    let (started, text) =
+        exec::capture(buildah.command(&preload).args(["--", "/usr/bin/lockstep", "--version"]))?;
+    findings.expect(started && !text.contains("libgssapi_krb5"), format!("cannot load MIT Kerberos: {text}"));
 
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let address = format!("127.0.0.1:{port}");
