@@ -87,9 +87,9 @@ services:
       <<: *settings
       LOCKSTEP_NODE_NAME: lockstep-1
       LOCKSTEP_ADVERTISE: lockstep-1:7781
-      # Only the first start uses this setting, so remove it afterwards. Otherwise the node creates a second
-      # fleet if it loses its volume.
+      # With an empty volume, this node creates a fleet only if both other nodes confirm that they have none.
       LOCKSTEP_BOOTSTRAP: "true"
+      LOCKSTEP_BOOTSTRAP_PEERS: lockstep-2:7781,lockstep-3:7781
     ports: ["127.0.0.1:17780:7780", "127.0.0.1:17782:7782"]
     volumes: ["lockstep-1:/var/lib/lockstep", "./secrets/api:/etc/lockstep/api:ro"]
 

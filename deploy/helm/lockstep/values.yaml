@@ -2,6 +2,9 @@
 # standby. Change this value instead of using `kubectl scale`, because each pod needs its own config file.
 replicas: 3
 
+# Replaces the name of the StatefulSet, from which all other names derive. Set it only at installation.
+fullnameOverride: ""
+
 image:
   # Build the image from deploy/container/Containerfile, and push it to a registry that the cluster can use.
   repository: lockstep
@@ -11,9 +14,11 @@ image:
 imagePullSecrets: []
 
 fleet:
-  # The first pod creates the fleet if its volume is empty. Set this to false after the installation.
-  # Otherwise that pod creates a second fleet if it loses its volume.
+  # The first pod creates the fleet if every pod confirms that it has none. An upgrade turns this off when a pod
+  # is ready, and never turns it on again.
   bootstrap: true
+  # The previous `replicas`, to confirm that you have removed the nodes before a large reduction.
+  scaleDownFrom: 0
   joinToken:
     # The name of a Secret with the join secret. By default, the chart generates one at installation. Set
     # this if manifests are rendered without cluster access, because each rendering would generate a new one.
@@ -78,6 +83,42 @@ tokenEndpointsAllow: []
 # The name of a Secret with the output of `openssl rand -base64 32` in `secret-key`. This key protects stored
 # secrets in a copy of a pod's volume.
 secretKeySecret: ""
+# The name of a ConfigMap with `krb5.conf`, for clusters that use Kerberos. List the keytabs' Secrets in `credentials`.
+kerberosConfigMap: ""
+
+# A Job runs `lockstep apply` after each installation and upgrade if `file` is set. It needs `api.expose`.
+apply:
+  # The content of the file, as a mapping or as text (`--set-file apply.file=links.yaml`).
+  # file: {clusters: [...], links: [...]}
+
+  # Deletes the clusters, links and running mirrors that the file does not list.
+  prune: false
+  # Promotes or fails over the mirrors whose `state` asks for it.
+  stopMirrors: false
+  # Confirms `acl.sync.mode: mirror`, which deletes ACLs. `prune` and `stopMirrors` imply this.
+  confirm: false
+  # Replaces the secrets that the fleet already stores.
+  updateSecrets: false
+  # The name of a Secret with an API key in `key`. Creating a cluster needs the role admin.
+  keySecret: ""
+  # The name of a Secret with the API's authority in `ca.crt`. The default suits a self-signed `api.tlsSecret`.
+  caSecret: ""
+  # The name of a Secret with `tls.crt` and `tls.key`, for `api.requireClientCertificate`.
+  clientCertificateSecret: ""
+  # The API's address, if its certificate does not name SERVICE.NAMESPACE.svc.
+  url: ""
+  # The variables for `from_env` in the file.
+  extraEnv: []
+  # The time limit for all attempts together.
+  deadlineSeconds: 900
+  resources:
+    requests:
+      cpu: 100m
+      memory: 64Mi
+    limits:
+      memory: 512Mi
+  podAnnotations: {}
+  podLabels: {}
 
 persistence:
   # The volume for the node's data directory. A pod that starts with an empty volume is a new node.
@@ -86,7 +127,8 @@ persistence:
   storageClass: ""
 
 # The memory for records in flight, which all links of a node share. Keep it at or below half of the memory limit.
-memoryMax: 1Gi
+# The default is 1Gi, or half of a limit below 1Gi.
+memoryMax: ""
 
 resources:
   requests:
@@ -113,3 +155,25 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 podLabels: {}
+
+# The pods use the namespace's default account unless `create` or `name` is set.
+serviceAccount:
+  create: false
+  # The default for a created account is the name of the StatefulSet.
+  name: ""
+  # For a cloud identity, such as eks.amazonaws.com/role-arn or iam.gke.io/gcp-service-account.
+  annotations: {}
+
+# The pods meet the `restricted` security level, as user and group 10001 with a read-only root file system.
+# These fields override those of each pod and each container.
+podSecurityContext: {}
+securityContext: {}
+# Leaves out runAsUser, runAsGroup and fsGroup, for a platform that assigns them, such as OpenShift.
+platformAssignsIds: false
+
+# Further entries for the nodes' `env`, `envFrom`, `volumes` and `volumeMounts`. A reference in a cluster's config
+# can read them only if `secretsAllow` permits it.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []

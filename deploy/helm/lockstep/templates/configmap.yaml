@@ -10,18 +10,18 @@ metadata:
 data:
 {{- $fullname := include "lockstep.fullname" . }}
 {{- $domain := include "lockstep.domain" . }}
-{{- $replicas := int .Values.replicas }}
-{{- range $own := until $replicas }}
-  {{ $fullname }}-{{ $own }}.toml: |
-  {{- if and $.Values.fleet.bootstrap (eq $own 0) }}
+{{- $addresses := list }}
+{{- range until (int .Values.replicas) }}
+  {{- $addresses = append $addresses (printf "%s-%d.%s:7781" $fullname . $domain) }}
+{{- end }}
+{{- if rest $addresses }}
+  bootstrap-peers: {{ join "," $addresses | quote }}
+{{- end }}
+{{- range $ordinal, $own := $addresses }}
+  {{ $fullname }}-{{ $ordinal }}.toml: |
+  {{- if and (eq $ordinal 0) (include "lockstep.bootstraps" $) }}
     bootstrap = true
   {{- else }}
-    {{- $others := list }}
-    {{- range $other := until $replicas }}
-      {{- if ne $own $other }}
-        {{- $others = append $others (printf "%s-%d.%s:7781" $fullname $other $domain) }}
-      {{- end }}
-    {{- end }}
-    join = {{ $others | toJson }}
+    join = {{ without $addresses $own | toJson }}
   {{- end }}
 {{- end }}

@@ -46,6 +46,11 @@ spec:
       {{- with .Values.api.allowFrom }}
       from:
         {{- toYaml . | nindent 8 }}
+        {{- if ($.Values.apply).file }}
+        - podSelector:
+            matchLabels:
+              {{- include "lockstep.applySelector" $ | nindent 14 }}
+        {{- end }}
       {{- end }}
     {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "lockstep.checkUpgrade" . -}}
 {{- $protected := include "lockstep.protected" . -}}
 {{- $acceptsRelays := include "lockstep.acceptsRelays" . -}}
 {{- $secretsAllow := .Values.secretsAllow -}}
@@ -39,25 +40,8 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      # Lockstep never calls the Kubernetes API.
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "lockstep.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
       affinity:
         podAntiAffinity:
           {{- if eq .Values.antiAffinity "required" }}
@@ -84,24 +68,14 @@ spec:
             matchLabels:
               {{- include "lockstep.selector" . | nindent 14 }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
       containers:
         - name: lockstep
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "lockstep.container" . | nindent 10 }}
           args: [server, --config, /etc/lockstep/lockstep.toml]
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
+          {{- with .Values.extraEnvFrom }}
+          envFrom:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
           env:
             - name: POD_NAME
               valueFrom:
@@ -151,14 +125,28 @@ spec:
             - name: LOCKSTEP_RELAY_ADVERTISE
               value: {{ .Values.relay.advertise | quote }}
             {{- end }}
+            # An image of version 0.1.0 ignores this variable, but would refuse the key in its file.
+            - name: LOCKSTEP_BOOTSTRAP_PEERS
+              valueFrom:
+                configMapKeyRef:
+                  name: {{ include "lockstep.fullname" . }}-first-start
+                  key: bootstrap-peers
+                  optional: true
             - name: LOCKSTEP_JOIN_TOKEN_FILE
               value: /run/secrets/lockstep/join-token
             - name: LOCKSTEP_LOG
               value: {{ .Values.log | quote }}
             - name: LOCKSTEP_MEMORY_MAX
-              value: {{ .Values.memoryMax | default "1Gi" | quote }}
+              value: {{ include "lockstep.memoryMax" . | quote }}
             - name: LOCKSTEP_LOG_FORMAT
               value: {{ .Values.logFormat }}
+            {{- if .Values.kerberosConfigMap }}
+            - name: KRB5_CONFIG
+              value: /etc/lockstep/kerberos/krb5.conf
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             {{- if .Values.api.expose }}
             - name: api
@@ -221,9 +209,17 @@ spec:
               readOnly: true
             {{- end }}
             {{- range .Values.credentials }}
-            - name: {{ printf "secret-%s" . | replace "." "-" }}
+            - name: {{ include "lockstep.credentialVolume" . }}
               mountPath: /etc/lockstep/secrets/{{ . }}
               readOnly: true
+            {{- end }}
+            {{- if .Values.kerberosConfigMap }}
+            - name: kerberos
+              mountPath: /etc/lockstep/kerberos
+              readOnly: true
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
       volumes:
         - name: first-start
@@ -268,10 +264,18 @@ spec:
                 path: secret-key
         {{- end }}
         {{- range .Values.credentials }}
-        - name: {{ printf "secret-%s" . | replace "." "-" }}
+        - name: {{ include "lockstep.credentialVolume" . }}
           secret:
-            secretName: {{ . }}
+            secretName: {{ . | quote }}
             defaultMode: 0440
+        {{- end }}
+        {{- with .Values.kerberosConfigMap }}
+        - name: kerberos
+          configMap:
+            name: {{ . | quote }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:

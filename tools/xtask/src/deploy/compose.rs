@@ -21,9 +21,14 @@ const NODES: usize = 3;
 const STOP_SECONDS_MIN: u32 = 15;
 
 /// Returns the mistakes to inject. Each has a description, a JSON pointer and a wrong value.
-fn injected_mistakes() -> [(&'static str, &'static str, Value); 16] {
+fn injected_mistakes() -> [(&'static str, &'static str, Value); 17] {
     [
         ("a second founder", "/services/lockstep-2/environment/LOCKSTEP_BOOTSTRAP", json!("true")),
+        (
+            "a founder that asks no peer",
+            "/services/lockstep-1/environment/LOCKSTEP_BOOTSTRAP_PEERS",
+            json!(""),
+        ),
         ("no founder", "/services/lockstep-1/environment/LOCKSTEP_BOOTSTRAP", json!("false")),
         (
             "a node to join that isn't there",
@@ -156,7 +161,13 @@ fn node_rules(
     let peers = port(set("PEER_LISTEN")).unwrap_or_default();
     let reached_as = |host: &str| format!("{host}:{peers}");
     findings.expect(set("ADVERTISE") == reached_as(name), "isn't advertised under its own name and port");
-    if name != founder {
+    if name == founder {
+        let others = names.iter().filter(|other| **other != name).map(|other| reached_as(other));
+        findings.expect(
+            others.eq(set("BOOTSTRAP_PEERS").split(',')),
+            "does not ask every other node for its fleet",
+        );
+    } else {
         let joined: Vec<&str> = set("JOIN").split(',').collect();
         let others: Vec<String> = names.iter().map(|name| reached_as(name)).collect();
         let are_there = joined.iter().all(|node| others.iter().any(|other| other == node));

@@ -1,0 +1,29 @@
+{{- /* These templates compare the values with the installed release. Without cluster access, `lookup` finds nothing. */ -}}
+
+{{- /*
+Yields "true" if the first pod may create a fleet. An upgrade keeps that only to repair an installation: while it is
+still on, and no pod is ready.
+*/ -}}
+{{- define "lockstep.bootstraps" -}}
+{{- $name := include "lockstep.fullname" . -}}
+{{- $files := (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-first-start" $name)).data | default dict -}}
+{{- $wasOn := get $files (printf "%s-0.toml" $name) | contains "bootstrap = true" -}}
+{{- $ready := ((lookup "apps/v1" "StatefulSet" .Release.Namespace $name).status).readyReplicas -}}
+{{- if and .Values.fleet.bootstrap (or $wasOn (not $files)) (not $ready) }}true{{ end -}}
+{{- end }}
+
+{{- /* Refuses an upgrade that Kubernetes would reject halfway, or that could stop a majority of the voters. */ -}}
+{{- define "lockstep.checkUpgrade" -}}
+{{- $name := include "lockstep.fullname" . -}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
+{{- $size := (first .spec.volumeClaimTemplates).spec.resources.requests.storage -}}
+{{- if ne (include "lockstep.bytes" $size) (include "lockstep.bytes" $.Values.persistence.size) -}}
+{{- fail (printf "persistence.size is %s in the StatefulSet, where Kubernetes cannot change it: enlarge each claim, run 'kubectl --namespace %s delete statefulset %s --cascade=orphan', which keeps the pods, and upgrade again" $size $.Release.Namespace $name) -}}
+{{- end -}}
+{{- $before := int .spec.replicas -}}
+{{- $tolerated := div (sub (min $before 5) 1) 2 -}}
+{{- if and (gt (sub $before $.Values.replicas) $tolerated) (ne (int $.Values.fleet.scaleDownFrom) $before) -}}
+{{- fail (printf "replicas: going from %d to %d can stop a majority of the voters: run 'lockstep node drain' and 'lockstep node remove' for each node that goes, and then set fleet.scaleDownFrom=%d" $before (int $.Values.replicas) $before) -}}
+{{- end -}}
+{{- end -}}
+{{- end }}
