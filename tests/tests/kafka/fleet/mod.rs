@@ -3,6 +3,7 @@
 pub(crate) mod fleet_acls;
 pub(crate) mod fleet_changes;
 pub(crate) mod fleet_cuts;
+mod fleet_founding;
 pub(crate) mod fleet_gaps;
 pub(crate) mod fleet_losses;
 pub(crate) mod fleet_majority;
@@ -12,3 +13,4 @@ pub(crate) mod fleet_promotions;
 pub(crate) mod fleet_stops;
 pub(crate) mod fleet_upgrade;
 pub(crate) mod fleet_zombies;
+mod helm_chart;

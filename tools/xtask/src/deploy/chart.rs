@@ -22,7 +22,6 @@ const KUBERNETES: [&str; 2] = ["1.27", "1.37"];
 struct Case {
     name: &'static str,
     values: Value,
-    bootstraps: bool,
     exposes_api: bool,
     makes_secret: bool,
     is_protected: bool,
@@ -34,7 +33,6 @@ fn cases(example: Value) -> [Case; 10] {
     let default = || Case {
         name: "as it is",
         values: json!({}),
-        bootstraps: true,
         exposes_api: false,
         makes_secret: true,
         is_protected: false,
@@ -69,6 +67,11 @@ fn cases(example: Value) -> [Case; 10] {
         "tokenEndpointsAllow": ["https://login.example/"],
         "secretKeySecret": "store",
     });
+    let with_file = json!({
+        "api": {"tlsSecret": "tls", "keysSecret": "keys", "expose": true},
+        "apply": {"file": {"links": []}, "keySecret": "key"},
+        "serviceAccount": {"create": true},
+    });
     let exposed_with_keys = || Case { exposes_api: true, is_protected: true, ..default() };
     let open = json!({
         "api": {"expose": true, "allowFrom": [{"podSelector": {"matchLabels": {"app": "operator"}}}]},
@@ -93,12 +96,7 @@ fn cases(example: Value) -> [Case; 10] {
     });
     [
         default(),
-        Case {
-            name: "after the installation",
-            values: json!({"fleet": {"bootstrap": false}}),
-            bootstraps: false,
-            ..default()
-        },
+        Case { name: "with a file to apply", values: with_file, ..exposed_with_keys() },
         Case { name: "with an open API", values: open, exposes_api: true, ..default() },
         Case { name: "with everything set", values: everything, makes_secret: false, ..default() },
         Case { name: "with reused values", values: reused, exposes_api: true, ..default() },
@@ -116,7 +114,7 @@ fn cases(example: Value) -> [Case; 10] {
 }
 
 /// Returns sets of invalid values that the chart must reject.
-fn invalid_values() -> [(&'static str, Value); 14] {
+fn invalid_values() -> [(&'static str, Value); 19] {
     let relays_at = |address: &str| json!({"relay": {"enabled": true, "advertise": address}});
     [
         ("relays without an address", relays_at("")),
@@ -144,6 +142,17 @@ fn invalid_values() -> [(&'static str, Value); 14] {
         ),
         ("a value that isn't there", json!({"replica": 3})),
         ("a stop that is cut short", json!({"terminationGracePeriodSeconds": 5})),
+        (
+            "less memory than memoryMax",
+            json!({"memoryMax": "1GiB", "resources": {"limits": {"memory": "1G"}}}),
+        ),
+        ("annotations without an account", json!({"serviceAccount": {"annotations": {"a": "b"}}})),
+        ("a Job that cannot reach the API", json!({"apply": {"file": "links: []"}})),
+        (
+            "a Job without a key",
+            json!({"api": {"tlsSecret": "a", "keysSecret": "b", "expose": true}, "apply": {"file": "links: []"}}),
+        ),
+        ("the Job's key among the credentials", json!({"apply": {"keySecret": "a"}, "credentials": ["a"]})),
         ("no nodes", json!({"replicas": 0})),
     ]
 }
@@ -225,16 +234,8 @@ pub fn validate(validator: &Path, file: &Path) -> Result<Findings> {
 fn read(rendered: &str, case: &Case) -> Result<Rendering> {
     let documents = serde_saphyr::from_multiple(rendered).context("read what helm rendered as YAML")?;
     let documents = documents.into_iter().filter(|document: &Value| !document.is_null()).collect();
-    let Case { bootstraps: founds, exposes_api: exposes, makes_secret, is_protected, accepts_relays, .. } =
-        *case;
-    Ok(Rendering {
-        documents,
-        bootstraps: founds,
-        exposes_api: exposes,
-        makes_secret,
-        is_protected,
-        accepts_relays,
-    })
+    let Case { exposes_api, makes_secret, is_protected, accepts_relays, .. } = *case;
+    Ok(Rendering { documents, exposes_api, makes_secret, is_protected, accepts_relays })
 }
 
 /// Injects each mistake into the rendering, and checks that the rules detect it.
@@ -242,7 +243,7 @@ fn check_injected_mistakes(rendering: &Rendering, settings: &KnownSettings) -> F
     const CONTAINER: &str = "/spec/template/spec/containers/0";
     let of_container = |rest: &str| format!("{CONTAINER}{rest}");
     let set = "StatefulSet";
-    let mistakes: [(&str, &str, String, Value); 15] = [
+    let mistakes: [(&str, &str, String, Value); 13] = [
         ("nodes that wait for each other", set, "/spec/podManagementPolicy".into(), json!("OrderedReady")),
         ("a service that isn't there", set, "/spec/serviceName".into(), json!("other")),
         ("pods of nobody", set, "/spec/template/metadata/labels".into(), json!({"a": "b"})),
@@ -257,17 +258,10 @@ fn check_injected_mistakes(rendering: &Rendering, settings: &KnownSettings) -> F
         ),
         ("data in the container", set, of_container("/volumeMounts/0/mountPath"), json!("/data")),
         ("nodes on one machine", set, "/spec/template/spec/affinity".into(), json!({})),
-        ("rights that it doesn't need", set, of_container("/securityContext/capabilities"), json!({})),
+        ("a writable image", set, of_container("/securityContext/readOnlyRootFilesystem"), json!(false)),
         ("root", set, "/spec/template/spec/securityContext/runAsUser".into(), json!(0)),
-        ("a volume from nowhere", set, "/spec/template/spec/volumes".into(), json!([])),
         ("a majority may go", "PodDisruptionBudget", "/spec/maxUnavailable".into(), json!(2)),
         ("names of ready pods only", "Service", "/spec/publishNotReadyAddresses".into(), json!(false)),
-        (
-            "nobody's first start",
-            "ConfigMap",
-            "/data".into(),
-            json!({"demo-lockstep-0.toml": "bootstrap = true"}),
-        ),
     ];
     let mut findings = Findings::default();
     for (what, kind, pointer, value) in mistakes {

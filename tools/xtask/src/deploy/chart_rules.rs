@@ -1,4 +1,6 @@
 //! The rules that every rendering of the Helm chart must follow, for any values. This module does no I/O.
+//!
+//! The tests in `helm_chart` cover what an API server rejects, and what a node needs in order to start.
 
 use serde_json::Value;
 
@@ -19,8 +21,6 @@ pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 #[derive(Clone)]
 pub struct Rendering {
     pub documents: Vec<Value>,
-    /// The first pod bootstraps a fleet.
-    pub bootstraps: bool,
     /// The API is on the pod network.
     pub exposes_api: bool,
     /// The chart creates the Secret with the join token.
@@ -48,7 +48,6 @@ pub fn rules(rendering: &Rendering, settings: &KnownSettings) -> Findings {
     findings.merge("StatefulSet", stateful_set(set));
     findings.merge("container", container(set, settings));
     findings.merge("pod", pod(set, rendering));
-    findings.merge("first start", first_start(set, rendering, settings));
     findings.merge("network", network(set, rendering));
     findings.merge("API", api(set, rendering));
     findings.merge("relays", relays(set, rendering));
@@ -103,30 +102,13 @@ fn api(set: &Value, rendering: &Rendering) -> Findings {
         }
         return findings;
     }
-    let mut findings = protection::check(&settings);
-    let files =
-        API_FILES.into_iter().chain(["tls_client_ca", "secret_key_file"]).map(|key| settings.get(key));
-    for path in files.filter(|path| !path.is_empty()) {
-        findings.expect(is_from_secret(set, path), format!("no Secret is mounted with the file {path}"));
-    }
-    findings
+    protection::check(&settings)
 }
 
-/// Returns true if `path` is an item of a Secret whose folder is mounted.
-fn is_from_secret(set: &Value, path: &str) -> bool {
-    let (folder, file) = path.rsplit_once('/').unwrap_or_default();
-    let mounts = list(set, &format!("{CONTAINER}/volumeMounts"));
-    let Some(mount) = mounts.iter().find(|mount| text(mount, "/mountPath") == folder) else { return false };
-    let volumes =
-        list(set, &format!("{POD}/volumes")).iter().filter(|volume| volume["name"] == mount["name"]);
-    volumes.flat_map(|volume| list(volume, "/secret/items")).any(|item| text(item, "/path") == file)
-}
-
-/// Checks the `StatefulSet`, including its start order, its pod selector and the retention of its volumes.
+/// Checks the `StatefulSet`, including its start order and the retention of its volumes.
 fn stateful_set(set: &Value) -> Findings {
     let mut findings = Findings::default();
     let labels = &set["spec"]["template"]["metadata"]["labels"];
-    findings.expect(contains(labels, &set["spec"]["selector"]["matchLabels"]), "doesn't select its own pods");
     findings
         .expect(text(set, "/spec/podManagementPolicy") == "Parallel", "nodes wait for each other to start");
     let keeps =
@@ -152,12 +134,8 @@ fn container(set: &Value, settings: &KnownSettings) -> Findings {
     let is_user =
         security["runAsUser"] == USER && security["fsGroup"] == USER && security["runAsNonRoot"] == true;
     findings.expect(is_user, format!("runs not as user {USER}, or can't write its volume"));
-    let own = &container["securityContext"];
-    let is_restricted = own["readOnlyRootFilesystem"] == true
-        && own["allowPrivilegeEscalation"] == false
-        && own["capabilities"]["drop"][0] == "ALL"
-        && security["seccompProfile"]["type"] == "RuntimeDefault";
-    findings.expect(is_restricted, "has rights that it doesn't need");
+    let is_read_only = container["securityContext"]["readOnlyRootFilesystem"] == true;
+    findings.expect(is_read_only, "can write its root file system");
 
     list(container, "/env")
         .iter()
@@ -195,63 +173,14 @@ fn setting<'a>(container: &'a Value, name: &str) -> &'a str {
 fn pod(set: &Value, rendering: &Rendering) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
-    let volumes = list(set, "/spec/template/spec/volumes");
     let claims = list(set, "/spec/volumeClaimTemplates");
     let claimed = |name: &str| claims.iter().any(|claim| text(claim, "/metadata/name") == name);
-    let volume = |name: &str| volumes.iter().find(|volume| text(volume, "/name") == name);
     let mounts = list(container, "/volumeMounts");
-    for mount in mounts {
-        let name = text(mount, "/name");
-        findings.expect(claimed(name) || volume(name).is_some(), format!("mounts {name}, which isn't there"));
-    }
     let at = |path: &str| mounts.iter().find(|mount| text(mount, "/mountPath") == path);
     let data = at(setting(container, "DATA_DIR")).is_some_and(|mount| claimed(text(mount, "/name")));
     findings.expect(data, "the data directory is on no claimed volume");
-
-    let token = setting(container, "JOIN_TOKEN_FILE");
-    let (folder, file) = token.rsplit_once('/').unwrap_or_default();
-    let secret = at(folder).and_then(|mount| volume(text(mount, "/name"))).unwrap_or(&Value::Null);
-    let has_file = list(secret, "/secret/items").iter().any(|item| text(item, "/path") == file);
-    findings.expect(has_file, format!("the join token isn't at {token}"));
     let made = rendering.first("Secret");
     findings.expect(made.is_null() != rendering.makes_secret, "a Secret too many, or none");
-    if rendering.makes_secret {
-        let key = text(secret, "/secret/items/0/key");
-        let is_this = text(made, "/metadata/name") == text(secret, "/secret/secretName");
-        findings.expect(
-            is_this && !text(made, &format!("/data/{key}")).is_empty(),
-            "the Secret isn't the one read",
-        );
-    }
-    findings
-}
-
-/// Checks that each pod has a config file that makes it bootstrap the fleet or join the right nodes.
-fn first_start(set: &Value, rendering: &Rendering, settings: &KnownSettings) -> Findings {
-    let mut findings = Findings::default();
-    let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
-    let mounts = list(container, "/volumeMounts");
-    let mount =
-        mounts.iter().find(|mount| mount["subPathExpr"] == "$(POD_NAME).toml").unwrap_or(&Value::Null);
-    let is_read = list(container, "/args").iter().any(|argument| *argument == mount["mountPath"]);
-    findings.expect(is_read, "the node isn't told to read its file");
-
-    let name = text(set, "/metadata/name");
-    let replicas = set["spec"]["replicas"].as_u64().unwrap_or_default();
-    let advertised = setting(container, "ADVERTISE");
-    let reached_as = |ordinal: u64| advertised.replace("$(POD_NAME)", &format!("{name}-{ordinal}"));
-    let files = &rendering.first("ConfigMap")["data"];
-    for own in 0..replicas {
-        let mut found = Findings::default();
-        let table = settings.check_toml(text(files, &format!("/{name}-{own}.toml")), &mut found);
-        let founds = table.get("bootstrap").and_then(toml::Value::as_bool).unwrap_or_default();
-        found.expect(founds == (rendering.bootstraps && own == 0), "founds a fleet, or should");
-        let joined: Vec<String> =
-            table.get("join").and_then(|join| join.clone().try_into().ok()).unwrap_or_default();
-        let others: Vec<String> = (0..replicas).filter(|other| *other != own).map(reached_as).collect();
-        found.expect(founds || joined == others, format!("joins {joined:?} instead of {others:?}"));
-        findings.merge(&format!("{name}-{own}"), found);
-    }
     findings
 }
 
@@ -313,7 +242,6 @@ mod tests {
         let settings = KnownSettings::from_help("[env: LOCKSTEP_LISTEN]");
         let empty = Rendering {
             documents: Vec::new(),
-            bootstraps: true,
             exposes_api: false,
             makes_secret: true,
             is_protected: true,

@@ -2,6 +2,7 @@
 //! `cargo xtask test-kafka fleet_upgrade` builds the released binaries.
 
 mod directory;
+mod founding;
 mod level_18;
 mod rolling;
 
