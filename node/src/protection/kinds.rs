@@ -153,7 +153,7 @@ pub fn fix(kind: RiskKind) -> &'static str {
              registries."
         }
         SchemaConflict => {
-            "Lockstep overwrites no schema. 'lockstep doctor --link LINK' lists the conflicts and their fixes."
+            "Lockstep overwrites no schema. For the fixes, run 'lockstep doctor' on the link that has the conflict."
         }
         SchemaRegistryNotWritable => {
             "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' shows the \

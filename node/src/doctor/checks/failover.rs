@@ -35,6 +35,7 @@ pub fn risks(scope: &Scope<'_>, assessed: &Assessment) -> Vec<Finding> {
     ];
     let mut risks = assessed.merged_findings();
     risks.retain(|risk| risk.severity > RiskSeverity::Notice && !explained.contains(&risk.kind));
+    risks.retain(|risk| risk.kind != SchemaConflict || !scope.link.syncs_schemas());
     let findings = risks.iter().map(|risk| {
         let row = risk.to_risk(scope.link);
         let severity = match (risk.kind, risk.severity, risk.effect) {
