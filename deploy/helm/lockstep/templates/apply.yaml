@@ -46,6 +46,8 @@ spec:
           containerName: apply
           operator: In
           values: [2]
+        # The schema of Kubernetes 1.27 requires this field.
+        onPodConditions: []
   template:
     metadata:
       labels:
