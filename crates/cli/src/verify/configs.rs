@@ -6,6 +6,7 @@ use api_model::ConfigEntry;
 use kafka::ClientConfig;
 use kafka::config::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY};
 use settings::secrets::HIDDEN;
+use settings::validate::lookup::is_registry_key;
 use verify::Side;
 
 use crate::failure::Failure;
@@ -45,7 +46,7 @@ pub fn combine(
             }
         }
     }
-    configs.retain(|key, _| !given.contains_key(key));
+    configs.retain(|key, _| !given.contains_key(key) && !is_registry_key(key));
     let hidden: Vec<&str> =
         configs.iter().filter(|(_, value)| *value == HIDDEN).map(|(key, _)| key.as_str()).collect();
     if !hidden.is_empty() {
@@ -82,7 +83,8 @@ pub fn combine(
 mod tests {
     use super::*;
 
-    const REGISTERED: [(&str, &str); 7] = [
+    const REGISTERED: [(&str, &str); 8] = [
+        ("basic.auth.user.info", HIDDEN),
         ("bootstrap.servers", "a:1"),
         ("security.protocol", "SASL_SSL"),
         ("sasl.mechanism", "PLAIN"),
