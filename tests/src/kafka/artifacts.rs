@@ -35,6 +35,7 @@ const AWS_IAM_VERSION: &str = "2.4.0";
 /// An OAuth token server for tests.
 const TOKEN_SERVER: [&str; 1] = ["no.nav.security:mock-oauth2-server"];
 const TOKEN_SERVER_VERSION: &str = "6.0.2";
+const APICURIO_VERSION: &str = "2.3.1.Final";
 /// Kafka depends only on slf4j-api. A broker needs a binding of the matching version to write logs.
 const SLF4J_BINDING: &str = "1.7.36";
 /// The file that marks a download as complete. It is written last.
@@ -89,21 +90,8 @@ impl Artifacts {
     }
 
     fn ensure_modules(version: &str, folder: &str, modules: &[&str]) -> Result<Artifacts> {
-        let home = kafka_home();
-        let directory = home.join(folder);
-        let artifacts = Artifacts { version: version.to_owned(), jars: directory.join("jars") };
-        if directory.join(MARKER).exists() {
-            return Ok(artifacts);
-        }
-        fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
-        // All versions share one lock, because Maven 3 cannot share its local repository between processes.
-        let lock_path = home.join("download.lock");
-        let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
-        lock.lock().with_context(|| format!("lock {}", lock_path.display()))?;
-        if !directory.join(MARKER).exists() {
-            download(version, modules, &directory, &artifacts.jars)?;
-        }
-        Ok(artifacts)
+        let directory = download_once(folder, |directory| download(version, modules, directory))?;
+        Ok(Artifacts { version: version.to_owned(), jars: directory.join("jars") })
     }
 
     /// Returns the argument of `java -cp`.
@@ -115,6 +103,16 @@ impl Artifacts {
     pub fn class_archive(&self) -> PathBuf {
         self.jars.with_file_name("classes.jsa")
     }
+}
+
+/// Returns the jar that starts Apicurio Registry, downloading it when it is not there.
+pub fn apicurio_jar() -> Result<PathBuf> {
+    let directory = download_once(&format!("apicurio-{APICURIO_VERSION}"), |directory| {
+        let artifact = format!("io.apicurio:apicurio-registry-app:{APICURIO_VERSION}:tar.gz:all");
+        fs::write(directory.join("pom.xml"), pom_text(APICURIO_VERSION, &[]))?;
+        maven(&artifact, directory, "unpack", &format!("-Dartifact={artifact}"))
+    })?;
+    Ok(directory.join(format!("jars/apicurio-registry-app-{APICURIO_VERSION}-runner.jar")))
 }
 
 /// Returns the directory of the Kafka jars and of manually started clusters. Git ignores it.
@@ -132,38 +130,63 @@ fn check_version(version: &str) -> Result<()> {
     Ok(())
 }
 
-fn download(version: &str, modules: &[&str], directory: &Path, jars: &Path) -> Result<()> {
-    eprintln!("fetching {} {version} with Maven", modules.join(" and "));
+/// Returns the directory `folder`, which `download` fills unless it is complete.
+fn download_once(folder: &str, download: impl FnOnce(&Path) -> Result<()>) -> Result<PathBuf> {
+    let directory = kafka_home().join(folder);
+    let marker = directory.join(MARKER);
+    if marker.exists() {
+        return Ok(directory);
+    }
+    fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
+    // All versions share one lock, because Maven 3 cannot share its local repository between processes.
+    let lock_path = kafka_home().join("download.lock");
+    let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
+    lock.lock().with_context(|| format!("lock {}", lock_path.display()))?;
+    if !marker.exists() {
+        download(&directory)?;
+        fs::write(&marker, "").with_context(|| format!("write {}", marker.display()))?;
+    }
+    Ok(directory)
+}
+
+fn download(version: &str, modules: &[&str], directory: &Path) -> Result<()> {
+    let jars = directory.join("jars");
     if jars.exists() {
-        fs::remove_dir_all(jars).with_context(|| format!("remove half-finished {}", jars.display()))?;
+        fs::remove_dir_all(&jars).with_context(|| format!("remove half-finished {}", jars.display()))?;
     }
     let pom = directory.join("pom.xml");
     fs::write(&pom, pom_text(version, modules)).with_context(|| format!("write {}", pom.display()))?;
-    let output = Command::new("mvn")
-        .args(["-q", "-B", "-f"])
-        .arg(&pom)
-        .arg(format!("{DEPENDENCY_PLUGIN}:copy-dependencies"))
-        .arg("-DincludeScope=runtime")
-        .arg(format!("-DoutputDirectory={}", jars.display()))
-        .output()
-        .context("run mvn; install Maven 3.8 or later (Debian package maven)")?;
-    if !output.status.success() {
-        bail!(
-            "Maven could not fetch {} {version} ({}):\n{}{}",
-            modules.join(" and "),
-            output.status,
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
-    }
+    let what = format!("{} {version}", modules.join(" and "));
+    maven(&what, directory, "copy-dependencies", "-DincludeScope=runtime")?;
     for module in modules {
         let jar = jars.join(format!("{}-{version}.jar", coordinates(module).1));
         if !jar.exists() {
             bail!("Maven succeeded without {}", jar.display());
         }
     }
-    let marker = directory.join(MARKER);
-    fs::write(&marker, "").with_context(|| format!("write {}", marker.display()))
+    Ok(())
+}
+
+/// Runs a goal of the dependency plugin on the project in `directory`, with the output in its folder `jars`.
+fn maven(what: &str, directory: &Path, goal: &str, property: &str) -> Result<()> {
+    eprintln!("fetching {what} with Maven");
+    let output = Command::new("mvn")
+        .args(["-q", "-B", "-f"])
+        .arg(directory.join("pom.xml"))
+        .arg(format!("{DEPENDENCY_PLUGIN}:{goal}"))
+        .arg(property)
+        .arg(format!("-DoutputDirectory={}", directory.join("jars").display()))
+        .output()
+        .context("run mvn; install Maven 3.8 or later (Debian package maven)")?;
+    if !output.status.success() {
+        bail!(
+            "Maven could not fetch {what} ({}):\n{}{}",
+            output.status,
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+    Ok(())
 }
 
 /// Returns the group and the artifact of a module. A module without a group is one of Apache Kafka's.

@@ -4,6 +4,8 @@
 pub mod acls;
 #[cfg(feature = "witness")]
 pub mod admin;
+#[cfg(feature = "node")]
+pub mod apicurio;
 pub mod archive;
 pub mod artifacts;
 #[cfg(feature = "witness")]

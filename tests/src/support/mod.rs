@@ -13,5 +13,6 @@ pub mod ports;
 pub mod process;
 #[cfg(feature = "witness")]
 pub mod prometheus;
+pub mod python;
 pub mod scenario;
 pub mod shaped_proxy;

@@ -10,5 +10,6 @@ mod fleet;
 mod lifecycle;
 mod network;
 mod operations;
+mod schemas;
 mod smoke;
 mod sync;

@@ -94,6 +94,12 @@ fn the_cli_and_the_api_model_depend_on_neither_the_engine_nor_the_server() {
 }
 
 #[test]
+fn the_test_registry_shares_no_code_with_the_product() {
+    assert!(manifests::dependencies("crates/test-registry").is_empty());
+    assert!(!reachable("node", manifests::dependencies).contains("crates/test-registry"));
+}
+
+#[test]
 fn indirect_dependencies_are_found() {
     assert!(!manifests::dependencies("sim").contains(&"crates/librdkafka-token".to_owned()));
     let found = reachable("sim", manifests::dependencies);

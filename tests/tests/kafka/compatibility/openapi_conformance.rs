@@ -5,17 +5,17 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use broker::{Settings, TcpCluster, TopicConfigs, system_clock};
-use tests::kafka::artifacts::kafka_home;
 use tests::kafka::client::write_keyed;
 use tests::lockstep::node::{Node, find_binary};
 use tests::support::namespace::Namespace;
 use tests::support::process::Process;
+use tests::support::python;
 use tests::support::scenario::Scenario;
 use tests::workspace_root;
 
@@ -25,31 +25,10 @@ const RUN_LIMIT: Duration = Duration::from_secs(1_200);
 fn responses_and_refusals_match_the_description() {
     Scenario::share("openapi-conformance", |scenario| {
         let sources = workspace_root().join("tests/clients/schemathesis");
-        let python = install(&sources.join("requirements.txt"))?;
+        let python = python::install("schemathesis")?;
         let directory = scenario.directory();
         Namespace::create()?.run(|| check(&python, &sources, directory))
     });
-}
-
-/// Installs the pinned packages into a virtual environment, unless it has them. Returns its Python.
-fn install(requirements: &Path) -> Result<PathBuf> {
-    let home = kafka_home().join("schemathesis");
-    let (python, installed) = (home.join("bin/python"), home.join("requirements.txt"));
-    if fs::read(&installed).ok() == Some(fs::read(requirements)?) {
-        return Ok(python);
-    }
-    let run = |command: &mut Command| -> Result<()> {
-        let output = command.output().with_context(|| format!("start {command:?}"))?;
-        ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
-    };
-    run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&home))
-        .context("Python 3.11 or later is needed, with its venv module (Debian: python3-venv)")?;
-    run(Command::new(&python)
-        .args(["-m", "pip", "install", "--quiet", "--no-deps", "-r"])
-        .arg(requirements))?;
-    fs::copy(requirements, installed)?;
-    Ok(python)
 }
 
 fn check(python: &Path, sources: &Path, directory: &Path) -> Result<()> {

@@ -9,6 +9,8 @@ use anyhow::{Context, Result, ensure};
 use broker::{Fault, Stop};
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use serde_json::json;
+use test_registry::Flavor;
 use tests::kafka::client::{delete_records, write_key, write_keyed};
 use tests::kafka::secured::Authority;
 use tests::lockstep::fleet::Fleet;
@@ -19,6 +21,7 @@ use tests::support::scenario::Scenario;
 use tests::{wait_until, workspace_root};
 
 use super::embedded::{BROKERS, Clusters, LIMIT, mirror};
+use crate::schemas::registry::TestRegistry;
 
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 /// The embedded clusters have no authorizer, so this sync fails.
@@ -75,6 +78,11 @@ fn every_query_meets_real_series_and_real_faults_raise_alerts() {
         )?;
         check_partition_series(&prometheus, &targets[2])?;
 
+        scenario.note("a schema conflict, and then a registry that is down");
+        let [source_registry, _destination_registry] = cause_a_schema_conflict(node)?;
+        wait_for_alerts(&prometheus, &["SchemaConflicts"], &["SchemasNotSynced"])?;
+        source_registry.disconnect();
+
         scenario.note("a paused mirror falls behind");
         node.cli(&["mirror", "pause", "orders", "--link", LINK])?;
         wait_for_series(&prometheus, "sum(lockstep_mirror_partition_count{state=\"PAUSED\"}) == 6")?;
@@ -94,6 +102,7 @@ fn every_query_meets_real_series_and_real_faults_raise_alerts() {
             "MirrorStalled",
             "RecordsDeletedEarly",
             "SyncErrors",
+            "SchemasNotSynced",
             "RelayProcessesMissing",
         ];
         wait_for_alerts(&prometheus, &raised, &["NoRaftLeader", "NodeDown", "NotScraped", "TaskPanicked"])?;
@@ -147,6 +156,19 @@ fn cause_faults(node: &Node, clusters: &Clusters, directory: &Path) -> Result<()
     fs::write(&acls, ACL_SYNC)?;
     node.cli(&["link", "update", LINK, "--config", &acls.display().to_string()])?;
     node.cli(&["relay", "create", "dc1"]).map(drop)
+}
+
+/// Syncs two registries in which the first id names different schemas.
+fn cause_a_schema_conflict(node: &Node) -> Result<[TestRegistry; 2]> {
+    let registries =
+        [TestRegistry::in_memory(Flavor::Confluent)?, TestRegistry::in_memory(Flavor::Confluent)?];
+    for (cluster, registry) in ["east", WEST].into_iter().zip(&registries) {
+        registry.register("orders-value", cluster)?;
+        node.cli(&["cluster", "update", cluster, &registry.flag()])?;
+    }
+    registries[1].send("PUT", "/mode?force=true", Some(json!({ "mode": "IMPORT" })))?;
+    node.cli(&["link", "update", LINK, "--config=schema.sync.enable=true"])?;
+    Ok(registries)
 }
 
 /// Creates a second link, whose paused mirror keeps a failover from landing on a cut.

@@ -1,0 +1,97 @@
+//! Tests when a promotion or a failover makes the destination's registry writable, and which ids it then gives out.
+
+use anyhow::{Result, ensure};
+use tests::lockstep::link_fixture::{LINK, WEST};
+use tests::lockstep::rounds::{Task, wait_rounds};
+use tests::support::scenario::Scenario;
+use tests::wait_until;
+
+use super::fixture::{Fixture, ID_MARGIN, LIMIT};
+
+fn check_status(fixture: &Fixture, topic: &str, status: &str) -> Result<()> {
+    let row = fixture.node.mirror_json(WEST, LINK, topic)?;
+    ensure!(row["mirror_status"] == status, "{row:#}");
+    Ok(())
+}
+
+#[test]
+fn a_promotion_waits_for_a_full_pass_and_later_schemas_are_only_reported() {
+    Scenario::share("schema-promotion", |scenario| {
+        let fixture = Fixture::mirroring(scenario, &["orders"])?;
+        let (east, west, link) = (&fixture.east, &fixture.west, fixture.link());
+        east.disconnect();
+        let last = east.register("orders-value", "last")?;
+        east.set_level("bills-value", "FORWARD")?;
+        fixture.run("mirror promote orders --link east-west --yes")?;
+        link.wait_error(&["source"])?;
+        wait_rounds(&fixture.node, LINK, Task::TopicConfigs, 2)?;
+        check_status(&fixture, "orders", "PENDING_STOPPED")?;
+        west.check_fenced("")?;
+
+        east.server.clear_hook();
+        wait_until("the mirror has stopped", LIMIT, || check_status(&fixture, "orders", "STOPPED"))?;
+        west.check_copy_of(east, "")?;
+        link.wait_state("RELEASED")?;
+        ensure!(west.register("local-value", "local")? > last);
+
+        let before = west.versions("")?;
+        east.register("late-value", "late")?;
+        link.wait("the late schema is reported", |schemas| {
+            schemas["conflicts"][0]["subject"] == "late-value"
+        })?;
+        ensure!(west.versions("")? == before, "a schema was imported after the release");
+        Ok(())
+    });
+}
+
+#[test]
+fn the_sync_continues_until_the_last_mirror_has_stopped() {
+    Scenario::share("schema-partial-stop", |scenario| {
+        let fixture = Fixture::mirroring(scenario, &["orders", "bills"])?;
+        let (east, west, link) = (&fixture.east, &fixture.west, fixture.link());
+        fixture.run("mirror promote orders --link east-west --yes --wait")?;
+        link.wait_risk("SCHEMA_REGISTRY_NOT_WRITABLE", true)?;
+        let last = east.register("bills-key", "later")?;
+        fixture.wait_copied()?;
+        west.check_fenced("")?;
+        // A producer that has moved to the destination can still use its schema.
+        ensure!(west.register("orders-value", "second")? == east.register("orders-value", "second")?);
+
+        fixture.run("mirror failover bills --link east-west --yes --wait")?;
+        link.wait_state("RELEASED")?;
+        link.wait_risk("SCHEMA_REGISTRY_NOT_WRITABLE", false)?;
+        ensure!(west.register("orders-value", "local")? > last + ID_MARGIN);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_failover_waits_for_neither_registry_and_the_destination_is_released_when_it_returns() {
+    Scenario::share("schema-failover", |scenario| {
+        let mut fixture = Fixture::mirroring(scenario, &["orders"])?;
+        let copied = fixture.west.versions("")?;
+        fixture.east.disconnect();
+        fixture.west.disconnect();
+        let unseen = fixture.east.register("orders-value", "unseen")?;
+        fixture.run("link failover east-west --yes --wait")?;
+        check_status(&fixture, "orders", "STOPPED")?;
+        fixture.link().wait_state("RELEASING")?;
+        fixture.link().wait_risk("SCHEMA_REGISTRY_NOT_WRITABLE", true)?;
+        ensure!(fixture.refusal("link delete east-west --yes")?.contains("registry"));
+
+        fixture.node.kill9()?;
+        fixture.west.server.clear_hook();
+        fixture.node.restart()?;
+        let (west, link) = (&fixture.west, fixture.link());
+        let reserved = link.wait_state("RELEASED")?["reserved_id"].as_i64();
+        ensure!(reserved >= Some(unseen - 1 + ID_MARGIN), "{reserved:?}");
+
+        fixture.east.server.clear_hook();
+        link.wait("the unseen schema is reported", |schemas| {
+            schemas["conflicts"][0]["kind"] == "ONLY_AT_SOURCE" && schemas["conflicts"][0]["id"] == unseen
+        })?;
+        ensure!(west.versions("")? == copied, "the release changed a subject");
+        ensure!(Some(west.register("orders-value", "local")?) > reserved);
+        fixture.run("link delete east-west --yes").map(drop)
+    });
+}
