@@ -6,7 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-const GUIDES: [&str; 3] = [
+const GUIDES: [&str; 4] = [
+    include_str!("../../../docs/guides/kerberos.md"),
     include_str!("../../../docs/guides/tls-and-sasl.md"),
     include_str!("../../../docs/guides/oauth.md"),
     include_str!("../../../docs/guides/hosted-kafka.md"),

@@ -22,6 +22,8 @@ const PROGRAMS: [(&str, &str); 4] = [
     ("openssl", "openssl"),
     ("chromedriver", "chromium chromium-driver fonts-dejavu-core"),
 ];
+/// The packages of the Kerberos tests. The key server is not on a user's `PATH`, and libfaketime is no program.
+const KERBEROS_PACKAGES: [&str; 4] = ["krb5-admin-server", "krb5-kdc", "krb5-user", "libfaketime"];
 /// A check that lacks one of these Debian packages is named as left out.
 const OPTIONAL_PACKAGES: [(Tier, &str); 3] = [
     (Tier::Kafka, "docker-compose python3-venv systemd"),
@@ -36,6 +38,13 @@ const TOOLS: [(Tier, &str, &str); 6] = [
     (Tier::Kafka, "shellcheck", "shellcheck=0.11.0"),
     (Tier::Kafka, "tsc", "typescript=5.9.3"),
     (Tier::Nightly, "cargo-deny", "cargo-deny=0.19.0"),
+];
+/// The control plane and the clients of the chart's tests, as program and conda-forge package.
+const KUBERNETES: [(&str, &str); 4] = [
+    ("kube-apiserver", "kubernetes-server=1.34.3"),
+    ("kubectl", "kubernetes-client=1.34.3"),
+    ("etcd", "etcd=3.4.16"),
+    ("helm", "kubernetes-helm=4.2.0"),
 ];
 /// The oldest Java that runs every Kafka version of the tests.
 const JAVA_VERSION_MIN: u32 = 17;
@@ -60,8 +69,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let programs = PROGRAMS.iter().filter(|(program, _)| on_path(program).is_err()).map(|(_, names)| names);
     let optional = OPTIONAL_PACKAGES.iter().filter(|(from, _)| *from <= tier).map(|(_, names)| names);
-    let packages: Vec<_> =
-        programs.chain(optional).flat_map(|names| names.split(' ')).chain(BUILD_PACKAGES).collect();
+    let packages: Vec<_> = programs
+        .chain(optional)
+        .flat_map(|names| names.split(' '))
+        .chain(BUILD_PACKAGES)
+        .chain(KERBEROS_PACKAGES)
+        .collect();
     match missing(&packages)? {
         Some(missing) => install_from_debian(&missing)?,
         None => eprintln!("This system has no dpkg. Install what Debian calls {}.", packages.join(" ")),
@@ -73,6 +86,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     if !has_go() {
         install_from_conda(kfake::go_home(), &[&format!("go-nocgo>={GO_VERSION_MIN}")])?;
     }
+    if tier >= Tier::Full && !has_kubernetes() {
+        install_from_conda(kafka_home().join("kubernetes"), &KUBERNETES.map(|(_, package)| package))?;
+    }
     require(tier)
 }
 
@@ -82,6 +98,8 @@ pub fn require(tier: Tier) -> Result<()> {
         return Ok(());
     }
     require_build_packages()?;
+    let absent = missing(&KERBEROS_PACKAGES)?.unwrap_or_default();
+    ensure!(absent.is_empty(), "the Kerberos tests need {}. Run `cargo xtask setup`", absent.join(", "));
     for program in PROGRAMS.iter().map(|(program, _)| *program).chain(["cargo-nextest"]) {
         tool(program)?;
     }
@@ -92,6 +110,7 @@ pub fn require(tier: Tier) -> Result<()> {
         "Kafka needs Java {JAVA_VERSION_MIN} or later, and this is Java {major}"
     );
     ensure!(has_go(), "Go {GO_VERSION_MIN} or later is missing. Run `cargo xtask setup`");
+    ensure!(tier < Tier::Full || has_kubernetes(), "Kubernetes is missing. Run `cargo xtask setup --full`");
     ensure!(
         tier < Tier::Nightly || tool("cargo-deny").is_ok(),
         "cargo-deny is missing. Run `cargo xtask setup --nightly`"
@@ -140,6 +159,11 @@ fn java_major(text: &str) -> Option<u32> {
 fn has_go() -> bool {
     // This command fails if `go.mod` needs a newer toolchain and Go cannot download it.
     matches!(exec::capture(kfake::go().args(["list", "-m"])), Ok((true, _)))
+}
+
+fn has_kubernetes() -> bool {
+    let folder = kafka_home().join("kubernetes/bin");
+    KUBERNETES.iter().all(|(program, _)| folder.join(program).is_file() || on_path(program).is_ok())
 }
 
 fn install_from_conda(folder: PathBuf, packages: &[&str]) -> Result<()> {

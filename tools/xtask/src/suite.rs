@@ -38,8 +38,8 @@ const ADDITIONS: [(Tier, &str); 3] = [
     ),
     (
         Tier::Full,
-        "the long tests on Kafka, upgrades from the releases, other brokers, the long simulation and the API \
-         documentation: cargo xtask test --full",
+        "the long tests on Kafka, upgrades from the releases, other brokers, the chart on a Kubernetes API \
+         server, the long simulation and the API documentation: cargo xtask test --full",
     ),
     (
         Tier::Nightly,
