@@ -98,6 +98,10 @@ impl TicketCache {
         };
         locks.retain(|(_, lock)| Arc::strong_count(lock) > 1 || is_paused(lock));
         if let Some((_, lock)) = locks.iter().find(|(known, _)| known == account) {
+            // Only a dial ends a pause, so the renewal of old tickets does not keep trying a replaced keytab.
+            if let Ok(mut last) = lock.try_lock() {
+                last.take_if(|(_, end)| *end <= now);
+            }
             return lock.clone();
         }
         let lock = KdcLock::default();
@@ -113,7 +117,7 @@ async fn request_tickets(
 ) -> Result<(Tickets, Duration), String> {
     let now = Instant::now();
     on_thread(lock, move |rejection| -> Result<(Tickets, Duration), String> {
-        if let Some((error, _)) = rejection.as_ref().filter(|(_, end)| now < *end) {
+        if let Some((error, _)) = rejection.as_ref() {
             return Err(login.explain(error));
         }
         let acquired = login.acquire().inspect_err(|error| {
