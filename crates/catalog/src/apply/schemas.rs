@@ -143,7 +143,7 @@ impl Link {
         }
         let by = format!(
             "its schema sync, which keeps the destination's registry in the mode IMPORT; turn {SYNC_ENABLE_KEY} off and wait \
-             until the registry is writable, or force the deletion"
+             until the registry is writable, or delete the link with --failover-mirrors"
         );
         Err(CommandError::InUse { what: "link".into(), name: self.name.to_string(), by })
     }
