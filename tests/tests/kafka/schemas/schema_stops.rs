@@ -2,7 +2,6 @@
 
 use anyhow::{Result, ensure};
 use tests::lockstep::link_fixture::{LINK, WEST};
-use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::support::scenario::Scenario;
 use tests::wait_until;
 
@@ -24,7 +23,11 @@ fn a_promotion_waits_for_a_full_pass_and_later_schemas_are_only_reported() {
         east.set_level("bills-value", "FORWARD")?;
         fixture.run("mirror promote orders --link east-west --yes")?;
         link.wait_error(&["source"])?;
-        wait_rounds(&fixture.node, LINK, Task::TopicConfigs, 2)?;
+        wait_until("the mirror has caught up and names the pass", LIMIT, || {
+            let row = fixture.node.mirror_json(WEST, LINK, "orders")?;
+            ensure!(row.to_string().contains("the last pass of the schema sync: the source"), "{row:#}");
+            Ok(())
+        })?;
         check_status(&fixture, "orders", "PENDING_STOPPED")?;
         west.check_fenced("")?;
 
