@@ -95,7 +95,8 @@ apply:
   prune: false
   # Promotes or fails over the mirrors whose `state` asks for it.
   stopMirrors: false
-  # Confirms `acl.sync.mode: mirror`, which deletes ACLs. `prune` and `stopMirrors` imply this.
+  # Confirms `acl.sync.mode: mirror`, which deletes ACLs, and the end of a schema sync.
+  # `prune` and `stopMirrors` imply this.
   confirm: false
   # Replaces the secrets that the fleet already stores.
   updateSecrets: false
