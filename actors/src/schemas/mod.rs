@@ -41,8 +41,8 @@ enum Job {
     Compare,
 }
 
-/// Returns true if the link needs the task.
-pub(crate) fn is_needed(link: &Link) -> bool {
+/// Returns true if the sync is on, or if it still has to release the destination's registry.
+pub fn is_needed(link: &Link) -> bool {
     link.syncs_schemas() || link.schemas.phase.holds_registry()
 }
 

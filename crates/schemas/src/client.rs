@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::Result;
 
 const ATTEMPTS_MAX: u32 = 4;
-/// The pause after a refusal for load that has no `Retry-After`.
+/// The pause after a status of 429 or 502 to 504 without `Retry-After`.
 const OVERLOAD_PAUSE: Duration = Duration::from_secs(1);
 /// A longer `Retry-After` is obeyed too, but it first ends the pass, so that the operator sees it.
 const QUIET_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ impl Error {
         matches!(self, Self::Status { status: 404, code: 40401..=40409, .. })
     }
 
-    /// Returns true if the registry itself rejects the request's content. Only such an error makes a conflict.
+    /// Returns true if the registry itself rejects the request's content. Any other error of an import fails the pass.
     pub(crate) fn is_refusal(&self) -> bool {
         self.is_absence()
             || matches!(

@@ -154,8 +154,7 @@ fn check_reference(
         }
         return access.check_endpoint(value).map_err(|message| invalid(&message));
     }
-    let is_path =
-        value.starts_with('/') && [".location", ".file", ".keytab"].iter().any(|end| name.ends_with(end));
+    let is_path = value.starts_with('/') && settings::validate::lookup::takes_path(name);
     let parsed = if is_path { SecretValue::from_file(name, value) } else { SecretValue::new(name, value) };
     let parsed = parsed?;
     parsed.check(access)?;

@@ -35,7 +35,7 @@ pub(super) fn resolve(
             _ => format!("${{{alias}:{}:{name}}}", for_nodes(path, place, &mut warnings)?),
         })
     })?;
-    let is_path = [".location", ".file", ".keytab"].iter().any(|end| setting.name.ends_with(end));
+    let is_path = settings::validate::lookup::takes_path(&setting.name);
     if is_path && place.is_some() && !["", "probe"].contains(&value.as_str()) && !is_reference(&value) {
         value = for_nodes(&value, place, &mut warnings)?;
     }

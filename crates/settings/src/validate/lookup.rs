@@ -94,6 +94,11 @@ pub(crate) fn without_registry_prefix(name: &str) -> &str {
     name.strip_prefix(kafka::registry::KEY_PREFIX).filter(|rest| REGISTRY_KEYS.contains(rest)).unwrap_or(name)
 }
 
+/// Returns true if the value of this key is the path of a file.
+pub fn takes_path(name: &str) -> bool {
+    [".location", ".file", ".keytab"].iter().any(|end| name.ends_with(end))
+}
+
 /// Returns true if `name` is a key of a cluster's schema registry, under any of its names.
 pub fn is_registry_key(name: &str) -> bool {
     REGISTRY_KEYS.contains(canonical_name(name))

@@ -256,8 +256,7 @@ fn reads_from_node(name: &str, value: &str) -> bool {
     }
     let value = value.trim().to_ascii_lowercase();
     // The given name decides, because `ssl.key.location` takes a path although its stored key does not.
-    let is_path = [".location", ".file", ".keytab"].iter().any(|end| trim_name(name).ends_with(end))
-        && !value.is_empty();
+    let is_path = settings::validate::lookup::takes_path(trim_name(name)) && !value.is_empty();
     let name = canonical_name(name);
     // Without its own credentials, a cloud login falls back to those of the node.
     let is_cloud_key = ["sasl.aws.", "sasl.google."].iter().any(|prefix| name.starts_with(prefix));

@@ -4,10 +4,7 @@ use api_model::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSync
 use catalog::Link;
 use catalog::schemas::{ConflictKind, SchemaConflict, SchemaPhase};
 
-/// Returns true if the sync is on, or if it still has to release the destination's registry.
-pub fn has_task(link: &Link) -> bool {
-    link.syncs_schemas() || link.schemas.phase.holds_registry()
-}
+pub use actors::schemas::is_needed as has_task;
 
 /// Returns `None` for a link that has never synced schemas. Each list has at most `listed_max` entries.
 pub fn row(link: &Link, now_ms: i64, listed_max: usize) -> Option<SchemaSyncRow> {
