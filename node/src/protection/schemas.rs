@@ -71,7 +71,7 @@ pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
 /// Returns the risks of a running mirror. They lower only the link's health.
 pub(super) fn of_running(facts: Facts<'_>) -> impl Iterator<Item = Finding> {
     let provider = provider(facts.catalog, facts.link);
-    let found = conflicts(provider, false).into_iter().chain(not_current(facts, provider));
+    let found = conflicts(provider).into_iter().chain(not_current(facts, provider));
     found.filter(|finding| finding.severity > Notice).map(|finding| finding.with_severity(Warning))
 }
 
@@ -86,13 +86,15 @@ pub(super) fn of_stopped<'a>(
     let stops: Vec<_> = mirrors.filter_map(completed_stop).collect();
     let failovers = stops.iter().filter(|stop| stop.kind == StopKind::FailOver);
     let failed_over_ms = failovers.map(|stop| stop.fenced_at_ms.unwrap_or(stop.requested_at_ms)).max();
+    // A promotion's last pass begins after its request. It has none if the sync has ended or belongs to another link.
+    let needs_pass_from_ms = stops.iter().map(|stop| stop.requested_at_ms).max().max(failed_over_ms);
     let sync = &provider.schemas;
     let unchecked = match sync.report {
-        None if failed_over_ms.is_some() => {
+        None if needs_pass_from_ms.is_some() => {
             Some("the schema sync has never completed a pass, so any schema can be missing".to_owned())
         }
-        Some(_) if failed_over_ms > Some(sync.report_ms) => Some(format!(
-            "the registries were not compared since the failover, so schemas that the source got after {} can be missing",
+        Some(_) if needs_pass_from_ms > Some(sync.report_ms) => Some(format!(
+            "the registries were not compared since the stop, so schemas that the source got after {} can be missing",
             rfc3339(sync.report_ms).unwrap_or_default()
         )),
         _ => None,
@@ -102,7 +104,7 @@ pub(super) fn of_stopped<'a>(
     let reuse =
         "no id was reserved, so the destination's registry can give an id of the source to another schema";
     let found = [
-        conflicts(provider, failed_over_ms.is_some()),
+        conflicts(provider),
         unchecked.map(|detail| Finding::new(SchemasNotSynced, detail)),
         lacks_margin.then(|| Finding::new(SchemasNotSynced, reuse)),
         releasing(provider),
@@ -176,13 +178,13 @@ fn not_current(Facts { catalog, link, snapshot }: Facts<'_>, provider: &Link) ->
     Some(Finding::new(SchemasNotSynced, detail).with_severity(severity))
 }
 
-fn conflicts(link: &Link, has_failed_over: bool) -> Option<Finding> {
+fn conflicts(link: &Link) -> Option<Finding> {
     let report = link.schemas.report.as_ref().filter(|_| link.syncs_schemas())?;
     let worst = report.conflicts.first()?;
     let (severity, effect) = match worst.kind {
         ConflictKind::IdTaken | ConflictKind::NotImported => (Error, Effect::Incomplete),
-        // After a promotion, no mirrored record can use a schema that its last pass did not see.
-        ConflictKind::OnlyAtSource if has_failed_over => (Warning, Effect::Incomplete),
+        // After the release, a version that the destination had refused has this kind too.
+        ConflictKind::OnlyAtSource => (Warning, Effect::Incomplete),
         _ if report.conflicts.iter().any(|other| other.kind == ConflictKind::Altered) => {
             (Warning, Effect::Incomplete)
         }

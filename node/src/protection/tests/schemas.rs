@@ -60,7 +60,7 @@ fn a_conflict_weighs_by_what_it_does_to_records() {
         (ConflictKind::IdTaken, AtRisk, "DEGRADED", false),
         (ConflictKind::NotImported, AtRisk, "DEGRADED", false),
         (ConflictKind::Altered, Partial, "OK", false),
-        (ConflictKind::OnlyAtSource, Partial, "OK", true),
+        (ConflictKind::OnlyAtSource, Partial, "OK", false),
         (ConflictKind::VersionTaken, Partial, "OK", true),
     ] {
         let mut case = importing(&["a"]);
@@ -69,6 +69,7 @@ fn a_conflict_weighs_by_what_it_does_to_records() {
         assert!(row.risks[0].message.ends_with("subject 's', version 1, id 7: why"), "{row:?}");
         assert_eq!(row.schemas.map(|sync| (sync.conflict_count, sync.conflicts.len())), Some((60, 2)));
         case.stop(StopKind::Promote);
+        case.link.schemas.report_ms = 2;
         assert_eq!(result(&case).complete, is_complete, "{kind:?}");
     }
 }
@@ -93,6 +94,7 @@ fn the_registry_is_not_writable_after_a_partial_stop_or_a_failed_release() {
     let mut case = importing(&["a", "b"]);
     assert_eq!(forecast(&case, StopKind::Promote, 0), [(SchemaRegistryNotWritable, Warning)]);
     case.stop(StopKind::Promote);
+    case.link.schemas.report_ms = 2;
     assert!(result(&case).summary.contains("no new schema until every mirror of link 'dr' has stopped"));
     case.link.mirrors.remove("b");
     case.link.schemas.phase = SchemaPhase::Releasing { reserved_id: 9 };
@@ -123,4 +125,18 @@ fn a_link_depends_on_the_sync_of_another_link_between_the_same_clusters() {
     assert!(other.check(AtRisk, "DEGRADED", Some(0)).risks[0].message.contains("has ended"));
     other.link.source_cluster_id = "north".into();
     other.check(Protected, "OK", Some(0));
+}
+
+/// A promotion waits neither for the sync of another link nor for a sync that has ended.
+#[test]
+fn a_promotion_is_complete_only_after_a_pass_that_followed_its_request() {
+    let mut case = importing(&["a"]);
+    case.stop(StopKind::Promote);
+    case.link.schemas.phase = RELEASED;
+    for (report_ms, is_complete) in [(-1, false), (2, true)] {
+        case.link.schemas.report_ms = report_ms;
+        assert_eq!(result(&case).complete, is_complete, "{report_ms}");
+    }
+    case.link.schemas.report = None;
+    assert!(!result(&case).complete);
 }
