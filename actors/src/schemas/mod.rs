@@ -41,11 +41,6 @@ enum Job {
     Compare,
 }
 
-/// Returns true if the sync is on, or if it still has to release the destination's registry.
-pub fn is_needed(link: &Link) -> bool {
-    link.syncs_schemas() || link.schemas.phase.holds_registry()
-}
-
 fn job(catalog: &Catalog, link: &Link) -> Job {
     match link.schemas.phase {
         SchemaPhase::Releasing { reserved_id } => Job::Release { reserved_id },
@@ -113,7 +108,7 @@ impl SchemaTask {
             {
                 return;
             }
-            let state = (self.runs_here(&link) && is_needed(&link)).then(|| link.schemas.clone());
+            let state = (self.runs_here(&link) && link.has_schema_task()).then(|| link.schemas.clone());
             if shown.as_ref() != Some(&state) {
                 match state {
                     Some(_) => self.status.set_task(&self.link, view(&link)),

@@ -146,6 +146,11 @@ impl Link {
         is_enabled(&self.configs, SYNC_ENABLE_KEY)
     }
 
+    /// Returns true if the link syncs schemas, or still has to make the destination's registry writable.
+    pub fn has_schema_task(&self) -> bool {
+        self.syncs_schemas() || self.schemas.phase.holds_registry()
+    }
+
     /// Returns the destination's context without its leading dot. The default context is empty.
     pub fn schema_context(&self) -> &str {
         context(&self.configs, CONTEXT_KEY)
@@ -164,6 +169,27 @@ impl Link {
 }
 
 impl Catalog {
+    /// Returns the other links with the same source and destination.
+    pub fn parallel_links<'a>(&'a self, link: &'a Link) -> impl Iterator<Item = &'a Link> {
+        self.links.values().map(Arc::as_ref).filter(move |other| {
+            other.id != link.id
+                && other.source_cluster_id == link.source_cluster_id
+                && other.destination_cluster_id == link.destination_cluster_id
+        })
+    }
+
+    /// Returns the link that syncs the schemas of this link's records. That is the link itself if no other one does.
+    pub fn schema_provider<'a>(&'a self, link: &'a Link) -> &'a Link {
+        let others = self.parallel_links(link).filter(|other| other.syncs_schemas());
+        let other = others.min_by_key(|other| other.schemas.phase.has_ended());
+        other.filter(|_| !link.has_schema_task()).unwrap_or(link)
+    }
+
+    /// A link has nothing to copy while another link imports in the opposite direction.
+    pub fn should_import_schemas(&self, link: &Link) -> bool {
+        link.syncs_schemas() && !link.schemas.phase.has_ended() && self.opposite_schema_sync(link).is_none()
+    }
+
     /// Returns another link that imports into the same context as `link`.
     pub fn competing_schema_sync(&self, link: &Link) -> Option<&Link> {
         self.importing_links().find(|other| {

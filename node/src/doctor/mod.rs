@@ -147,7 +147,7 @@ async fn ask_clusters(
         }
     };
     let schemas = async {
-        if views::schemas::has_task(link) {
+        if link.has_schema_task() {
             // After the sync has started, the destination has subjects.
             let takes_over = link.schemas.takes_over || link.schemas.phase != SchemaPhase::Idle;
             facts.registries = Some(registries::probe(api.preflight.dial(), catalog, link, takes_over).await);

@@ -154,7 +154,7 @@ fn protection(gauges: &mut Gauges, [link, cluster]: [&str; 2], assessed: &Protec
 }
 
 fn schemas(gauges: &mut Gauges, link: &Link, assessed: &Assessment) {
-    let Some(row) = assessed.schemas.as_ref().filter(|_| views::schemas::has_task(link)) else { return };
+    let Some(row) = assessed.schemas.as_ref().filter(|_| link.has_schema_task()) else { return };
     let labels = [&*link.name, &*link.destination];
     gauges.set(table::LINK_SCHEMA_SYNC, [labels[0], labels[1], row.state.name()], 1.0);
     if !link.schemas.phase.has_ended() || assessed.level() != ProtectionLevel::Unprotected {

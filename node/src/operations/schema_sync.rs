@@ -11,8 +11,8 @@ use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SYNC_ENABLE};
 use settings::selection::SelectedConfigs;
 use settings::validate::{self, ValidatedConfigs};
 
+use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::{Api, views};
 use crate::protection::schema_dependents;
 use crate::registries::{self, RegistryProbe};
 
@@ -168,7 +168,7 @@ pub fn check_cluster(api: &Api, catalog: &Catalog, updated: &Cluster) -> ApiResu
     let mut changed = catalog.clone();
     changed.clusters.insert(updated.name.clone(), Arc::new(updated.clone()));
     let mut warnings = Vec::new();
-    for link in catalog.links.values().filter(|link| views::schemas::has_task(link)) {
+    for link in catalog.links.values().filter(|link| link.has_schema_task()) {
         let name = name_for_caller(api, catalog, link);
         if let (Ok(_), Err(why)) = (registries::of_link(catalog, link), registries::of_link(&changed, link)) {
             return Err(ApiError::conflict(format!(

@@ -90,7 +90,7 @@ pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
 /// Works like [`of_stopped`]. The result is not consistent if another topic of the link lacks something.
 pub fn of_stopped_in(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<Assessment> {
     let mut assessed = without_verdict(mirror)?;
-    assessed.findings.extend(schemas::of_stopped(schemas::provider(catalog, link), std::iter::once(mirror)));
+    assessed.findings.extend(schemas::of_stopped(catalog.schema_provider(link), std::iter::once(mirror)));
     Some(assessed.with_cut(cut::of_stopped(mirror, Some(link))))
 }
 
@@ -120,7 +120,7 @@ pub fn of_link_stop(
                 .map(|finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding }),
         );
     }
-    let provider = schemas::provider(facts.catalog, facts.link);
+    let provider = facts.catalog.schema_provider(facts.link);
     // After a round trip, the link imports again for mirrors that this operation did not stop.
     if operation.back.is_none() || provider.id != facts.link.id || provider.schemas.phase.has_ended() {
         findings.extend(schemas::of_stopped(provider, stopped.iter().copied()));

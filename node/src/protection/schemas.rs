@@ -19,27 +19,6 @@ use super::{BEHIND_FROM_MS, Facts, completed_stop, is_stop_final};
 use crate::api::views::{self, rfc3339};
 use crate::registries;
 
-/// Returns the other links with the same source and destination.
-fn parallel_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Link> {
-    catalog.links.values().map(|other| &**other).filter(move |other| {
-        other.id != link.id
-            && other.source_cluster_id == link.source_cluster_id
-            && other.destination_cluster_id == link.destination_cluster_id
-    })
-}
-
-/// Returns the link that syncs the schemas of this link's records. That is the link itself if no other one does.
-pub(super) fn provider<'a>(catalog: &'a Catalog, link: &'a Link) -> &'a Link {
-    let others = parallel_links(catalog, link).filter(|other| other.syncs_schemas());
-    let other = others.min_by_key(|other| other.schemas.phase.has_ended());
-    other.filter(|_| !views::schemas::has_task(link)).unwrap_or(link)
-}
-
-/// A link has nothing to copy while another link imports in the opposite direction.
-fn should_import(catalog: &Catalog, link: &Link) -> bool {
-    link.syncs_schemas() && !link.schemas.phase.has_ended() && catalog.opposite_schema_sync(link).is_none()
-}
-
 fn has_running_mirror(link: &Link) -> bool {
     link.mirrors.values().any(|mirror| !is_stop_final(mirror))
 }
@@ -47,9 +26,9 @@ fn has_running_mirror(link: &Link) -> bool {
 /// Returns a warning if running mirrors of other links rely on this link's sync.
 pub fn schema_dependents(catalog: &Catalog, link: &Link) -> Option<String> {
     let others =
-        parallel_links(catalog, link).filter(|other| !other.syncs_schemas() && has_running_mirror(other));
+        catalog.parallel_links(link).filter(|other| !other.syncs_schemas() && has_running_mirror(other));
     let names: Vec<_> = others.map(|other| &other.name).collect();
-    (should_import(catalog, link) && !names.is_empty()).then(|| {
+    (catalog.should_import_schemas(link) && !names.is_empty()).then(|| {
         format!(
             "when the schema sync of link '{}' ends, new schemas no longer arrive for {} either",
             link.name,
@@ -60,7 +39,7 @@ pub fn schema_dependents(catalog: &Catalog, link: &Link) -> Option<String> {
 
 /// Returns the risks of the whole link.
 pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
-    let (link, provider) = (facts.link, provider(facts.catalog, facts.link));
+    let (link, provider) = (facts.link, facts.catalog.schema_provider(facts.link));
     let mut found = of_stopped(provider, link.mirrors.values().map(|mirror| &**mirror));
     if has_running_mirror(link) || (link.mirrors.is_empty() && !provider.schemas.phase.has_ended()) {
         found.extend(not_current(facts, provider));
@@ -70,8 +49,11 @@ pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
 
 /// Returns the risks of a running mirror. They lower only the link's health.
 pub(super) fn of_running(facts: Facts<'_>) -> impl Iterator<Item = Finding> {
-    let provider = provider(facts.catalog, facts.link);
-    let found = conflicts(provider).into_iter().chain(not_current(facts, provider));
+    let provider = facts.catalog.schema_provider(facts.link);
+    let found = conflicts(provider)
+        .filter(|_| provider.syncs_schemas())
+        .into_iter()
+        .chain(not_current(facts, provider));
     found.filter(|finding| finding.severity > Notice).map(|finding| finding.with_severity(Warning))
 }
 
@@ -80,13 +62,14 @@ pub(super) fn of_stopped<'a>(
     provider: &Link,
     mirrors: impl Iterator<Item = &'a MirrorTopic>,
 ) -> Vec<Finding> {
-    if !views::schemas::has_task(provider) {
+    let stops: Vec<_> = mirrors.filter_map(completed_stop).collect();
+    // Turning the sync off repairs nothing, so a stop keeps the risks of a sync that has run.
+    if !provider.has_schema_task() && (stops.is_empty() || !provider.schemas.phase.has_ended()) {
         return Vec::new();
     }
-    let stops: Vec<_> = mirrors.filter_map(completed_stop).collect();
     let failovers = stops.iter().filter(|stop| stop.kind == StopKind::FailOver);
     let failed_over_ms = failovers.map(|stop| stop.fenced_at_ms.unwrap_or(stop.requested_at_ms)).max();
-    // A promotion's last pass begins after its request. It has none if the sync has ended or belongs to another link.
+    // A promotion's last pass begins after its request. It has none if the sync has ended.
     let needs_pass_from_ms = stops.iter().map(|stop| stop.requested_at_ms).max().max(failed_over_ms);
     let sync = &provider.schemas;
     let unchecked = match sync.report {
@@ -115,8 +98,8 @@ pub(super) fn of_stopped<'a>(
 
 /// Returns what a stop of these mirrors would add to the link's risks.
 pub(super) fn of_stop(facts: Facts<'_>, mirrors: &[&MirrorTopic], kind: StopKind) -> Vec<Finding> {
-    let (link, provider) = (facts.link, provider(facts.catalog, facts.link));
-    if !should_import(facts.catalog, provider) {
+    let (link, provider) = (facts.link, facts.catalog.schema_provider(facts.link));
+    if !facts.catalog.should_import_schemas(provider) {
         return Vec::new();
     }
     let is_own = provider.id == link.id;
@@ -128,10 +111,10 @@ pub(super) fn of_stop(facts: Facts<'_>, mirrors: &[&MirrorTopic], kind: StopKind
         false => held(provider),
     };
     let last_pass = match kind {
-        StopKind::Promote if is_own => is_schema_pass_delayed(facts.catalog, link).then(|| {
+        StopKind::Promote => is_schema_pass_delayed(facts.catalog, link).then(|| {
             advice(format!("the promotion waits until a pass of the schema sync succeeds, or {SCHEMA_SYNC_ENABLE} is false"))
         }),
-        _ => {
+        StopKind::FailOver => {
             let detail = "records can overtake their schemas, and this stop does not wait for the newest schemas";
             Some(advice(detail).with_severity(Notice))
         }
@@ -139,10 +122,12 @@ pub(super) fn of_stop(facts: Facts<'_>, mirrors: &[&MirrorTopic], kind: StopKind
     afterwards.into_iter().chain(last_pass).collect()
 }
 
-/// Returns true if a promotion would wait for a sync that fails or is still in its first copy.
+/// Returns true if a promotion would wait for a sync that fails, is paused or is still in its first copy.
 pub fn is_schema_pass_delayed(catalog: &Catalog, link: &Link) -> bool {
-    let sync = &link.schemas;
-    should_import(catalog, link) && (sync.error.is_some() || sync.report.is_none())
+    let provider = catalog.schema_provider(link);
+    let sync = &provider.schemas;
+    catalog.should_import_schemas(provider)
+        && (sync.error.is_some() || sync.report.is_none() || provider.is_paused())
 }
 
 fn advice(detail: impl Into<String>) -> Finding {
@@ -179,7 +164,7 @@ fn not_current(Facts { catalog, link, snapshot }: Facts<'_>, provider: &Link) ->
 }
 
 fn conflicts(link: &Link) -> Option<Finding> {
-    let report = link.schemas.report.as_ref().filter(|_| link.syncs_schemas())?;
+    let report = link.schemas.report.as_ref()?;
     let worst = report.conflicts.first()?;
     let (severity, effect) = match worst.kind {
         ConflictKind::IdTaken | ConflictKind::NotImported => (Error, Effect::Incomplete),

@@ -366,7 +366,7 @@ impl LinkSupervisorState {
         if cuts::is_needed(&self.link) && !self.tasks.contains(&cuts::TASK) {
             self.tasks.start(cuts::TASK, context().cuts(self.pipeline.clone()));
         }
-        if schemas::is_needed(&self.link) && !self.tasks.contains(&schemas::TASK) {
+        if self.link.has_schema_task() && !self.tasks.contains(&schemas::TASK) {
             self.tasks.start(schemas::TASK, context().schemas());
         }
         self.jobs.retain(|job| plan.jobs.contains(job));

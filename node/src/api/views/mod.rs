@@ -45,7 +45,7 @@ pub const TASKS: [&str; 5] =
 
 /// Returns the tasks that this link shows, whether or not a node reports them.
 pub fn task_names<'a>(link: &Link) -> Vec<&'a str> {
-    TASKS.into_iter().chain(schemas::has_task(link).then_some(SCHEMA_SYNC)).collect()
+    TASKS.into_iter().chain(link.has_schema_task().then_some(SCHEMA_SYNC)).collect()
 }
 
 /// The maximum length of a list of errors, remarks or warnings.
@@ -61,7 +61,7 @@ pub fn task(name: &str, link: &Link, observed: Option<&ObservedLink>) -> TaskRow
         ACL_SYNC => AclSettings::of(&link.configs).is_some(),
         AUTO_CREATE_MIRROR => link.auto_creates_mirrors(),
         LOG_START_SYNC => log_starts::is_enabled(&link.configs),
-        SCHEMA_SYNC => schemas::has_task(link),
+        SCHEMA_SYNC => link.has_schema_task(),
         _ => errors.is_some(),
     };
     let state = match (observed.map(|link| &link.state), errors) {

@@ -4,8 +4,6 @@ use api_model::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSync
 use catalog::Link;
 use catalog::schemas::{ConflictKind, SchemaConflict, SchemaPhase};
 
-pub use actors::schemas::is_needed as has_task;
-
 /// Returns `None` for a link that has never synced schemas. Each list has at most `listed_max` entries.
 pub fn row(link: &Link, now_ms: i64, listed_max: usize) -> Option<SchemaSyncRow> {
     let sync = &link.schemas;

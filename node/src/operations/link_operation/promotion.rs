@@ -120,7 +120,7 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
         } else if mirror.waits_for_filler_removal() {
             "the mirror still has to remove fillers, and writers would be blocked meanwhile; try again later"
         } else if is_schema_pass_delayed(catalog, link) {
-            "the schema sync fails or is in its first pass, and writers would be blocked meanwhile; let it complete a pass first"
+            "the schema sync fails, is paused or is in its first pass, and writers would be blocked meanwhile; let it complete a pass first"
         } else if loss.ms >= Some(BEHIND_FROM_MS) || loss.partitions_unmeasured > 0 {
             "the lag is above a minute or unknown, and writers would be blocked meanwhile; let the mirror catch up first"
         } else {

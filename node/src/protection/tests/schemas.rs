@@ -116,10 +116,7 @@ fn a_link_depends_on_the_sync_of_another_link_between_the_same_clusters() {
     assert_eq!(forecast(&syncing, StopKind::Promote, 0), [(SchemasNotSynced, Warning)]);
     add(&mut other, &syncing.link);
     other.check(Protected, "OK", Some(0));
-    assert_eq!(
-        forecast(&other, StopKind::Promote, 0),
-        [(SchemaRegistryNotWritable, Warning), (SchemasNotSynced, Notice)]
-    );
+    assert_eq!(forecast(&other, StopKind::Promote, 0), [(SchemaRegistryNotWritable, Warning)]);
     syncing.link.schemas.phase = RELEASED;
     add(&mut other, &syncing.link);
     assert!(other.check(AtRisk, "DEGRADED", Some(0)).risks[0].message.contains("has ended"));
@@ -127,7 +124,7 @@ fn a_link_depends_on_the_sync_of_another_link_between_the_same_clusters() {
     other.check(Protected, "OK", Some(0));
 }
 
-/// A promotion waits neither for the sync of another link nor for a sync that has ended.
+/// A promotion does not wait for a sync that has ended.
 #[test]
 fn a_promotion_is_complete_only_after_a_pass_that_followed_its_request() {
     let mut case = importing(&["a"]);

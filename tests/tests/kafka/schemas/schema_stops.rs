@@ -48,6 +48,43 @@ fn a_promotion_waits_for_a_full_pass_and_later_schemas_are_only_reported() {
 }
 
 #[test]
+fn a_promotion_waits_for_the_sync_of_another_link() {
+    Scenario::share("schema-other-link", |scenario| {
+        let fixture = Fixture::mirroring(scenario, &["orders"])?;
+        fixture.clusters.create_topic("bills", 1, &[])?;
+        fixture.run("link create second --source east --destination west")?;
+        fixture.run("mirror create bills --link second --wait")?;
+        fixture.east.disconnect();
+        fixture.east.register("bills-value", "last")?;
+        fixture.run("mirror promote bills --link second --yes")?;
+        let wait_for = |field: &str, text: &str| {
+            wait_until(text, LIMIT, || {
+                let row = fixture.node.mirror_json(WEST, "second", "bills")?;
+                ensure!(row[field].as_str().is_some_and(|found| found.starts_with(text)), "{row:#}");
+                Ok(())
+            })
+        };
+        wait_for("waiting_for", "the last pass of the schema sync of link 'east-west'")?;
+        fixture.east.server.clear_hook();
+        wait_for("mirror_status", "STOPPED")?;
+        fixture.west.check_copy_of(&fixture.east, "")
+    });
+}
+
+#[test]
+fn turning_the_sync_off_does_not_make_a_stop_complete() {
+    Scenario::share("schema-turned-off", |scenario| {
+        let fixture = Fixture::mirroring(scenario, &["orders"])?;
+        fixture.east.disconnect();
+        fixture.run("link update east-west --config schema.sync.enable=false")?;
+        fixture.run("mirror promote orders --link east-west --yes --wait")?;
+        let result = &fixture.node.mirror_json(WEST, LINK, "orders")?["stop_result"];
+        ensure!(result["complete"] == false && result.to_string().contains("not compared"), "{result:#}");
+        Ok(())
+    });
+}
+
+#[test]
 fn the_sync_continues_until_the_last_mirror_has_stopped() {
     Scenario::share("schema-partial-stop", |scenario| {
         let fixture = Fixture::mirroring(scenario, &["orders", "bills"])?;

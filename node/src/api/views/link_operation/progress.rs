@@ -153,13 +153,15 @@ fn describe_wait(
         .map_or_else(|| step.to_owned(), |reason| format!("{step}, and waits for {reason}"))
 }
 
-fn waiting_for(Facts { link, snapshot, .. }: Facts<'_>, operation: &LinkOperation) -> Option<String> {
+fn waiting_for(Facts { catalog, link, snapshot }: Facts<'_>, operation: &LinkOperation) -> Option<String> {
     let mut links = std::iter::once(&link.id).chain(&operation.back).filter_map(|id| snapshot.links.get(id));
     let block_error = links.find_map(|observed| observed.tasks.get(BLOCK_TASK)?.get(""));
     let remark = || snapshot.links.get(&link.id)?.remarks.get(TASK)?.get("").cloned();
     match block_error {
         Some(error) => Some(format!("a retry, because {}", error.error_message)),
-        None if operation.is_running() => remark().or_else(|| last_schema_pass(link)),
+        None if operation.is_running() => {
+            remark().or_else(|| last_schema_pass(catalog.schema_provider(link)))
+        }
         None => Some("the write block to be removed".into()),
     }
 }
