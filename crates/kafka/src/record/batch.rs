@@ -242,6 +242,7 @@ pub fn all(records: &Bytes) -> impl Iterator<Item = RawBatch> + use<> {
 
 /// Returns the total size and the magic of the batch that starts at byte `at`. The size is an error if the
 /// length field is invalid. Returns `None` if the bytes end before the magic.
+#[inline]
 pub(crate) fn size_and_magic_at(records: &Bytes, at: usize) -> Option<(Result<usize, String>, u8)> {
     let head = records.get(at..at + MAGIC_END)?;
     let length = i32::from_be_bytes(head[8..12].try_into().expect("4 bytes"));
@@ -251,7 +252,9 @@ pub(crate) fn size_and_magic_at(records: &Bytes, at: usize) -> Option<(Result<us
     Some((total.ok_or_else(|| format!("invalid batch length {length}")), head[16]))
 }
 
+#[inline]
 pub(crate) fn parse(b: &[u8]) -> BatchHeader {
+    let b = &b[..HEADER_BYTES];
     let i16_at = |p: usize| i16::from_be_bytes([b[p], b[p + 1]]);
     let i32_at = |p: usize| i32::from_be_bytes(b[p..p + 4].try_into().expect("4 bytes"));
     let i64_at = |p: usize| i64::from_be_bytes(b[p..p + 8].try_into().expect("8 bytes"));

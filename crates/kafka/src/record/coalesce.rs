@@ -2,15 +2,11 @@
 //! many records.
 //!
 //! Only the offset delta, the timestamp delta and the length of each record are re-encoded. Keys, values and
-//! headers are copied. The records of the first batch are not changed at all.
-
-use std::borrow::Cow;
+//! headers are copied.
 
 use crate::record::batch::{BatchHeader, HEADER_BYTES, RawBatch};
-use crate::record::compression::{CODEC_MASK, Compressor, NONE};
-use crate::record::records::{
-    Records, build_batch, build_batch_in_place, decompress_within, put_record, varint_bytes,
-};
+use crate::record::compression::{CODEC_MASK, NONE};
+use crate::record::records::{Records, compress_batch, decompress_within, put_checked, varint_bytes};
 
 /// Uncompressed batches above this size are not coalesced. Copying them costs more than the destination broker saves.
 const PLAIN_BYTES_MAX: usize = 128 * 1024;
@@ -31,11 +27,17 @@ pub struct AdjacentBatches {
     others: Vec<RawBatch>,
     /// An upper bound for the size of the coalesced batch.
     bytes: usize,
+    least_max_timestamp: i64,
 }
 
 impl AdjacentBatches {
     pub fn new(first: RawBatch) -> Self {
-        Self { bytes: first.size_bytes(), first, others: Vec::new() }
+        Self {
+            bytes: first.size_bytes(),
+            least_max_timestamp: first.header.max_timestamp,
+            first,
+            others: Vec::new(),
+        }
     }
 
     pub fn first(&self) -> &RawBatch {
@@ -58,12 +60,12 @@ impl AdjacentBatches {
 
     /// Returns the lowest max timestamp of the batches, in milliseconds since 1970.
     pub fn least_max_timestamp(&self) -> i64 {
-        let others = self.others.iter().map(|batch| batch.header.max_timestamp);
-        others.fold(self.first.header.max_timestamp, i64::min)
+        self.least_max_timestamp
     }
 
     /// Adds the next batch of the log if it can be coalesced and the result stays within `bytes_max`.
     /// Otherwise it returns the batch to the caller.
+    #[inline]
     pub fn try_push(&mut self, next: RawBatch, bytes_max: usize) -> Option<RawBatch> {
         if !self.can_coalesce(&next) {
             return Some(next);
@@ -73,9 +75,16 @@ impl AdjacentBatches {
         if bytes > if is_compressed { bytes_max.min(TOTAL_COMPRESSED_BYTES_MAX) } else { bytes_max } {
             return Some(next);
         }
-        self.bytes = bytes;
-        self.others.push(next);
+        self.push(next, bytes);
         None
+    }
+
+    /// Adds a batch with which the group has `bytes`.
+    #[inline]
+    fn push(&mut self, next: RawBatch, bytes: usize) {
+        self.bytes = bytes;
+        self.least_max_timestamp = self.least_max_timestamp.min(next.header.max_timestamp);
+        self.others.push(next);
     }
 
     /// Keeps the leading batches that fit into `bytes_max`, and always the first one. Returns the remaining
@@ -95,15 +104,18 @@ impl AdjacentBatches {
         let mut others = self.others.split_off(kept).into_iter();
         let mut rest = Self::new(others.next()?);
         self.bytes = bytes;
+        let kept = self.others.iter().map(|batch| batch.header.max_timestamp);
+        self.least_max_timestamp = kept.fold(self.first.header.max_timestamp, i64::min);
         for next in others {
-            rest.bytes += rest.added_bytes(&next);
-            rest.others.push(next);
+            let bytes = rest.bytes + rest.added_bytes(&next);
+            rest.push(next, bytes);
         }
         Some(rest)
     }
 
     /// Returns true if `next` can be coalesced with these batches. The attributes may contain only a codec,
     /// which excludes transactional batches, control batches and LogAppendTime.
+    #[inline]
     fn can_coalesce(&self, next: &RawBatch) -> bool {
         let (first, last) = (&self.first.header, &self.others.last().unwrap_or(&self.first).header);
         let is_worth_it = |batch: &RawBatch| batch.size_bytes() <= input_bytes_max(batch.header.attributes);
@@ -116,6 +128,7 @@ impl AdjacentBatches {
             && is_worth_it(next)
     }
 
+    #[inline]
     fn added_bytes(&self, next: &RawBatch) -> usize {
         next.size_bytes() - HEADER_BYTES + self.growth_bytes(&next.header)
     }
@@ -123,6 +136,7 @@ impl AdjacentBatches {
     /// Returns an upper bound for the growth of the records of `next` in the coalesced batch. Shifting a
     /// delta adds at most the varint size of the shift, and the record's length field grows by at most one
     /// byte.
+    #[inline]
     fn growth_bytes(&self, next: &BatchHeader) -> usize {
         let first = &self.first.header;
         let timestamp_shift = next.base_timestamp.wrapping_sub(first.base_timestamp);
@@ -131,26 +145,12 @@ impl AdjacentBatches {
         usize::try_from(next.record_count).unwrap_or_default() * growth_per_record
     }
 
-    /// Builds one batch with the records of all batches. The result is read back and verified, because the
-    /// destination would store wrong records without noticing.
+    /// Builds one batch with the records of all batches. Each record is read back and verified.
     ///
     /// # Errors
     /// Returns the reason why the batches must be sent separately.
     pub fn coalesce(&self) -> Result<RawBatch, String> {
         let first = &self.first.header;
-        let sources = self.sources()?;
-        let grown = |source: &InputBatch<'_>| source.uncompressed.len() + self.growth_bytes(source.header);
-        let mut bytes = Vec::with_capacity(HEADER_BYTES + sources.iter().map(grown).sum::<usize>());
-        bytes.resize(HEADER_BYTES, 0);
-        bytes.extend_from_slice(&sources[0].uncompressed);
-        for source in &sources[1..] {
-            for record in Records::new(source.header, &source.uncompressed)?.unparsed_records() {
-                let record = record?;
-                let timestamp_delta = record.timestamp_ms.wrapping_sub(first.base_timestamp);
-                let offset_delta = (record.offset - first.base_offset) as i32;
-                put_record(&mut bytes, record.attributes, timestamp_delta, offset_delta, record.body);
-            }
-        }
         let next = self.others.last().unwrap_or(&self.first).header.next_offset();
         let record_count = (next - first.base_offset) as i32;
         let header = BatchHeader {
@@ -159,36 +159,25 @@ impl AdjacentBatches {
             record_count,
             ..*first
         };
-        let coalesced = match first.attributes & CODEC_MASK {
-            NONE => build_batch_in_place(&header, bytes),
-            codec => {
-                let compressor = Compressor::new(codec);
-                let compressed = compressor.and_then(|mut c| c.compress(bytes.split_off(HEADER_BYTES)));
-                build_batch(&header, &compressed.map_err(|e| e.to_string())?)
+        let mut bytes = Vec::with_capacity(self.bytes);
+        bytes.resize(HEADER_BYTES, 0);
+        // An uncompressed batch needs no additional memory, so it does not count against this limit.
+        let mut bytes_left = TOTAL_UNCOMPRESSED_BYTES_MAX;
+        for batch in std::iter::once(&self.first).chain(&self.others) {
+            if first.attributes == NONE {
+                append(&mut bytes, &header, &batch.header, &batch.bytes[HEADER_BYTES..])?;
+            } else {
+                let records = decompress_within(bytes_left, batch)?;
+                bytes_left -= records.len();
+                append(&mut bytes, &header, &batch.header, &records)?;
             }
-        };
-        check(&coalesced, &sources)?;
-        Ok(coalesced)
+        }
+        compress_batch(&header, bytes)
     }
 
     /// Returns the original batches in log order.
     pub fn into_batches(self) -> impl DoubleEndedIterator<Item = RawBatch> {
         std::iter::once(self.first).chain(self.others)
-    }
-
-    fn sources(&self) -> Result<Vec<InputBatch<'_>>, String> {
-        let mut left = TOTAL_UNCOMPRESSED_BYTES_MAX;
-        let mut sources = Vec::with_capacity(1 + self.others.len());
-        for batch in std::iter::once(&self.first).chain(&self.others) {
-            let mut uncompressed = Cow::Borrowed(&batch.bytes[HEADER_BYTES..]);
-            // An uncompressed batch needs no additional memory, so it does not count against the limit.
-            if batch.header.attributes != NONE {
-                uncompressed = Cow::Owned(decompress_within(left, batch)?.into());
-                left -= uncompressed.len();
-            }
-            sources.push(InputBatch { header: &batch.header, uncompressed });
-        }
-        Ok(sources)
     }
 }
 
@@ -200,30 +189,20 @@ fn input_bytes_max(codec: i16) -> usize {
     }
 }
 
-struct InputBatch<'a> {
-    header: &'a BatchHeader,
-    uncompressed: Cow<'a, [u8]>,
-}
-
-/// Verifies that `coalesced` has every record of the inputs at the same offset, and no other records.
-fn check(coalesced: &RawBatch, sources: &[InputBatch<'_>]) -> Result<(), String> {
-    let uncompressed = decompress_within(2 * TOTAL_UNCOMPRESSED_BYTES_MAX, coalesced)?;
-    let mut written = Records::new(&coalesced.header, &uncompressed)?.unparsed_records();
-    let mut next = coalesced.header.base_offset;
-    for source in sources {
-        for record in Records::new(source.header, &source.uncompressed)?.unparsed_records() {
-            let record = record?;
-            if record.offset != next || written.next().transpose()? != Some(record) {
-                return Err(format!("the record at offset {next} differs after coalescing"));
-            }
-            next += 1;
-        }
+/// Appends the uncompressed `records` of the batch `source`. Their offsets must rise within its range, so a full count
+/// proves that every offset has a record.
+#[inline(always)]
+fn append(
+    out: &mut Vec<u8>,
+    header: &BatchHeader,
+    source: &BatchHeader,
+    records: &[u8],
+) -> Result<(), String> {
+    if source.has_holes() {
+        return Err(format!("the batch at offset {} lacks records", source.base_offset));
     }
-    if written.next().is_some() || next != coalesced.header.next_offset() {
-        return Err(format!(
-            "after coalescing, the records end at offset {next}, but the batch ends at {}",
-            coalesced.header.next_offset()
-        ));
+    for record in Records::new(source, records)?.unparsed_records() {
+        put_checked(out, header, &record?)?;
     }
     Ok(())
 }

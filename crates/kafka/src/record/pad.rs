@@ -5,12 +5,12 @@
 
 use std::ops::Range;
 
-use crate::record::batch::{BatchHeader, RawBatch};
-use crate::record::cleaner_filler::{self, RECORD_OVERHEAD_BYTES, is_cleaner_filler};
-use crate::record::compression::{CODEC_MASK, Compressor};
+use crate::record::batch::{BatchHeader, HEADER_BYTES, RawBatch};
+use crate::record::cleaner_filler::{self, RECORD_OVERHEAD_BYTES};
+use crate::record::compression::CODEC_MASK;
 use crate::record::filler;
 use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
-use crate::record::records::{Record, Records, build_batch, decompress, put_record};
+use crate::record::records::{Record, Records, UnparsedRecord, compress_batch, decompress, put_checked};
 use crate::record::reencode::RecordFilter;
 
 /// The limit for the uncompressed size of a padded batch. The governor cannot split such a batch, so it stays close
@@ -212,59 +212,32 @@ impl OpenBatch {
             Some(first) => first.timestamp_ms,
             None => cleaner_filler::padded_base_timestamp(max_timestamp),
         };
-        let (mut encoded, mut filler_body, mut count) = (Vec::with_capacity(self.bytes), Vec::new(), 0);
-        for record in &self.records {
-            let timestamp_delta = record.timestamp_ms.wrapping_sub(base_timestamp);
-            let offset_delta = (record.offset - self.base_offset) as i32;
-            filler_body.clear();
-            cleaner_filler::put_body(&mut filler_body, &self.staged[record.key.clone()]);
-            for filler_delta in count..offset_delta {
-                put_record(&mut encoded, 0, timestamp_delta, filler_delta, &filler_body);
-            }
-            put_record(
-                &mut encoded,
-                record.attributes,
-                timestamp_delta,
-                offset_delta,
-                &self.staged[record.body.clone()],
-            );
-            count = offset_delta + 1;
-        }
-        let header = filler::header(self.base_offset, count, max_timestamp, self.codec);
+        let header = filler::header(self.base_offset, self.offsets() as i32, max_timestamp, self.codec);
         let header = BatchHeader { base_timestamp, leader_epoch: self.leader_epoch, ..header };
-        let payload = Compressor::new(self.codec).and_then(|mut compressor| compressor.compress(encoded));
-        let batch = build_batch(&header, &payload.map_err(|error| error.to_string())?);
-        self.check(&batch)?;
-        Ok(PaddedBatch {
-            batch,
-            fillers: self.offsets() - self.records.len() as i64,
-            oldest_ms: self.oldest_ms,
-        })
-    }
-
-    /// Reads the batch back, because the destination would store wrong records without noticing.
-    fn check(&self, batch: &RawBatch) -> Result<(), String> {
-        let uncompressed = decompress(batch)?;
-        let mut expected = self.records.iter().peekable();
-        for written in Records::new(&batch.header, &uncompressed)? {
-            let written = written?;
-            let is_right = match expected.next_if(|record| record.offset == written.offset) {
-                Some(record) => {
-                    written.timestamp_ms == record.timestamp_ms
-                        && *written.body == self.staged[record.body.clone()]
-                }
-                None => {
-                    is_cleaner_filler(&written)
-                        && written.key == expected.peek().map(|next| &self.staged[next.key.clone()])
-                }
-            };
-            if !is_right {
-                return Err(format!("the record at offset {} differs after padding", written.offset));
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + self.bytes);
+        bytes.resize(HEADER_BYTES, 0);
+        let (mut filler_body, mut next) = (Vec::new(), self.base_offset);
+        for record in &self.records {
+            let StagedRecord { offset, timestamp_ms, attributes, .. } = *record;
+            if next < offset {
+                filler_body.clear();
+                cleaner_filler::put_body(&mut filler_body, &self.staged[record.key.clone()]);
             }
+            for offset in next..offset {
+                put_checked(
+                    &mut bytes,
+                    &header,
+                    &UnparsedRecord { offset, timestamp_ms, attributes: 0, body: &filler_body },
+                )?;
+            }
+            let body = &self.staged[record.body.clone()];
+            put_checked(&mut bytes, &header, &UnparsedRecord { offset, timestamp_ms, attributes, body })?;
+            next = offset + 1;
         }
-        expected.next().map_or(Ok(()), |record| {
-            Err(format!("the record at offset {} is missing after padding", record.offset))
-        })
+        // The credit for a batch covers only its length.
+        bytes.shrink_to_fit();
+        let fillers = self.offsets() - self.records.len() as i64;
+        Ok(PaddedBatch { batch: compress_batch(&header, bytes)?, fillers, oldest_ms: self.oldest_ms })
     }
 }
 

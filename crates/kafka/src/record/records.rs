@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::record::batch::{BatchHeader, CRC_START, HEADER_BYTES, LENGTH_OVERHEAD, RawBatch};
 use crate::record::checksum;
-use crate::record::compression::{CODEC_MASK, NONE, UNCOMPRESSED_BYTES_MAX, decompress_up_to};
+use crate::record::compression::{CODEC_MASK, Compressor, NONE, UNCOMPRESSED_BYTES_MAX, decompress_up_to};
 
 /// Returns the uncompressed records of a batch.
 ///
@@ -96,6 +96,7 @@ impl<'a> Records<'a> {
     ///
     /// # Errors
     /// Returns an error if the header is inconsistent.
+    #[inline]
     pub fn new(header: &BatchHeader, uncompressed: &'a [u8]) -> Result<Self, String> {
         let BatchHeader { base_offset, last_offset_delta, record_count, .. } = *header;
         let has_valid_end =
@@ -109,7 +110,7 @@ impl<'a> Records<'a> {
         Ok(Self { header: *header, rest: Reader(uncompressed), left: record_count, next_delta: 0 })
     }
 
-    #[inline]
+    #[inline(always)]
     fn read_unparsed(&mut self) -> Result<UnparsedRecord<'a>, &'static str> {
         let mut bytes = Reader(self.rest.nullable_bytes()?.ok_or("a negative record length")?);
         let attributes = bytes.take(1)?[0];
@@ -155,7 +156,7 @@ impl<'a> Records<'a> {
         std::iter::from_fn(move || self.next_by(Self::read_unparsed, |frame| frame.offset))
     }
 
-    #[inline]
+    #[inline(always)]
     fn next_by<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, &'static str>,
@@ -206,8 +207,12 @@ impl<'a> Reader<'a> {
 
     /// Reads a varint of at most `bytes_max` bytes, without zigzag decoding. Bits beyond 64 are dropped, as
     /// in the Java client.
-    #[inline]
+    #[inline(always)]
     fn unsigned_varint(&mut self, bytes_max: usize) -> Result<u64, &'static str> {
+        if let [byte @ ..0x80, ref rest @ ..] = *self.0 {
+            self.0 = rest;
+            return Ok(byte.into());
+        }
         let mut value: u64 = 0;
         for at in 0..bytes_max {
             let byte = self.take(1)?[0];
@@ -219,20 +224,20 @@ impl<'a> Reader<'a> {
         Err("a varint is too long")
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<i32, &'static str> {
         let value = self.unsigned_varint(5)? as u32;
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
-    #[inline]
+    #[inline(always)]
     fn varlong(&mut self) -> Result<i64, &'static str> {
         let value = self.unsigned_varint(10)?;
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
     /// Reads bytes with a length prefix. A negative length means null.
-    #[inline]
+    #[inline(always)]
     fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
         match usize::try_from(self.varint()?) {
             Ok(count) => self.take(count).map(Some),
@@ -246,7 +251,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a record. `body` holds the encoded key, value and headers.
-#[inline]
+#[inline(always)]
 pub fn put_record(out: &mut Vec<u8>, attributes: u8, timestamp_delta: i64, offset_delta: i32, body: &[u8]) {
     let bytes = 1 + varint_bytes(timestamp_delta) + varint_bytes(i64::from(offset_delta)) + body.len();
     put_varint(out, bytes as i64);
@@ -254,6 +259,53 @@ pub fn put_record(out: &mut Vec<u8>, attributes: u8, timestamp_delta: i64, offse
     put_varint(out, timestamp_delta);
     put_varint(out, i64::from(offset_delta));
     out.extend_from_slice(body);
+}
+
+/// Appends a record to the batch with this header and reads it back, because the destination would store a wrong record
+/// without noticing. Both copies are still in the CPU's cache, which they would not be after a whole batch.
+#[inline(always)]
+pub(super) fn put_checked(
+    out: &mut Vec<u8>,
+    header: &BatchHeader,
+    record: &UnparsedRecord<'_>,
+) -> Result<(), String> {
+    let (start, timestamp_delta) = (out.len(), record.timestamp_ms.wrapping_sub(header.base_timestamp));
+    put_record(
+        out,
+        record.attributes,
+        timestamp_delta,
+        (record.offset - header.base_offset) as i32,
+        record.body,
+    );
+    check_encoding(&out[start..], header, record)
+}
+
+/// Verifies that `encoded` is this record of the batch with this header, and nothing else.
+#[inline(always)]
+pub(super) fn check_encoding(
+    encoded: &[u8],
+    header: &BatchHeader,
+    record: &UnparsedRecord<'_>,
+) -> Result<(), String> {
+    let mut written = Records { header: *header, rest: Reader(encoded), left: 1, next_delta: 0 };
+    match written.read_unparsed() {
+        Ok(found) if found == *record && written.rest.0.is_empty() => Ok(()),
+        _ => Err(format!("the record at offset {} differs after encoding", record.offset)),
+    }
+}
+
+/// Works like `build_batch_in_place` for uncompressed records. It applies the header's codec, and verifies the result.
+pub(super) fn compress_batch(header: &BatchHeader, bytes: Vec<u8>) -> Result<RawBatch, String> {
+    let (codec, records) = (header.attributes & CODEC_MASK, &bytes[HEADER_BYTES..]);
+    if codec == NONE {
+        return Ok(build_batch_in_place(header, bytes));
+    }
+    let compressed = Compressor::new(codec).and_then(|mut compressor| compressor.compress(records.to_vec()));
+    let batch = build_batch(header, &compressed.map_err(|error| error.to_string())?);
+    match decompress_within(records.len(), &batch)? == records {
+        true => Ok(batch),
+        false => Err(format!("the batch at offset {} differs after compression", header.base_offset)),
+    }
 }
 
 /// Appends a zigzag varint of up to 64 bits. A 32-bit value has the same encoding.

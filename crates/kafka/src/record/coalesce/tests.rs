@@ -101,27 +101,32 @@ fn only_small_compressed_batches_are_coalesced() {
 /// The destination would store a wrongly encoded record without noticing.
 #[test]
 fn verification_detects_changed_records() {
-    let batch_run = adjacent(vec![batch(7..12, 0, 5_000), batch(12..14, 0, 5_000)], BYTES_MAX);
-    let sources = batch_run.sources().expect("read");
-    let error_for = |records: &[TestRecord]| {
-        check(&source_batch_of(batch_spec(7, 7, 0, 5_000), records), &sources).expect_err("differs")
+    let whole = || sample_records(11..12, 5_000);
+    let encode = |records: &[TestRecord]| source_batch_of(batch_spec(7, 7, 0, 5_000), records);
+    let original = encode(&whole());
+    let mut records =
+        Records::new(&original.header, &original.bytes[HEADER_BYTES..]).unwrap().unparsed_records();
+    let record = records.next().unwrap().unwrap();
+    let check = |records: &[TestRecord]| {
+        crate::record::records::check_encoding(&encode(records).payload(), &original.header, &record)
     };
-    let whole = || sample_records(7..14, 5_000);
-    assert_eq!(check(&source_batch_of(batch_spec(7, 7, 0, 5_000), &whole()), &sources), Ok(()));
+    assert_eq!(check(&whole()), Ok(()));
     for change in [
         (|record| record.timestamp_ms += 1) as fn(&mut TestRecord),
+        |record| record.offset += 1,
         |record| record.key = None,
         |record| record.value = Some(Vec::new()),
         |record| record.headers.truncate(1),
     ] {
         let mut records = whole();
-        change(&mut records[4]);
-        assert_eq!(error_for(&records), "the record at offset 11 differs after coalescing");
+        change(&mut records[0]);
+        assert_eq!(check(&records).unwrap_err(), "the record at offset 11 differs after encoding");
     }
-    assert_eq!(error_for(&whole()[..6]), "the record at offset 13 differs after coalescing");
-    let sources = &sources[..1];
-    let more = check(&source_batch_of(batch_spec(7, 7, 0, 5_000), &whole()), sources).expect_err("too many");
-    assert_eq!(more, "after coalescing, the records end at offset 12, but the batch ends at 14");
+    assert!(check(&[]).is_err() && check(&sample_records(11..13, 5_000)).is_err());
+    assert!(
+        append(&mut Vec::new(), &original.header, &original.header, &original.payload()).is_err(),
+        "it has holes"
+    );
 }
 
 /// A batch with wrong offset deltas is sent unchanged, and the broker decides whether to accept it.
@@ -222,8 +227,12 @@ fn measure_up_to_which_size_recompression_pays() {
                     &offsets.map(record_at).collect::<Vec<_>>(),
                 )
             };
-            let batch_run =
-                AdjacentBatches { first: build(0), others: (1..20).map(build).collect(), bytes: 0 };
+            let batch_run = AdjacentBatches {
+                least_max_timestamp: 0,
+                first: build(0),
+                others: (1..20).map(build).collect(),
+                bytes: 0,
+            };
             let began = Instant::now();
             let turns = 50;
             let bytes = (0..turns).map(|_| batch_run.coalesce().expect("joined").size_bytes()).max();
@@ -255,4 +264,14 @@ fn adjacent_batches_are_split_at_the_size_limit() {
         assert!(rest.coalesce().expect("joined").size_bytes() <= rest.size_bytes());
         assert!(first.is_single() || first.size_bytes() <= bytes_max);
     }
+}
+
+#[test]
+fn each_part_of_a_split_group_has_its_own_oldest_batch() {
+    let batches = vec![batch(0..2, 0, 9_000_000), batch(2..4, 0, 5_000_000), batch(4..6, 0, 1_000_000)];
+    let [newest, oldest] = [0, 2].map(|index| batches[index].header.max_timestamp);
+    let mut group = adjacent(batches, BYTES_MAX);
+    assert_eq!(group.least_max_timestamp(), oldest);
+    let rest = group.split_off(1).unwrap();
+    assert_eq!([group.least_max_timestamp(), rest.least_max_timestamp()], [newest, oldest]);
 }
