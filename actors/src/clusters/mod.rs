@@ -4,6 +4,7 @@
 //! - `link_clusters` holds the clients, the cached metadata and the `broker_limits`.
 //! - `capabilities` finds out what a cluster can do.
 //! - `partition_leaders` queries the leaders of a topic's partitions, and `topic_id` detects a recreated topic.
+//! - `gap_sample` estimates the gaps of a source topic.
 //! - `high_watermarks` reads the ends of many topics at once.
 //! - `log` reads and compares logs. `sequences` has the rules for producer sequence numbers.
 //! - `topic_configs` sets configs on a destination that may refuse some of them.
@@ -16,6 +17,7 @@
 pub(crate) mod broker_limits;
 pub mod capabilities;
 pub(crate) mod chained_source;
+pub(crate) mod gap_sample;
 pub mod high_watermarks;
 pub(crate) mod link_clusters;
 pub(crate) mod log;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::MirrorTopic;
+use catalog::fillers::FIRST_COPY;
 use settings::link_keys;
 
 /// The wait time and size limits of fetch requests.
@@ -79,6 +80,8 @@ pub enum GapFill {
     Record,
     /// Tombstones that the destination's log cleaner removes. It means `Control` on a topic that is not compacted.
     Cleaner,
+    /// `Cleaner` for the backlog of a new mirror if markers would be slow, and `Control` otherwise.
+    FirstCopy,
     Fail,
 }
 
@@ -89,6 +92,7 @@ impl GapFill {
         match link_keys::GAP_FILL.keyword(configs) {
             "record" => Self::Record,
             "cleaner" => Self::Cleaner,
+            FIRST_COPY => Self::FirstCopy,
             "fail" => Self::Fail,
             _ => Self::Control,
         }
@@ -104,11 +108,20 @@ impl GapFill {
         link_keys::GAP_FILL.configured(configs).map_or(self, |_| Self::from_configs(configs))
     }
 
+    pub fn uses_markers(self, is_compacted: bool) -> bool {
+        match self {
+            Self::Control | Self::FirstCopy => true,
+            Self::Cleaner => !is_compacted,
+            Self::Record | Self::Fail => false,
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Control => "control",
             Self::Record => "record",
             Self::Cleaner => "cleaner",
+            Self::FirstCopy => FIRST_COPY,
             Self::Fail => "fail",
         }
     }

@@ -23,7 +23,7 @@ use crate::partition::prefix::Feed;
 use crate::partition::resume::task::{self, ResumeTask};
 use crate::partition::resume_point::ResumePoint;
 use crate::partition::staged::StagedFeed;
-use crate::partition::{cleaning, error_policy, leader, logging, prefix_trim, readers, tasks};
+use crate::partition::{cleaning, error_policy, first_copy, leader, logging, prefix_trim, readers, tasks};
 use crate::pipeline::RunObserver;
 use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
@@ -52,8 +52,8 @@ struct CurrentRun {
     run: u64,
     resume_point: ResumePoint,
     trim_task: Option<AbortOnDrop>,
-    /// The task that follows cleaner fillers, or the readers of prefix fillers.
-    watch_task: Option<AbortOnDrop>,
+    /// The tasks that follow cleaner fillers, a first copy, or the readers of prefix fillers.
+    watch_tasks: Vec<AbortOnDrop>,
     feeder: Feeder,
     appender: Appender,
     lease_generation: Option<LeaseGeneration>,
@@ -142,7 +142,7 @@ impl Actor for PartitionMirror {
                     appender,
                     lease_generation,
                     trim_task: None,
-                    watch_task: None,
+                    watch_tasks: Vec::new(),
                 });
                 PartitionEvent::Resumed { run, in_flight_expires_at }
             }
@@ -206,7 +206,7 @@ impl PartitionActorState {
         for effect in effects {
             match effect {
                 PartitionEffect::FindResumePoint { run, in_flight_expiry } => {
-                    self.current.iter_mut().for_each(|ended| ended.watch_task = None);
+                    self.current.iter_mut().for_each(|ended| ended.watch_tasks.clear());
                     self.resume_task.begin(run, task::start(&self.arguments, myself, run, in_flight_expiry));
                 }
                 PartitionEffect::AbortResumeCheck => self.resume_task.stop(),
@@ -288,7 +288,7 @@ impl PartitionActorState {
     async fn begin(&mut self, myself: &ActorRef<PartitionMessage>, run: u64) {
         let queue_key = self.queue_key();
         let Some(CurrentRun {
-            resume_point, feeder, appender, lease_generation, trim_task, watch_task, ..
+            resume_point, feeder, appender, lease_generation, trim_task, watch_tasks, ..
         }) = &mut self.current
         else {
             return;
@@ -328,7 +328,7 @@ impl PartitionActorState {
             (Feeder::Fetcher(_) | Feeder::Staged(..), Feed::Source) => {}
             (Feeder::Filler(task), Feed::Filler { to } | Feed::Markers { to }) => {
                 let uses_markers = matches!(resume_point.feed, Feed::Markers { .. });
-                *watch_task = (!uses_markers).then(|| readers::watch(&self.arguments, myself, run));
+                watch_tasks.extend((!uses_markers).then(|| readers::watch(&self.arguments, myself, run)));
                 let credit = pipeline.broker_credit(resume_point.destination_leader);
                 *task = Some(AbortOnDrop::new(filler::start(PrefixFill {
                     queue_key: key,
@@ -357,7 +357,8 @@ impl PartitionActorState {
         }
         *trim_task = prefix_trim::maintain_trim(&self.arguments, resume_point)
             .map(|task| AbortOnDrop::new(tasks::spawn("PrefixCut", myself.clone(), task)));
-        *watch_task = cleaning::start(&self.arguments, myself, (run, resume_point), self.cleanings);
+        watch_tasks.extend(cleaning::start(&self.arguments, myself, (run, resume_point), self.cleanings));
+        watch_tasks.extend(first_copy::start(&self.arguments, myself, (run, resume_point)));
         let assignment = FetchAssignment {
             source: resume_point.source.clone(),
             position: kafka::api::fetch::FetchPosition {

@@ -14,12 +14,13 @@ use crate::partition::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::resume_error::{ResumeError, on_error, retry};
 use crate::partition::resume_point::ResumePoint;
-use crate::partition::{cleaning, mirror_configs};
+use crate::partition::{cleaning, first_copy, mirror_configs};
 use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{EarlyFill, GapFillMethod};
 use crate::support::catalog_port::CatalogPort;
 
-/// Returns the fill method for the next run. No request is sent until the partition has met a gap.
+/// Returns the fill method for the next run. Except in a first copy, no request is sent until the partition has met a
+/// gap.
 pub async fn acquire_fill_method(
     pipeline: &Pipeline,
     catalog: &dyn CatalogPort,
@@ -27,10 +28,12 @@ pub async fn acquire_fill_method(
     resume_point: &ResumePoint,
     owned: OwnedPartition<'_>,
 ) -> Result<GapFillMethod, ResumeError> {
-    match context.gap_fill {
+    let is_first_copy = context.gap_fill == GapFill::FirstCopy
+        && Box::pin(first_copy::uses_fillers(pipeline, catalog, context, resume_point, &owned)).await?;
+    match if is_first_copy { GapFill::Cleaner } else { context.gap_fill } {
         GapFill::Fail => return Ok(GapFillMethod::Fail),
-        _ if !context.needs_fill_method => return Ok(GapFillMethod::NotAcquired),
-        GapFill::Control => {}
+        _ if !context.needs_fill_method && !is_first_copy => return Ok(GapFillMethod::NotAcquired),
+        GapFill::Control | GapFill::FirstCopy => {}
         GapFill::Record | GapFill::Cleaner => {
             let configs = mirror_configs::configs(pipeline.clusters(), &context.mirror).await?;
             let batch_bytes_max = configs.get("max.message.bytes").and_then(|value| value.parse().ok());
@@ -83,9 +86,10 @@ pub fn early_fill(
     context: &ResumeContext,
     resume_point: &ResumePoint,
 ) -> EarlyFill {
-    // A late batch of filler records could belong to any gap.
+    // A late batch of filler records could belong to any gap. A range of cleaner fillers is closed only after their
+    // requests have expired.
     let may_have_sent_fillers = context.gap_fill == GapFill::Record
-        || context.has_used_cleaner
+        || context.has_open_filler_range
         || catalog.links.get(&mirror.link).is_none_or(|link| link.has_used_filler_records);
     match (resume_point.queue_start.fill_method, &context.fill) {
         _ if may_have_sent_fillers || !catalog.supports(Feature::EarlyFills) => EarlyFill::Never,

@@ -10,6 +10,7 @@ mod cleaning;
 mod context;
 pub(crate) mod divergence;
 pub mod error_policy;
+pub(crate) mod first_copy;
 mod gaps;
 pub(crate) mod keyless;
 mod late_write;

@@ -62,7 +62,7 @@ async fn trim_until_settled(
         if ends.start_offset >= prefix.log_start {
             let held_for = age.observe(Trim { log_start: prefix.log_start, leader_epoch }, Instant::now());
             if held_for >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess
-                && (ReaderRisks { catalog: &*catalog, mirror: &key }).trimmed().await.is_ok()
+                && (ReaderRisks { catalog: &*catalog, mirror: &key }).fillers_are_gone().await.is_ok()
             {
                 let settle = Action::SettlePrefix {
                     mirror: key,

@@ -15,6 +15,7 @@ type Observation = Mutex<Option<(Arc<str>, i64)>>;
 pub struct Causes {
     fault: Observation,
     slowness: Observation,
+    stuck_cleaner: Observation,
 }
 
 impl Causes {
@@ -26,6 +27,15 @@ impl Causes {
     /// Records that the partition's data moves, but slowly.
     pub fn record_slowness(&self, text: &Arc<str>, now_ms: i64) {
         *self.slowness.lock() = Some((text.clone(), now_ms));
+    }
+
+    /// Records why the partition leader keeps its fillers, or that its cleaner is not overdue.
+    pub fn set_stuck_cleaner(&self, text: Option<Arc<str>>, now_ms: i64) {
+        *self.stuck_cleaner.lock() = text.map(|text| (text, now_ms));
+    }
+
+    pub(super) fn stuck_cleaner(&self, now_ms: i64) -> Option<Arc<str>> {
+        since(&self.stuck_cleaner, now_ms - FAULT_VALID_MS)
     }
 
     /// Returns a recent fault after which the partition has made no progress.

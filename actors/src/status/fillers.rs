@@ -3,7 +3,16 @@
 use catalog::{Fillers, MirrorTopic};
 
 /// The time without progress after which the log cleaner is suspect. It is eight times Kafka's default backoff.
-const CLEANER_OVERDUE_MS: i64 = 120_000;
+pub(crate) const CLEANER_OVERDUE_MS: i64 = 120_000;
+
+/// The way to clean a topic after its stop. Lockstep can no longer write to it, and only a record rolls a follower.
+pub const CURE: &str = "to remove them, set segment.ms=60000 and min.cleanable.dirty.ratio=0 on the topic, write a record \
+    to each of these partitions a minute later, and restore both configs after the log cleaner has run";
+
+/// Returns the time for which the leader's cleaner has removed no filler.
+pub(crate) fn idle_ms(fillers: &Fillers, now_ms: i64) -> i64 {
+    now_ms.saturating_sub(fillers.cleaned_at_ms.unwrap_or(fillers.since_ms).max(fillers.since_ms))
+}
 
 /// Returns what the removal of a running partition's fillers waits for, with the next step if there is one.
 pub fn progress(fillers: &Fillers, now_ms: i64) -> String {
@@ -19,8 +28,7 @@ pub fn progress(fillers: &Fillers, now_ms: i64) -> String {
         None => "fillers are still being written, and those in the active segment cannot be removed yet",
         Some(_) => "the destination's log cleaner has yet to remove the fillers",
     };
-    let last_progress_ms = fillers.cleaned_at_ms.unwrap_or(fillers.since_ms).max(fillers.since_ms);
-    match now_ms.saturating_sub(last_progress_ms) {
+    match idle_ms(fillers, now_ms) {
         ..CLEANER_OVERDUE_MS => state.into(),
         idle_ms => format!(
             "{state}; broker {} has removed none for {} minutes: if the partition is running, check its log cleaner \

@@ -18,3 +18,4 @@ pub(crate) mod source_ends;
 pub(crate) mod task_rounds;
 pub(crate) mod throttle;
 pub(crate) mod transactions;
+pub(crate) mod trend;

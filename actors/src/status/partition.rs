@@ -12,6 +12,7 @@ use crate::status::lag::LagHistory;
 use crate::status::progress::{Progress, ProgressView};
 use crate::status::throttle::QuotaWait;
 use crate::status::transactions::{FetchedRange, SourceTransactions};
+use crate::status::trend::{Sample, TrendHistory};
 
 /// The maximum age of the source's last response. After this time the lag is unknown.
 const SOURCE_END_MAX_AGE_MS: i64 = 15_000;
@@ -115,6 +116,7 @@ pub struct PartitionStats {
     /// while.
     source_polled_ms: AtomicI64,
     lag: Mutex<LagHistory>,
+    trend: Mutex<TrendHistory>,
     progress: Progress,
     pub guarded: AtomicBool,
     /// True if the partition was asked to stop and has exceeded the time allowed for that.
@@ -164,6 +166,7 @@ impl Default for PartitionStats {
             source_response_ms: unset(),
             source_polled_ms: unset(),
             lag: Mutex::default(),
+            trend: Mutex::default(),
             progress: Progress::default(),
             guarded: AtomicBool::new(false),
             is_stop_overdue: AtomicBool::new(false),
@@ -293,6 +296,16 @@ impl PartitionStats {
         self.mirror_end.store(end_offset, Ordering::Relaxed);
         self.progress.record_progress(now_ms);
         self.update_lag_history(now_ms);
+        self.trend.lock().record(self.sample(now_ms));
+    }
+
+    fn sample(&self, at_ms: i64) -> Sample {
+        Sample {
+            at_ms,
+            source_end: self.source_high_watermark.load(Ordering::Relaxed),
+            mirror_end: self.mirror_end.load(Ordering::Relaxed),
+            filled: self.filled.iter().map(|count| count.load(Ordering::Relaxed) as i64).sum(),
+        }
     }
 
     pub fn record_filled(&self, filler: FillerKind, offsets: u64) {
@@ -390,6 +403,9 @@ impl PartitionStats {
             stuck.is_some() || (error.is_none() && lag != Some(0) && state != PartitionState::Stopped);
         let error = self.throttle.reason(now_ms).filter(|_| waits).or(stuck).or(error);
         let filled = |filler: FillerKind| self.filled(filler);
+        let fills_to = if let PartitionState::Filling { to } = state { Some(to) } else { None };
+        let sample = self.sample(now_ms);
+        let trend = self.trend.lock().trend(sample, fills_to.unwrap_or(sample.source_end));
         PartitionView {
             partition,
             state: state.name(),
@@ -404,10 +420,7 @@ impl PartitionStats {
             mirror_end_offset: mirror_end,
             guarded: mirror_end.map(|_| self.guarded.load(Ordering::Relaxed)),
             outstanding_bytes: self.outstanding_bytes.load(Ordering::Relaxed),
-            fills_to: match state {
-                PartitionState::Filling { to } => Some(to),
-                _ => None,
-            },
+            fills_to,
             filled: FilledCounts {
                 prefix: filled(FillerKind::Prefix),
                 control: filled(FillerKind::Control),
@@ -416,7 +429,7 @@ impl PartitionStats {
             error,
             since_ms,
             retry_at_ms,
-            progress: self.progress.view(mirror_end.unwrap_or(UNSET), now_ms),
+            progress: ProgressView { trend, ..self.progress.view(mirror_end.unwrap_or(UNSET), now_ms) },
         }
     }
 }

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::status::causes::Causes;
 use crate::status::flow::ThrottleReason;
 use crate::status::partition::PartitionState;
+use crate::status::trend::Trend;
 
 /// A fetch response or a throttle time explains a delay for this long after its end.
 pub const RECENT: Duration = Duration::from_secs(15);
@@ -55,6 +56,9 @@ pub struct ProgressView {
     pub fault: Option<Arc<str>>,
     /// What has recently made the partition slow.
     pub slowness: Option<Arc<str>>,
+    /// Why the partition leader still holds fillers that its cleaner should have removed.
+    pub stuck_cleaner: Option<Arc<str>>,
+    pub trend: Trend,
 }
 
 impl Progress {
@@ -142,6 +146,8 @@ impl Progress {
             write_throttle: None,
             fault: self.causes.fault(progressed_ms, now_ms),
             slowness: self.causes.slowness(now_ms),
+            stuck_cleaner: self.causes.stuck_cleaner(now_ms),
+            trend: Trend::default(),
         }
     }
 }

@@ -200,11 +200,14 @@ pub struct MirrorRow {
     /// The configs that were chosen when the mirror was created, and that do not come from the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub creation_configs: Vec<ConfigEntry>,
-    /// The method that fills offsets without a record: `control`, `record`, `cleaner` or `fail`. Offsets before the
-    /// mirror's first record are filled and then deleted, regardless of this value.
+    /// The method that fills offsets without a record: `control`, `record`, `cleaner`, `first-copy` or `fail`. Offsets
+    /// before the mirror's first record are filled and then deleted, regardless of this value.
     #[serde(default)]
     #[schema(required = true)]
     pub gap_fill: GapFillMethod,
+    /// What the partitions do until the first copy with `gap.fill=first-copy` has ended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub first_copy: Vec<String>,
     /// The partitions whose leader may hold fillers of `gap.fill=cleaner`, which consumers read as tombstones. For
     /// a STOPPED mirror, this is the state at the stop.
     #[serde(default)]
@@ -336,6 +339,10 @@ pub struct LagRow {
     #[serde(default)]
     #[schema(required = true)]
     pub fills_to: Option<i64>,
+    /// The seconds that the prefix or the current lag takes at the recent rate, while the partition fills offsets without
+    /// a record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fill_seconds: Option<u64>,
     #[serde(default)]
     #[schema(required = true)]
     pub gap_offsets_filled: Option<FilledOffsets>,

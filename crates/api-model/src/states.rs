@@ -138,6 +138,7 @@ open_enums! {
         Control = "control",
         Record = "record",
         Cleaner = "cleaner",
+        FirstCopy = "first-copy",
         Fail = "fail",
     }
 

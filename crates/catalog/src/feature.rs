@@ -63,6 +63,8 @@ pub enum Feature {
     AclOwnershipKept,
     /// A failover can land on a consistent cut.
     Cuts,
+    /// Every node knows `gap.fill=first-copy`.
+    FirstCopy,
     /// Every node can log in with SASL/GSSAPI.
     Kerberos,
     /// A whole link can be failed over, promoted and failed back.
@@ -114,6 +116,7 @@ impl Feature {
             | Self::AclExactName
             | Self::AclOwnershipKept
             | Self::Cuts
+            | Self::FirstCopy
             | Self::Kerberos
             | Self::LinkOperations
             | Self::OffsetSyncOptions

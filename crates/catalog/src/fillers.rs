@@ -8,6 +8,21 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+/// The value of `gap.fill` that uses cleaner fillers only for a compacted topic's backlog.
+pub const FIRST_COPY: &str = "first-copy";
+
+/// The phase of a partition's first copy. A partition without a phase fills its gaps with markers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FirstCopy {
+    /// No owner has looked at the backlog yet.
+    Undecided,
+    Fillers,
+    /// The backlog gets markers although they are slow. The text says what rules fillers out.
+    Markers(Arc<str>),
+    /// The partition has caught up, and its leader may still hold fillers.
+    Cleaning,
+}
+
 /// The offsets of one mirror partition that may hold fillers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fillers {

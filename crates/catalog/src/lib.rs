@@ -69,7 +69,7 @@ pub use capabilities::{Capabilities, Capability};
 pub use command::{Action, Command, CommandError, Outcome};
 pub use feature::Feature;
 pub use fill::{Fill, FillIdentity};
-pub use fillers::Fillers;
+pub use fillers::{Fillers, FirstCopy};
 pub use fleet::{FleetId, Node, NodeState, PartitionKey};
 pub use model::{
     Assignment, Catalog, Cluster, Divergence, EarlyDeletion, Failure, KeylessRecords, Link, LinkId,

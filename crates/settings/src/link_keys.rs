@@ -9,7 +9,8 @@ use super::cluster_keys::REGISTRY_KEYS;
 use super::key::{AUTO, DefaultValue, Key, Section, Update, ValueType, declare_keys};
 
 /// The values of `gap.fill`. The first one is the default.
-pub const GAP_FILL_METHODS: [&str; 5] = ["auto", "control", "record", "cleaner", "fail"];
+pub const GAP_FILL_METHODS: [&str; 6] =
+    ["auto", "control", "record", "cleaner", catalog::fillers::FIRST_COPY, "fail"];
 
 /// The prefix of stored configs that hold a setting as a client spelled it. Only the API reads them.
 pub const SPELLING_PREFIX: &str = "confluent.spelling.";
@@ -70,18 +71,21 @@ declare_keys! {
         /// `control` writes transaction markers, which consumers do not see, and `auto` does the same. `record`
         /// writes empty records with the header `__lockstep.filler`. `cleaner` writes tombstones that consumers
         /// see until the destination's log cleaner removes them, and means `control` on a topic that is not
-        /// compacted. `fail` fails the partition at a gap.
+        /// compacted. `first-copy` uses `cleaner` for the backlog of a new compacted mirror if markers would be slow,
+        /// and `control` otherwise. `fail` fails the partition at a gap.
         GAP_FILL = Key::one_of("gap.fill", &GAP_FILL_METHODS);
         /// The upper limit of a mirror topic's `segment.ms` until a later record has rolled the segments that hold
         /// fillers of `gap.fill=cleaner`. A follower cleans them only after that roll.
         GAP_FILL_CLEANER_SEGMENT_MS = Key::integer("gap.fill.cleaner.segment.ms", 600_000, (1_000, i64::MAX)).live();
         /// The maximum number of offsets before a partition's first record that are filled with markers, for a
         /// topic that is only compacted or to which a group at the destination subscribes. More offsets need
-        /// filler records, which are much faster and are deleted afterwards.
+        /// filler records, which are much faster and are deleted afterwards. `gap.fill=first-copy` also
+        /// counts markers as slow if the gaps of a partition's backlog have more offsets than this.
         GAP_FILL_MARKERS_MAX = Key::integer("gap.fill.markers.max", 1_000_000, (0, i64::MAX)).live();
         /// The way to fill the offsets before a partition's first record while a group at the destination
         /// subscribes to the topic. `auto` writes markers up to `gap.fill.markers.max`, and otherwise holds the
         /// partition. `record` accepts that the group receives empty records with the header `__lockstep.filler`.
+        /// It also accepts that the group receives the tombstones of `gap.fill=first-copy`.
         GAP_FILL_PREFIX = Key::one_of("gap.fill.prefix", &["auto", "record"]).live();
     }
 

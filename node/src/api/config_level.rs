@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use actors::sync::group_offsets::settings::KEEP_DESTINATION;
 use catalog::Feature;
+use catalog::fillers::FIRST_COPY;
 use settings::acl_filters::AclFilters;
 use settings::filters::Filters;
 use settings::link_keys::{
-    ACL_FILTERS, AUTO_CREATE_FILTERS, CUT_TIMEOUT_MS, FAILOVER_CONSISTENCY, GAP_FILL_PREFIX,
+    ACL_FILTERS, AUTO_CREATE_FILTERS, CUT_TIMEOUT_MS, FAILOVER_CONSISTENCY, GAP_FILL, GAP_FILL_PREFIX,
     OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR, SCHEMA_SYNC_KEYS,
     STAGING_MAX_BYTES,
 };
@@ -32,6 +33,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
         key(FAILOVER_CONSISTENCY.name, Feature::OrderedOffsets.level()),
         key(CUT_TIMEOUT_MS.name, Feature::Cuts.level()),
         key(STAGING_MAX_BYTES.name, Feature::Cuts.level()),
+        (GAP_FILL.name, Feature::FirstCopy.level(), FIRST_COPY, GAP_FILL.keyword(configs) == FIRST_COPY),
         key(GAP_FILL_PREFIX.name, Feature::PrefixFillKey.level()),
         key(OFFSET_SYNC_BACK_ENABLE.name, Feature::OffsetSyncOptions.level()),
         (OFFSET_SYNC_POLICY.name, Feature::OffsetSyncOptions.level(), "this setting", keeps_destination),
@@ -110,6 +112,7 @@ mod tests {
     fn syncing_back_and_keeping_the_destination_need_an_upgraded_fleet() {
         for (key, value) in [
             (OFFSET_SYNC_BACK_ENABLE.name, "true"),
+            (GAP_FILL.name, "first-copy"),
             (FAILOVER_CONSISTENCY.name, "ordered"),
             (FAILOVER_CONSISTENCY.name, "transactional"),
             (CUT_TIMEOUT_MS.name, "5000"),

@@ -223,12 +223,8 @@ fn offers_markers(capabilities: &Capabilities) -> bool {
 fn uses_markers(scope: &Scope<'_>) -> bool {
     let method = GapFill::from_configs(&scope.link.configs);
     let is_for_new_mirrors = scope.topic.is_none() || scope.mirrors.is_empty();
-    (is_for_new_mirrors && method == GapFill::Control)
-        || scope.running().any(|mirror| match method.for_mirror(mirror) {
-            GapFill::Control => true,
-            GapFill::Cleaner => !is_compacted(&mirror.configs),
-            GapFill::Record | GapFill::Fail => false,
-        })
+    (is_for_new_mirrors && method.uses_markers(true))
+        || scope.running().any(|mirror| method.for_mirror(mirror).uses_markers(is_compacted(&mirror.configs)))
 }
 
 /// Returns the requested topic if it has no mirror, or what the link's topic filters include.

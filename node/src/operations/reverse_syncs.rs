@@ -111,11 +111,14 @@ pub fn configs(link: &Link) -> BTreeMap<String, String> {
     let follows_replicas = REPLICATION_FACTOR
         .configured(&link.configs)
         .is_some_and(|value| value.trim().parse::<i16>().is_err());
+    // A restore copies a whole topic again. The other methods were chosen for the other cluster.
+    let has_first_copies = Link::fills_gaps_by(&link.configs, catalog::fillers::FIRST_COPY);
     let others = [&TOPIC_CONFIG_SYNC_INCLUDE, &TOPIC_CONFIG_SYNC_MS, &METADATA_MAX_AGE_MS];
     let keys = syncs
         .chain(topics)
         .chain(others)
         .chain(cut_keys(link))
+        .chain(has_first_copies.then_some(&GAP_FILL))
         .chain(follows_replicas.then_some(&REPLICATION_FACTOR));
     let values = keys.filter_map(|key| Some((key.name, reverse_value(key, link)?)));
     values

@@ -1,6 +1,7 @@
 //! Finds the risks of one mirror topic.
 
 use actors::config::topic::overrides;
+use actors::status::fillers::CURE;
 use actors::sync::group_offsets::share_groups;
 use api_model::LeftOutConfig;
 use api_model::RiskSeverity::Warning;
@@ -10,6 +11,7 @@ use catalog::risks::RiskKind::*;
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{Link, MirrorError, MirrorStatus, MirrorTopic};
+use settings::link_keys::GAP_FILL_CLEANER_SEGMENT_MS;
 use settings::start_offset::StartOffsetSpec;
 
 use super::applications;
@@ -165,7 +167,15 @@ fn fillers(mirror: &MirrorTopic) -> impl Iterator<Item = Finding> {
             "followers of {named} may hold fillers, which a new leader serves until it has compacted its log"
         )
     });
-    on_leaders.into_iter().chain(on_followers).map(|detail| Finding::new(FillersReadable, detail))
+    let on_followers = on_followers.map(|detail| match mirror.is_fenced() {
+        true => detail,
+        false => format!("{detail}; they are removed once the source has a record that is {GAP_FILL_CLEANER_SEGMENT_MS} newer"),
+    });
+    let cure = if mirror.is_fenced() { format!("; {CURE}") } else { String::new() };
+    on_leaders
+        .into_iter()
+        .chain(on_followers)
+        .map(move |detail| Finding::new(FillersReadable, detail + &cure))
 }
 
 /// Returns each reason why the log ends of a stop do not prove what the topic holds.

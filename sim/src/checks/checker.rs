@@ -154,13 +154,12 @@ impl MirrorLog<'_> {
     /// Returns a description of the violation.
     pub fn check_filler(&self, stored: &StoredBatch, content: BatchContent) -> Result<(), String> {
         let offset = stored.base_offset;
-        let wanted = match content {
+        let is_allowed = match content {
             BatchContent::Records => return Err(format!("records at offset {offset}")),
-            BatchContent::Marker => FillMethod::Control,
-            BatchContent::Fillers if self.fill_method == FillMethod::Cleaner => FillMethod::Cleaner,
-            BatchContent::Fillers => FillMethod::Record,
+            BatchContent::Marker => matches!(self.fill_method, FillMethod::Control | FillMethod::FirstCopy),
+            BatchContent::Fillers => self.fill_method != FillMethod::Control,
         };
-        if wanted != self.fill_method {
+        if !is_allowed {
             return Err(format!(
                 "{content:?} at offset {offset}, where gaps are filled by {:?}",
                 self.fill_method

@@ -25,6 +25,8 @@ pub enum FillMethod {
     Record,
     /// Gaps hold tombstones that the destination's log cleaner removes.
     Cleaner,
+    /// Cleaner fillers and markers.
+    FirstCopy,
 }
 
 #[derive(Debug, Default)]
@@ -159,9 +161,7 @@ impl MirrorModels {
     /// Runs the destination's log cleaner on the mirrors that rely on it, until they stop.
     pub fn clean(&mut self, destination: &mut State) {
         let now_ms = destination.now_ms();
-        for (name, mirror) in
-            self.all.iter_mut().filter(|(_, mirror)| mirror.fill_method == FillMethod::Cleaner)
-        {
+        for (name, mirror) in self.all.iter_mut().filter(|(_, mirror)| mirror.fill_method.uses_cleaner()) {
             let Some(how) = destination.topic(name).and_then(|topic| topic.configs.compaction()) else {
                 continue;
             };
@@ -249,11 +249,16 @@ impl MirrorModel {
 }
 
 impl FillMethod {
+    pub fn uses_cleaner(self) -> bool {
+        matches!(self, Self::Cleaner | Self::FirstCopy)
+    }
+
     fn from_configs(link: &BTreeMap<String, String>, topic: &BTreeMap<String, String>) -> Self {
         let is_compacted = topic.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
         match link.get("gap.fill").map(String::as_str) {
             Some("record") => Self::Record,
             Some("cleaner") if is_compacted => Self::Cleaner,
+            Some("first-copy") if is_compacted => Self::FirstCopy,
             _ => Self::Control,
         }
     }

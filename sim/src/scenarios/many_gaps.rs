@@ -2,7 +2,7 @@
 //! died.
 //!
 //! In one, so many partitions have transactions that they share marker requests. In the other, topics are compacted
-//! and the link has `gap.fill=cleaner`.
+//! and the link has `gap.fill=cleaner` or `first-copy`.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -22,6 +22,8 @@ use crate::workload::transaction_plan::{ProducerMix, TransactionPlan};
 /// The shares of the seeds.
 const SHARED_MARKERS_PERCENT: u64 = 10;
 const CLEANER_PERCENT: u64 = 15;
+/// The share of the cleaner's seeds with a low limit of markers that use it only for the first copy.
+const FIRST_COPY_PERCENT: u64 = 50;
 
 /// The share of those seeds without the other scheduled faults, which often keep mirrors from running until the end.
 const FOCUSED_PERCENT: u64 = 50;
@@ -104,7 +106,10 @@ fn use_cleaner(options: &mut SimOptions, rng: &mut SeededRng) {
             options.topics.iter().map(|topic| (topic.name.clone(), options.busy / 4)).collect();
     }
     let plan = &mut options.transactions;
-    plan.gap_fill = Some("cleaner");
+    // The simulated backlogs are small, so markers count as slow only under a low limit.
+    let is_first_copy = options.link_configs.contains_key("gap.fill.markers.max")
+        && SeededRng::new(options.seed, "backlog").percent(FIRST_COPY_PERCENT);
+    plan.gap_fill = Some(if is_first_copy { "first-copy" } else { "cleaner" });
     if rng.percent(40) {
         plan.topics.clear();
         plan.producers.clear();

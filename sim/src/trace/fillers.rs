@@ -14,6 +14,9 @@ pub fn detect(before: Option<&Applied>, now: &Applied) -> Vec<TopicPartition> {
                 continue;
             };
             for (index, (was, is)) in (0..).zip(earlier.partitions.iter().zip(&mirror.partitions)) {
+                if was.first_copy != is.first_copy {
+                    tracing::info!("fillers: the first copy of {name}[{index}] is {:?}", is.first_copy);
+                }
                 let (was, is) = (was.fillers.as_ref(), is.fillers.as_ref());
                 if was != is {
                     match is {

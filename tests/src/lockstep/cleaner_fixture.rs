@@ -19,7 +19,7 @@ use crate::lockstep::mirror::{create_link, describe, mirrored};
 use crate::poll_until;
 use crate::support::scenario::Scenario;
 use crate::verify::cleaned::check_cleaned;
-use crate::verify::compare::Side;
+use crate::verify::compare::{self, Side};
 use crate::verify::image::{LogImage, check_same_records};
 use crate::verify::wire::RawReader;
 
@@ -123,6 +123,14 @@ impl CleanerFixture {
 
     pub fn wait_caught_up(&self, topic: &str) -> Result<()> {
         self.wait(topic, "the last offset", || self.ends(topic).map(|(source, mirror)| source == mirror))
+    }
+
+    /// Waits until the mirror has caught up and is ACTIVE. A consumer must then read exactly the source's records.
+    pub fn check_exact(&self, topic: &str) -> Result<()> {
+        self.wait_caught_up(topic)?;
+        self.wait_state(topic, "ACTIVE")?;
+        let (source, mirror) = self.sides(topic);
+        compare::records(&source, &mirror).map(drop)
     }
 
     /// Pauses the mirror and waits until all its partitions have stopped.

@@ -88,7 +88,7 @@ impl<'a> Destination<'a> {
     /// Checks a plan whose gaps are filled by `method`. The plan must have a gap sample if markers are ruled out.
     pub fn check_plan(&self, plan: &MirrorPlan, method: GapFill) -> Result<(), PreflightError> {
         let is_compacted = topic::is_compacted(&plan.topic_configs);
-        let uses_markers = method == GapFill::Control || (method == GapFill::Cleaner && !is_compacted);
+        let uses_markers = method.uses_markers(is_compacted);
         if method == GapFill::Cleaner && is_compacted {
             self.require(&[Capability::CleanerFill], "Choose another value of gap.fill.")?;
         }
@@ -128,7 +128,7 @@ impl<'a> Destination<'a> {
             self.require(&[Capability::DeleteRecords], "The new source does not start at offset 0.")?;
         }
         match method {
-            GapFill::Control => {
+            GapFill::Control | GapFill::FirstCopy => {
                 self.require_markers("The new source may have gaps, for example from its fence.")
             }
             _ => Ok(()),

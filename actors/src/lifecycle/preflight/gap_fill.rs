@@ -1,6 +1,7 @@
 //! Checks the value of `gap.fill` that a request sets for one mirror.
 
 use catalog::Feature;
+use catalog::fillers::FIRST_COPY;
 use settings::link_keys::{GAP_FILL, GAP_FILL_METHODS};
 
 use super::PreflightError;
@@ -16,6 +17,10 @@ pub(super) fn check(configs: &mut Values, level: u32) -> Result<(), PreflightErr
     } else if level < Feature::Fillers.level() {
         format!(
             "{GAP_FILL} cannot be set for one mirror until all nodes are upgraded. Upgrade them, or leave the key out."
+        )
+    } else if method == FIRST_COPY && level < Feature::FirstCopy.level() {
+        format!(
+            "{GAP_FILL}={FIRST_COPY} cannot be used until all nodes are upgraded. Upgrade them, or use cleaner."
         )
     } else if method == "cleaner" && !is_compacted {
         format!(
@@ -52,6 +57,7 @@ mod tests {
         for (result, fix) in [
             (checked("", "compact", 18), "one of: auto"),
             (checked("record", "compact", 17), "Upgrade them"),
+            (checked("first-copy", "compact", 18), "Upgrade"),
             (checked("cleaner", "delete", 18), "Leave the key out"),
         ] {
             let error = result.expect_err("a refusal");

@@ -13,7 +13,6 @@ pub mod divergent;
 mod existing;
 pub mod fail_back;
 mod gap_fill;
-mod gap_sample;
 mod plan;
 mod planner;
 mod readers;
@@ -208,7 +207,7 @@ pub async fn plan_mirror_with_clients(
         .await?
     };
     if at_destination.capabilities.marker_obstacle().is_some() {
-        plan.gaps = gap_sample::estimate(source, destination, &plan).await;
+        plan.sample_gaps(source, destination).await;
     }
     at_destination.check_plan(&plan, link::GapFill::from_configs(&link.configs).for_mirror(&draft(&plan)))?;
     plan.warnings.extend(replicas::warning(link, &plan));

@@ -9,6 +9,7 @@ use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 use settings::link_keys::START_OFFSET;
 
 use super::{Adoption, ExistingTopic};
+use crate::clusters::gap_sample;
 use crate::config::fill_rates::{self, GapCounts, GapEstimate};
 use crate::config::topic;
 use crate::config::topic::left_out::LeftOut;
@@ -48,6 +49,11 @@ pub struct MirrorPlan {
 }
 
 impl MirrorPlan {
+    pub(super) async fn sample_gaps(&mut self, source: &kafka::Client, destination: &kafka::Client) {
+        let logs = self.source_logs.iter().map(|log| log.first_offset..log.end_offset).collect();
+        self.gaps = gap_sample::estimate(source, destination, &self.source_topic, logs).await;
+    }
+
     /// Records the existing destination topic in the plan. An adopted topic continues from its log end and
     /// ignores the link's start offset spec.
     pub(super) fn set_existing(&mut self, existing: ExistingTopic) {

@@ -7,7 +7,7 @@ use kafka::client::Dial;
 use kafka::{Client, ClientConfig};
 use parking_lot::Mutex;
 
-use super::{MirrorPlan, MirrorRequest, PreflightError, gap_sample, plan_mirror_with_clients, readers};
+use super::{MirrorPlan, MirrorRequest, PreflightError, plan_mirror_with_clients, readers};
 use crate::clusters::readers::SharedSurvey;
 use crate::config::client::client_configs;
 use crate::config::topic::is_compacted;
@@ -60,10 +60,11 @@ impl MirrorPlanner {
                 let idle = clients.samplers.lock().pop();
                 idle.unwrap_or_else(|| source.with_own_connections(source.request_timeout()))
             });
-            plan.gaps = gap_sample::estimate(own.as_ref().unwrap_or(source), destination, &plan).await;
+            plan.sample_gaps(own.as_ref().unwrap_or(source), destination).await;
             clients.samplers.lock().extend(own);
         }
         readers::forecast(destination, &clients.readers, catalog, link, &mut plan).await;
+        readers::forecast_first_copy(destination, &clients.readers, catalog, link, &mut plan).await;
         Ok(plan)
     }
 

@@ -1,4 +1,4 @@
-//! Adds to a mirror's plan what consumers at the destination would see of its prefix.
+//! Adds to a mirror's plan what consumers at the destination would see of its prefix and its first copy.
 
 use catalog::{Catalog, Link};
 use kafka::Client;
@@ -9,6 +9,7 @@ use super::MirrorPlan;
 use crate::clusters::readers::SharedSurvey;
 use crate::config::link::GapFill;
 use crate::config::topic;
+use crate::partition::first_copy::decide as first_copy;
 use crate::partition::readers::decide::{Choice, ReadPrefix, hold_reason, name_groups};
 
 /// Looks for the topic's readers and adds the warnings, if the plan has a prefix that needs filler records.
@@ -56,4 +57,35 @@ pub(super) async fn forecast(
     plan.warnings.extend(
         unchecked.map(|reason| format!("Lockstep could not check every group for readers: {reason}")),
     );
+}
+
+/// Says how `gap.fill=first-copy` would fill the backlog, if markers would be slow. Each partition decides that again.
+pub(super) async fn forecast_first_copy(
+    destination: &Client,
+    survey: &SharedSurvey,
+    catalog: &Catalog,
+    link: &Link,
+    plan: &mut MirrorPlan,
+) {
+    let method = GapFill::from_configs(&link.configs).overridden_by(&plan.topic_configs);
+    let is_slow = plan
+        .gaps
+        .is_none_or(|gaps| first_copy::are_markers_slow(&gaps, plan.source_logs.len(), &link.configs));
+    let has_backlog = plan.source_logs.iter().any(|log| log.first_offset < log.end_offset);
+    if method != GapFill::FirstCopy || !topic::is_compacted(&plan.topic_configs) || !has_backlog || !is_slow {
+        return;
+    }
+    let survey = survey.fresh(destination).await;
+    let obstacle = first_copy::cleaning_obstacle(
+        catalog.capabilities_of(&link.destination_cluster_id),
+        &plan.topic_configs,
+    )
+    .or_else(|| first_copy::reader_obstacle(&survey.readers(&plan.mirror_topic), &link.configs));
+    plan.warnings.push(match obstacle {
+        Some(obstacle) => format!("the first copy will use markers, which are slow, because {obstacle}"),
+        None => format!(
+            "the first copy may fill gaps with tombstones, which consumers can read until the destination's log cleaner \
+             removes them; start consumers when the mirror is ACTIVE, or let them skip records with the header {GAP_KEY}"
+        ),
+    });
 }

@@ -8,6 +8,7 @@ use kafka::record::cleaner_filler::ROLLED_SEGMENT_MS_MAX;
 use runtime::backoff::ExponentialBackoff;
 
 use crate::partition::mirror_configs::{self, MirrorTopicConfigs};
+use crate::status::fillers::{CLEANER_OVERDUE_MS, idle_ms};
 
 /// The longest time between two rolls while the leader holds fillers. After each roll, the cleaner rewrites the whole
 /// partition, so rolls must be rare on a topic that gets fillers all the time.
@@ -56,6 +57,14 @@ pub fn after_scan(
         .fold(leader_from, i64::min);
     let cleaned_at_ms = if leader_from > known.leader_from { Some(now_ms) } else { known.cleaned_at_ms };
     known.to.is_none_or(|to| from < to).then(|| Fillers { from, leader_from, cleaned_at_ms, ..known.clone() })
+}
+
+/// Returns true if the leader's cleaner should have removed fillers by now. A run without fillers begins with a roll, and
+/// runs with fillers have one at least every [`ROLL_INTERVAL`].
+pub fn is_stuck(fillers: &Fillers, run_duration: Duration, now_ms: i64) -> bool {
+    let (idle_ms, run_ms) = (idle_ms(fillers, now_ms), run_duration.as_millis() as i64);
+    let until_roll_ms = if fillers.to.is_none() { ROLL_INTERVAL.as_millis() as i64 } else { 0 };
+    fillers.is_on_leader() && run_ms >= CLEANER_OVERDUE_MS && idle_ms >= until_roll_ms + CLEANER_OVERDUE_MS
 }
 
 /// Returns true if the topic's `segment.ms` is so large that the leader cannot be made to roll.
@@ -121,5 +130,17 @@ mod tests {
         let all_clean = [(1, 50), (2, 50), (3, 50)];
         assert_eq!(after(&closed, &all_clean), None);
         assert!(after(&open, &all_clean).expect("the owner may write more").is_on_leader());
+    }
+
+    #[test]
+    fn a_cleaner_is_stuck_two_minutes_after_it_could_have_begun() {
+        let open = Fillers::begin(None, 0, 1, 0);
+        let closed = Fillers { to: Some(9), ..open.clone() };
+        let stuck =
+            |fillers: &Fillers, run, now: i64| is_stuck(fillers, Duration::from_secs(run), now * 1_000);
+        assert!(stuck(&closed, 120, 300) && !stuck(&closed, 119, 300));
+        assert!(stuck(&open, 700, 720) && !stuck(&open, 700, 719));
+        assert!(!stuck(&Fillers { cleaned_at_ms: Some(200_000), ..closed.clone() }, 120, 300));
+        assert!(!stuck(&Fillers { leader_from: 9, ..closed }, 120, 300));
     }
 }

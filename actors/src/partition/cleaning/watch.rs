@@ -26,6 +26,7 @@ use crate::partition::resume_point::ResumePoint;
 use crate::partition::{mirror_configs, tasks};
 use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{GapFillMethod, QueueStart};
+use crate::status::fillers::progress;
 use crate::status::registry::{FillerKind, PartitionStats};
 use crate::support::catalog_port::CatalogPort;
 
@@ -62,6 +63,7 @@ struct CleaningWatch {
     roll_refusal: Option<ErrorCode>,
     /// True if the leader may still have a `segment.ms` that prevents the next roll. That roll is then repeated soon.
     is_roll_in_doubt: bool,
+    began: Instant,
 }
 
 /// Starts the task for a run, unless the partition cannot have fillers. `cleanings` counts the earlier runs that this
@@ -73,7 +75,11 @@ pub fn start(
     cleanings: u32,
 ) -> Option<AbortOnDrop> {
     let PartitionArguments { catalog, mirror, partition, context, .. } = arguments;
-    if context.gap_fill != GapFill::Cleaner && recorded(&**catalog, mirror, *partition).revision == 0 {
+    let writes_fillers = matches!(resume_point.queue_start.fill_method, GapFillMethod::Cleaner { .. });
+    if !writes_fillers
+        && context.gap_fill != GapFill::Cleaner
+        && recorded(&**catalog, mirror, *partition).revision == 0
+    {
         return None;
     }
     let watch = CleaningWatch {
@@ -93,12 +99,10 @@ pub fn start(
         roll_at: Instant::now(),
         roll_refusal: None,
         is_roll_in_doubt: false,
+        began: Instant::now(),
     };
     let task = async move {
-        match watch.start.fill_method {
-            GapFillMethod::Cleaner { .. } => watch.while_writing(cleanings).await,
-            _ => watch.after_writing().await,
-        }
+        if writes_fillers { watch.while_writing(cleanings).await } else { watch.after_writing().await }
     };
     Some(AbortOnDrop::new(tasks::spawn("FillerCleaning", actor.clone(), task)))
 }
@@ -106,12 +110,13 @@ pub fn start(
 impl CleaningWatch {
     /// Ends the run once it has no more fillers to write, or once its topic is no longer compacted.
     async fn while_writing(mut self, cleanings: u32) {
-        let began = Instant::now();
+        let began = self.began;
         let (mut written, mut written_at, mut read_at) =
             (self.stats.filled(FillerKind::Cleaner), began, began);
         self.roll_at = began + ROLL_INTERVAL;
         loop {
             tokio::time::sleep(TICK).await;
+            self.publish_health();
             if written != self.stats.filled(FillerKind::Cleaner) {
                 (written, written_at) = (self.stats.filled(FillerKind::Cleaner), Instant::now());
             }
@@ -141,6 +146,7 @@ impl CleaningWatch {
         let (mut changed_at, mut read_at) = (Instant::now(), Instant::now());
         loop {
             tokio::time::sleep(TICK).await;
+            self.publish_health();
             let recorded = self.recorded();
             let Some(fillers) = &recorded.fillers else {
                 tokio::time::sleep(IDLE_TICK).await;
@@ -271,6 +277,13 @@ impl CleaningWatch {
             self.report(PartitionEvent::FetchStopped { run: self.run, action });
         }
         Ok(())
+    }
+
+    fn publish_health(&self) {
+        let now_ms = self.pipeline.clusters().now_ms();
+        let stuck =
+            self.recorded().fillers.filter(|known| decide::is_stuck(known, self.began.elapsed(), now_ms));
+        self.stats.causes().set_stuck_cleaner(stuck.map(|known| progress(&known, now_ms).into()), now_ms);
     }
 
     fn replica(&self, broker: i32) -> Replica<'_> {

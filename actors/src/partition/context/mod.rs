@@ -51,6 +51,8 @@ pub struct ResumeContext {
     pub gap_fill: GapFill,
     /// True if cleaner fillers were ever written to the partition.
     pub has_used_cleaner: bool,
+    /// True if an earlier run's cleaner fillers could still arrive when the resume check began.
+    pub has_open_filler_range: bool,
     /// The destination's capabilities when the resume check began.
     pub capabilities: Arc<Capabilities>,
     /// True if this node held a lease when the resume check began.
@@ -169,6 +171,7 @@ pub(crate) mod tests {
             late_writes_leader_epoch: -1,
             gap_fill: GapFill::Control,
             has_used_cleaner: false,
+            has_open_filler_range: false,
             capabilities: Arc::default(),
             has_lease: true,
             checked_at: Duration::ZERO,

@@ -40,8 +40,6 @@ pub fn accepts_fillers(link_configs: &BTreeMap<String, String>) -> bool {
 impl ReadPrefix<'_> {
     pub fn choose(self) -> Choice {
         let markers_max = GAP_FILL_MARKERS_MAX.number(self.link_configs);
-        let has_markers =
-            self.gap_fill == GapFill::Control || (self.gap_fill == GapFill::Cleaner && !self.is_compacted);
         let missing = self.capabilities.marker_obstacle();
         if accepts_fillers(self.link_configs) {
             Choice::Fillers
@@ -49,7 +47,7 @@ impl ReadPrefix<'_> {
             missing.and_then(|missing| self.capabilities.explain("the destination", missing))
         {
             Choice::Hold(cause)
-        } else if !has_markers {
+        } else if !self.gap_fill.uses_markers(self.is_compacted) {
             Choice::Hold(format!("the mirror has {GAP_FILL}={}", self.gap_fill.name()))
         } else if self.offsets > markers_max {
             Choice::Hold(format!(

@@ -80,10 +80,7 @@ pub(super) async fn permitted_feed(
     match (!readers.is_empty()).then(|| facts.choose()) {
         None | Some(Choice::Fillers) => {
             risks.held_for(&[]).await?;
-            risks.exposed(&readers).await?;
-            if let Some(reason) = survey.blind_spot.as_ref().filter(|_| !is_accepted) {
-                risks.unchecked(reason).await?;
-            }
+            risks.fillers_are_readable(&survey, &link.configs).await?;
             Ok(point.feed)
         }
         Some(Choice::Markers) => {
@@ -101,7 +98,11 @@ pub(super) async fn permitted_feed(
 }
 
 /// Repeats the survey, for a limited time, while a reader may be about to show itself.
-async fn conclusive_survey(clusters: &LinkClusters, topic: &str, ready_ms: i64) -> Arc<GroupSurvey> {
+pub(super) async fn conclusive_survey(
+    clusters: &LinkClusters,
+    topic: &str,
+    ready_ms: i64,
+) -> Arc<GroupSurvey> {
     let began_at = Instant::now();
     let discovery =
         Duration::from_millis((ready_ms + DISCOVERY_MS - clusters.now_ms()).clamp(0, DISCOVERY_MS) as u64);

@@ -1,9 +1,11 @@
-//! Records the risks that readers of a prefix cause. All partitions of a mirror share these risks.
+//! Records the risks that readers of a prefix or a first copy cause. All partitions of a mirror share these risks.
 
 use catalog::MirrorKey;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 
 use super::decide::{accepts_fillers, name_groups};
+use crate::clusters::readers::GroupSurvey;
+use crate::config::topic::Values;
 use crate::partition::resume_error::{ResumeError, retry};
 use crate::support::catalog_port::CatalogPort;
 
@@ -21,12 +23,25 @@ impl ReaderRisks<'_> {
         self.record(RiskKind::HeldForReaders, (!readers.is_empty()).then_some(observed)).await
     }
 
+    /// Records who may read the fillers that the topic has or is about to get.
+    pub async fn fillers_are_readable(
+        &self,
+        survey: &GroupSurvey,
+        link_configs: &Values,
+    ) -> Result<(), ResumeError> {
+        self.exposed(&survey.readers(&self.mirror.topic)).await?;
+        match survey.blind_spot.as_ref().filter(|_| !accepts_fillers(link_configs)) {
+            Some(reason) => self.unchecked(reason).await,
+            None => Ok(()),
+        }
+    }
+
     /// Adds groups to those that may have received fillers.
     pub async fn exposed(&self, readers: &[&str]) -> Result<(), ResumeError> {
         if readers.is_empty() {
             return Ok(());
         }
-        let detail = "consumers at the destination may have received the fillers before the first record";
+        let detail = "consumers at the destination may have received filler records";
         let known = self.readable().unwrap_or_default();
         let links = &self.catalog.applied().catalog.links;
         let observed = ObservedRisk {
@@ -45,14 +60,13 @@ impl ReaderRisks<'_> {
         if self.readable().is_some() {
             return Ok(());
         }
-        let detail =
-            "Lockstep could not check every group for readers of the fillers before the first record";
+        let detail = "Lockstep could not check every group for readers of filler records";
         tracing::warn!(topic = %self.mirror.topic, reason, "{detail}");
         self.record(RiskKind::FillersReadable, Some(ObservedRisk::new(format!("{detail}: {reason}")))).await
     }
 
-    /// Withdraws [`Self::unchecked`] when a trim has become durable. The log keeps the warning.
-    pub async fn trimmed(&self) -> Result<(), ResumeError> {
+    /// Withdraws [`Self::unchecked`] when a trim has become durable or a leader is clean. The log keeps the warning.
+    pub async fn fillers_are_gone(&self) -> Result<(), ResumeError> {
         match self.readable() {
             Some(known) if known.groups.count == 0 => self.record(RiskKind::FillersReadable, None).await,
             _ => Ok(()),

@@ -69,8 +69,9 @@ pub(crate) fn start(
     context.keyless.counted_to =
         keyless::counted_to(&*arguments.catalog, &arguments.mirror, arguments.partition);
     context.capabilities = arguments.catalog.destination_capabilities(&arguments.mirror);
-    context.has_used_cleaner =
-        cleaning::recorded(&*arguments.catalog, &arguments.mirror, arguments.partition).revision > 0;
+    let recorded = cleaning::recorded(&*arguments.catalog, &arguments.mirror, arguments.partition);
+    context.has_used_cleaner = recorded.revision > 0;
+    context.has_open_filler_range = recorded.fillers.is_some_and(|fillers| fillers.to.is_none());
     if context.is_compact_only {
         let applied = arguments.catalog.applied();
         context.awaits_trim = applied

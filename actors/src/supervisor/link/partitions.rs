@@ -50,6 +50,7 @@ impl LinkSupervisorState {
             late_writes_leader_epoch: -1,
             gap_fill: self.clusters.gap_fill().for_mirror(&mirror),
             has_used_cleaner: false,
+            has_open_filler_range: false,
             capabilities: Default::default(),
             has_lease: false,
             checked_at: Duration::ZERO,

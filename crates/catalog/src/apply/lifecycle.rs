@@ -8,8 +8,9 @@ use crate::Feature;
 use crate::command::{CommandError, Outcome};
 use crate::cuts::{PARTIAL_FAILOVER, Verdict};
 use crate::fail_back::FailbackMode;
+use crate::fillers::FIRST_COPY;
 use crate::model::{
-    Catalog, Divergence, Failure, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity, TopicId,
+    Catalog, Divergence, Failure, Link, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity, TopicId,
 };
 use crate::stop::{Stop, StopKind, StoppedPartition};
 
@@ -21,6 +22,8 @@ impl Catalog {
         producer: ProducerIdentity,
         at_ms: i64,
     ) -> ApplyResult {
+        let has_first_copies =
+            self.links.get(&key.link).is_some_and(|link| Link::fills_gaps_by(&link.configs, FIRST_COPY));
         let mirror = self.mirror_mut(key)?;
         // The producer identity is fixed for the life of the mirror. A late result of a second setup must not
         // replace it.
@@ -29,6 +32,7 @@ impl Catalog {
         }
         mirror.destination_topic_id = topic_id;
         mirror.producer = Some(producer);
+        mirror.reset_first_copy(has_first_copies);
         if mirror.status == MirrorStatus::PendingMirror {
             mirror.set_status(MirrorStatus::Active, at_ms);
         }
@@ -121,6 +125,7 @@ impl Catalog {
                 return Err(mirror.illegal(mirror.stop_hint()));
             }
         }
+        mirror.retry_first_copy();
         for partition in &mut mirror.partitions {
             // A failed partition restarts under a higher epoch, so that a late failure report from the
             // previous run is rejected.

@@ -10,6 +10,7 @@ mod cuts;
 mod events;
 mod fail_back;
 mod fillers;
+mod first_copy;
 mod fleet;
 mod lifecycle;
 mod link_operation;
@@ -129,6 +130,7 @@ impl Catalog {
                 link.operations.has_ended_auto_create &=
                     was_on || !is_on || link.running_operation().is_some();
                 link.prepare_ordering(&configs);
+                link.prepare_first_copies(&configs);
                 link.prepare_cuts(&configs, at_ms);
                 let outcome = replace(&mut link.configs, configs);
                 if !self.tracks_deleted_mirrors(&id) {
@@ -204,6 +206,9 @@ impl Catalog {
             }
             Action::AdvanceCuts { link, term, step } => self.advance_cuts(&link, term, step),
             Action::AdvanceSchemas { link, term, step } => self.advance_schemas(&link, term, step),
+            Action::AdvanceFirstCopy { mirror, partition, assignment_epoch, from, to } => {
+                self.advance_first_copy(&mirror, partition, assignment_epoch, from, to)
+            }
             Action::LandOnCut { link } => self.land_on_cut(&link, cause),
             Action::MirrorReachedCut { mirror, producer } => {
                 let mirror = self.mirror_with_producer(&mirror, producer)?;

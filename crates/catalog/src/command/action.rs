@@ -477,6 +477,14 @@ pub enum Action {
         term: u64,
         step: crate::schemas::SchemaStep,
     },
+    /// Changes the phase of a partition's first copy. It is refused unless the partition is in the phase `from`.
+    AdvanceFirstCopy {
+        mirror: MirrorKey,
+        partition: u32,
+        assignment_epoch: u64,
+        from: crate::FirstCopy,
+        to: Option<crate::FirstCopy>,
+    },
 }
 
 impl Action {

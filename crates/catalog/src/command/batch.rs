@@ -23,6 +23,7 @@ impl Action {
                 | Self::SettlePrefix { .. }
                 | Self::BeginFill { .. }
                 | Self::FailMirror { .. }
+                | Self::AdvanceFirstCopy { .. }
                 | Self::FailPartition { .. }
                 | Self::PauseMirror { .. }
                 | Self::ResumeMirror { .. }

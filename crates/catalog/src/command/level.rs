@@ -6,6 +6,7 @@ use super::client_level::newer_client_config;
 use super::{Action, NewLink};
 use crate::Feature;
 use crate::audit::Change;
+use crate::fillers::FIRST_COPY;
 use crate::model::{Link, is_enabled};
 
 impl Action {
@@ -15,17 +16,23 @@ impl Action {
             self.configs().into_iter().any(|configs| newer_client_config(configs).is_some());
         self.level_of_kind()
             .max(if has_newer_config { Feature::StoredSecrets.level() } else { 1 })
-            .max(if self.has_newer_gap_fill() { Feature::Fillers.level() } else { 1 })
+            .max(self.gap_fill_feature().map_or(1, Feature::level))
     }
 
-    /// Returns true if the action sets `gap.fill=cleaner` on a link, or any `gap.fill` on a mirror. An older node
-    /// would ignore the former, and would send the latter to the destination as a topic config.
-    fn has_newer_gap_fill(&self) -> bool {
-        match self.inner() {
+    /// An older node would ignore a link's newer `gap.fill`, and would send a mirror's to the destination as a topic
+    /// config.
+    fn gap_fill_feature(&self) -> Option<Feature> {
+        let (all, is_for_mirror) = match self.inner() {
             Self::CreateMirror(mirror) | Self::AdoptTopic { mirror, .. } => {
-                mirror.configs.contains_key(Link::GAP_FILL_KEY)
+                (vec![&mirror.configs], mirror.configs.contains_key(Link::GAP_FILL_KEY))
             }
-            action => action.configs().into_iter().any(|configs| Link::fills_gaps_by(configs, "cleaner")),
+            action => (action.configs(), false),
+        };
+        let sets = |method| all.iter().any(|configs| Link::fills_gaps_by(configs, method));
+        if sets(FIRST_COPY) {
+            Some(Feature::FirstCopy)
+        } else {
+            (is_for_mirror || sets("cleaner")).then_some(Feature::Fillers)
         }
     }
 
@@ -105,6 +112,7 @@ impl Action {
             | Self::MirrorLanded { .. }
             | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
             Self::AdvanceSchemas { .. } => Feature::Schemas.level(),
+            Self::AdvanceFirstCopy { .. } => Feature::FirstCopy.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

@@ -166,7 +166,9 @@ impl MirrorTopic {
 
     /// Returns the status that the API and the CLI show.
     pub fn display_status(&self) -> &'static str {
-        let unsettled = |p: &MirrorPartition| p.prefix.is_some_and(|prefix| !prefix.settled);
+        let unsettled = |p: &MirrorPartition| {
+            p.prefix.is_some_and(|prefix| !prefix.settled) || p.may_show_first_copy_fillers()
+        };
         match self.status {
             MirrorStatus::Active if self.partitions.iter().any(unsettled) => PENDING_SYNCHRONIZE,
             MirrorStatus::PendingMirror => match self.former_source.as_ref().map(|former| former.mode) {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Divergence, Failure, MirrorError, NodeId};
 use crate::fill::Fill;
-use crate::fillers::Fillers;
+use crate::fillers::{Fillers, FirstCopy};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPartition {
@@ -35,9 +35,24 @@ pub struct MirrorPartition {
     pub fillers: Option<Fillers>,
     /// The number of updates of `fillers`. It keeps a late update from replacing a newer one.
     pub fillers_revision: u64,
+    /// Set until the first copy with `gap.fill=first-copy` has ended.
+    pub first_copy: Option<FirstCopy>,
 }
 
 impl MirrorPartition {
+    pub fn has_leader_fillers(&self) -> bool {
+        self.fillers.as_ref().is_some_and(Fillers::is_on_leader)
+    }
+
+    /// Returns true if a consumer that starts now may read fillers of the first copy.
+    pub fn may_show_first_copy_fillers(&self) -> bool {
+        match self.first_copy {
+            Some(FirstCopy::Undecided | FirstCopy::Fillers) => true,
+            Some(FirstCopy::Markers(_) | FirstCopy::Cleaning) => self.has_leader_fillers(),
+            None => false,
+        }
+    }
+
     /// Returns where the source's records end in a mirror log that ends at `log_end`. Records after a foreign write
     /// or an unrepaired divergence do not count, even if the mirror was resumed since.
     pub fn mirrored_end(&self, log_end: i64) -> i64 {

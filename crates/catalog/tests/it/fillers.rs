@@ -14,7 +14,10 @@ fn running(level: u32) -> Catalog {
     let moves = vec![Move { mirror: key("t"), partition: 0, node: NODE, expected_epoch: None }];
     for action in [
         Action::CreateLink(new_link()),
-        Action::CreateMirror(new_mirror("t", 1)),
+        Action::CreateMirror(command::NewMirror {
+            configs: [("cleanup.policy".into(), "compact".into())].into(),
+            ..new_mirror("t", 1)
+        }),
         Action::Assign { moves },
         Action::MirrorReady { mirror: key("t"), destination_topic_id: TopicId::NONE, producer: PRODUCER },
     ] {
@@ -130,4 +133,50 @@ fn temporary_values_accumulate_until_the_stop() {
     accept(&mut catalog, Action::FailOverMirror { mirror: key("t") });
     assert!(is_stale(&mut catalog, record(1, "4")));
     assert_eq!(catalog.mirror(&key("t")).expect("the mirror").replaced_configs["k"].temporary.len(), 2);
+}
+
+fn advance(from: FirstCopy, to: Option<FirstCopy>) -> Action {
+    Action::AdvanceFirstCopy { mirror: key("t"), partition: 0, assignment_epoch: 1, from, to }
+}
+
+#[test]
+fn a_first_copy_is_pending_until_the_leader_is_clean_and_only_an_operator_repeats_it() {
+    use FirstCopy::*;
+    let mut catalog = running(fleet::LEVEL);
+    let choose = set_method(&catalog, "first-copy");
+    assert_eq!(choose.level(), 19);
+    let (ruled_out, pending) = (Some(Markers("a reader".into())), "PENDING_SYNCHRONIZE");
+    let (pause, resume) =
+        (Action::PauseMirror { mirror: key("t") }, Action::ResumeMirror { mirror: key("t") });
+    for (action, phase, status) in [
+        (choose, Some(Undecided), pending),
+        (advance(Undecided, ruled_out.clone()), ruled_out.clone(), "ACTIVE"),
+        (pause.clone(), ruled_out, "PAUSED"),
+        (resume.clone(), Some(Undecided), pending),
+        (advance(Undecided, Some(Fillers)), Some(Fillers), pending),
+        (set(1, 0, Some(open())), Some(Fillers), pending),
+        (advance(Fillers, None), Some(Cleaning), pending),
+        (
+            set(1, 1, Some(catalog::Fillers { to: Some(9), leader_from: 9, ..open() })),
+            Some(Cleaning),
+            "ACTIVE",
+        ),
+        (advance(Cleaning, None), None, "ACTIVE"),
+        (pause, None, "PAUSED"),
+        (resume, None, "ACTIVE"),
+    ] {
+        accept(&mut catalog, action.clone());
+        let mirror = catalog.mirror(&key("t")).unwrap();
+        assert_eq!(
+            (&mirror.partitions[0].first_copy, mirror.display_status()),
+            (&phase, status),
+            "{action:?}"
+        );
+    }
+    assert!(is_stale(&mut catalog, advance(Undecided, Some(Fillers))));
+    for (method, status) in [("auto", "ACTIVE"), ("first-copy", pending), ("auto", "ACTIVE")] {
+        let action = set_method(&catalog, method);
+        accept(&mut catalog, action);
+        assert_eq!(catalog.mirror(&key("t")).unwrap().display_status(), status);
+    }
 }

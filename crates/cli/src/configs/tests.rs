@@ -92,7 +92,7 @@ fn json_may_span_lines_or_be_the_whole_file() {
 fn syntax_errors_and_invalid_values_are_reported_together() {
     let input = from_file("source.cluster=east\nhunter2\ngap.fill=never\nacl.sync.enabled=true", LINK);
     let expected = "c.properties, line 2: expected key=value\n\
-         c.properties, line 3: gap.fill: must be one of: auto, control, record, cleaner, fail\n\
+         c.properties, line 3: gap.fill: must be one of: auto, control, record, cleaner, first-copy, fail\n\
          c.properties, line 4: acl.sync.enabled: is not a configuration key of a link; did you mean \
          'acl.sync.enable'?";
     assert_eq!(input.entries().err(), Some(Failure::usage(expected)));

@@ -214,5 +214,10 @@ fn import(text: &str) -> Result<(Document, Vec<String>), String> {
          cluster.link.prefix, or try 'lockstep mirror create --adopt'"
             .into(),
     );
+    report.push(
+        "warning: with the default gap.fill, a compacted topic's backlog is copied far more slowly than by MirrorMaker 2; \
+         add 'gap.fill: first-copy' to each link's configs, and start consumers when their mirror is ACTIVE"
+            .into(),
+    );
     Ok((document, distinct(&report)))
 }

@@ -159,7 +159,7 @@ fn gaps(plan: &MirrorPlanBody) -> Option<String> {
         Some(_) => "none in a sample.".to_owned(),
         None => format!(
             "unknown, because no sample was read. Markers take about {} if every second offset is a gap. \
-             gap.fill=cleaner is faster for many gaps.",
+             gap.fill=first-copy is faster for many gaps.",
             time(plan.holes_seconds_max)
         ),
     };

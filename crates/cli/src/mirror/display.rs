@@ -120,6 +120,7 @@ pub fn describe(row: &MirrorRow) -> String {
     fields.extend(row.weaker_guarantees.iter().map(|weaker| ("Weaker guarantee", weaker.clone())));
     fields.extend(super::fillers::prefix(row));
     fields.push(("Gaps", gaps(row)));
+    fields.extend(row.first_copy.iter().map(|text| ("First copy", text.clone())));
     fields.extend(super::fillers::lines("Uncleaned fillers", &row.uncleaned_fillers));
     fields.extend(super::fillers::lines("Follower fillers", &row.follower_fillers));
     fields.extend(row.timestamp_lookups.clone().map(|warning| ("Timestamp lookups", warning)));
@@ -155,6 +156,9 @@ fn gaps(row: &MirrorRow) -> String {
         GapFillMethod::Control => "filled with control batches, which consumers do not see",
         GapFillMethod::Record => "filled with empty records",
         GapFillMethod::Cleaner => "filled with tombstones, which the destination's log cleaner removes",
+        GapFillMethod::FirstCopy => {
+            "filled with control batches, or with temporary tombstones in a long first copy"
+        }
         GapFillMethod::Fail => "not filled; a gap fails the mirror",
         GapFillMethod::Unknown(name) => name,
     };

@@ -14,7 +14,8 @@ pub fn prefix(row: &MirrorRow) -> Option<(&'static str, String)> {
         "{written} written before the first record since the nodes started; consumers can read such records until they \
          are deleted, and can skip them by the header __lockstep.filler"
     );
-    (written > 0 || row.mirror_status == MirrorStatus::PendingSynchronize).then_some(("Prefix fillers", text))
+    let is_expected = row.mirror_status == MirrorStatus::PendingSynchronize && row.first_copy.is_empty();
+    (written > 0 || is_expected).then_some(("Prefix fillers", text))
 }
 
 /// Returns one line for each group of partitions that wait for the same thing.

@@ -96,7 +96,12 @@ fn assess(row: &MirrorRow, plan: &[PlannedPartition]) -> FirstCopy {
     if share.done == share.total && *status == MirrorStatus::Active {
         return FirstCopy::Done;
     }
-    let reason = row.health_reason.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
+    let reason = row
+        .health_reason
+        .as_ref()
+        .or(row.first_copy.first())
+        .map(|reason| format!("; {reason}"))
+        .unwrap_or_default();
     FirstCopy::Running(Some(share), format!("{verb} {} of {} offsets{reason}", share.done, share.total))
 }
 

@@ -13,17 +13,18 @@ use crate::acl_filters;
 use crate::filters::{FILTERS_MAX, Filter, FilterType, Filters};
 use crate::key::Key;
 use crate::link_keys::{
-    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, FAILOVER_CONSISTENCY,
+    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, FAILOVER_CONSISTENCY, GAP_FILL,
     OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE, REPLICATION_FACTOR,
 };
 use crate::validate::lookup::canonical_name;
 
 /// The configs that `all` sets besides those for topics and groups.
-const DISASTER_RECOVERY: [(&str, &str); 4] = [
+const DISASTER_RECOVERY: [(&str, &str); 5] = [
     (ACL_SYNC_ENABLE.name, "true"),
     (ACL_FILTERS.name, acl_filters::EXAMPLE),
     (REPLICATION_FACTOR.name, "source"),
     (FAILOVER_CONSISTENCY.name, catalog::Link::ORDERED),
+    (GAP_FILL.name, catalog::fillers::FIRST_COPY),
 ];
 
 /// The configs that a selection sets.

@@ -87,7 +87,7 @@ fn an_invalid_config_is_rejected_with_its_key_and_a_next_step() {
         (vec![source, ("batch.coalesce", "always")], "batch.coalesce: must be one of: auto, off"),
         (
             vec![source, ("gap.fill", "markers")],
-            "gap.fill: must be one of: auto, control, record, cleaner, fail",
+            "gap.fill: must be one of: auto, control, record, cleaner, first-copy, fail",
         ),
         (
             vec![("bootstrap.servers", "a:1"), ("link.mode", "BIDIRECTIONAL")],

@@ -31,6 +31,7 @@ async fn all_stores_what_its_dry_run_reports_unless_a_config_overrides_it() {
     let mut planned = selected(&create_all(&node, "l&validate_only=true", &[]).await);
     assert_eq!(planned.values().filter(|value| *value == "true").count(), 3);
     assert_eq!(planned["failover.consistency"], "ordered");
+    assert_eq!(planned["gap.fill"], "first-copy");
     assert_eq!(planned.remove("mirror.replication.factor").as_deref(), Some("source"));
     let created = create_all(&node, "l", &[("mirror.replication.factor", "2")]).await;
     assert_eq!((&selected(&created), &created["warnings"]), (&planned, &Value::Null));

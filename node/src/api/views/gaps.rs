@@ -1,12 +1,16 @@
 //! Builds the rows about a mirror's fillers, and the advice to use `gap.fill=cleaner`.
 
+use std::collections::BTreeMap;
+
 use actors::config::fill_rates::{GapCounts, GapEstimate};
 use actors::config::link::GapFill;
 use actors::config::topic::{Values, is_compacted};
-use actors::status::fillers::progress;
+use actors::status::fillers::{CURE, progress};
 use api_model::{EstimatedGaps, FillersRow, LagRow};
-use catalog::{Link, MirrorError, MirrorTopic};
+use catalog::{FirstCopy, Link, MirrorError, MirrorTopic};
 use humantime::format_duration;
+
+use super::format_partition_list;
 
 const DRAWBACK: &str =
     "Consumers see its filler tombstones until the destination's log cleaner has removed them";
@@ -15,9 +19,38 @@ const DRAWBACK: &str =
 pub fn method(link: &Link, mirror: &MirrorTopic) -> GapFill {
     match GapFill::from_configs(&link.configs).for_mirror(mirror) {
         // The configs date from the mirror's creation. Fillers show that the topic has become compacted since.
-        GapFill::Cleaner if !is_compacted(&mirror.configs) && !mirror.has_had_fillers() => GapFill::Control,
+        GapFill::Cleaner | GapFill::FirstCopy
+            if !is_compacted(&mirror.configs) && !mirror.has_had_fillers() =>
+        {
+            GapFill::Control
+        }
         method => method,
     }
+}
+
+/// Returns one sentence for each group of partitions in the same phase of their first copy.
+pub fn first_copy(mirror: &MirrorTopic) -> Vec<String> {
+    let mut by_text: BTreeMap<String, Vec<u32>> = BTreeMap::new();
+    for (index, partition) in (0..).zip(&mirror.partitions).filter(|_| !mirror.is_fenced()) {
+        let text = match &partition.first_copy {
+            Some(FirstCopy::Undecided) => "the method for the backlog is not chosen yet".into(),
+            Some(FirstCopy::Fillers) => {
+                "the backlog gets tombstones, so start consumers when the mirror is ACTIVE".into()
+            }
+            Some(FirstCopy::Markers(obstacle)) => format!(
+                "the backlog gets markers, which are slow, because {obstacle}; pause and resume the mirror to check again"
+            ),
+            Some(FirstCopy::Cleaning) if partition.has_leader_fillers() => {
+                "the backlog is copied, and the log cleaner has yet to remove its fillers".into()
+            }
+            Some(FirstCopy::Cleaning) | None => continue,
+        };
+        by_text.entry(text).or_default().push(index);
+    }
+    by_text
+        .iter()
+        .filter_map(|(text, indexes)| Some(format!("{}: {text}", format_partition_list(indexes)?)))
+        .collect()
 }
 
 /// Returns the rows of the partitions whose leader may hold fillers, and of those where only followers may.
@@ -30,7 +63,7 @@ pub fn fillers(mirror: &MirrorTopic, now_ms: i64) -> (Vec<FillersRow>, Vec<Fille
         let end = mirror.stop.as_ref().and_then(|stop| stop.ends.get(index));
         let message = match mirror.is_fenced() {
             true => {
-                "this is the state at the stop; the topic's own compaction removes the fillers".to_owned()
+                format!("this is the state at the stop; {CURE}")
             }
             false => progress(fillers, now_ms),
         };
@@ -54,8 +87,8 @@ pub fn estimated(link: &Link, configs: &Values, mut estimate: GapEstimate) -> Es
         cleaner_seconds: is_compacted(configs).then_some(estimate.cleaner_time.as_secs()),
         advice: helps.then(|| {
             format!(
-                "The gaps take {}. {DRAWBACK}. To use it, pass --config gap.fill=cleaner to 'lockstep mirror create' \
-                 for one topic, or to 'lockstep link update' for the link.",
+                "The gaps take {}. {DRAWBACK}. To use it for this backlog, pass --config gap.fill=first-copy to \
+                 'lockstep mirror create' for one topic, or to 'lockstep link update' for the link.",
                 durations(&estimate)
             )
         }),

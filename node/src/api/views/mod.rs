@@ -309,6 +309,7 @@ pub fn mirror(
         mirror_layout: mirror.facts.destination.map(topics::layout),
         creation_configs: creation::configs(link, mirror),
         gap_fill: gaps::method(link, mirror).name().into(),
+        first_copy: gaps::first_copy(mirror),
         uncleaned_fillers,
         follower_fillers,
         compacted_early: mirror.has_had_fillers(),

@@ -10,7 +10,7 @@ use crate::status::health;
 
 /// Converts an owner's view of a partition to a row. The caller fills in the owner from the catalog.
 pub fn observed(view: PartitionView) -> LagRow {
-    let assessed = health::of_view(&view);
+    let (assessed, fill_seconds) = (health::of_view(&view), health::fill_seconds(&view));
     let (error, error_message) = view.error.map(|(name, message)| (name.to_owned(), message)).unzip();
     let FilledCounts { prefix, control, record } = view.filled;
     LagRow {
@@ -30,6 +30,7 @@ pub fn observed(view: PartitionView) -> LagRow {
         guarded: view.guarded,
         unclean: false,
         fills_to: view.fills_to,
+        fill_seconds,
         gap_offsets_filled: Some(FilledOffsets { prefix, control, record }),
         error,
         error_message,
@@ -71,6 +72,7 @@ pub(super) fn unobserved(
         guarded: None,
         unclean: false,
         fills_to: None,
+        fill_seconds: None,
         gap_offsets_filled: None,
         error: None,
         error_message: owner_error,

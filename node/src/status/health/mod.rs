@@ -4,6 +4,7 @@
 //! on the nodes' status responses, not on which node collected them.
 
 mod partition;
+mod slow_fill;
 #[cfg(test)]
 mod tests;
 
@@ -17,7 +18,7 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 use super::released_text;
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
 use crate::protection::{Facts, is_stop_final};
-pub use partition::of_view;
+pub use partition::{fill_seconds, of_view};
 
 /// Adds a reason to a health value.
 trait Because {
@@ -171,7 +172,13 @@ fn of_partition(
         return Health::Waiting.because(format!("the mirror is {}", mirror.display_status()));
     }
     match reports.rows.get(&(owner, index)) {
-        Some(row) => partition::of_row(row, &node_name(catalog, owner)),
+        Some(row) => {
+            let mut found = partition::of_row(row, &node_name(catalog, owner));
+            if let Some(reason) = found.reason.as_mut().filter(|_| partition::has_slow_fill(row)) {
+                *reason += &format!("; {}", slow_fill::advice(link, mirror, partition, row));
+            }
+            found
+        }
         None if reports.healthy.contains(&(owner, index)) => OK,
         None => Health::Waiting.because(format!("node {} has not started it yet", node_name(catalog, owner))),
     }

@@ -1,5 +1,7 @@
 //! Derives the health of a partition that should be running from its owner's observations.
 
+use std::time::Duration;
+
 use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, THROTTLED};
 use api_model::LagRow;
@@ -15,10 +17,54 @@ const STALLED_AFTER_MS: i64 = 60_000;
 /// A slow network or a slow source is named after this time without progress.
 const SLOW_AFTER_MS: i64 = 10_000;
 
+/// A fill that needs longer than this is reported with its duration.
+const LONG_FILL_SECONDS: u64 = 600;
+
 const DESTINATION_QUOTA: &str = "a quota at the destination throttles its writes";
 
 /// Returns the health of a partition according to its owner's observations.
 pub fn of_view(view: &PartitionView) -> Assessment {
+    let (found, progress) = (of_progress(view), &view.progress);
+    if found.health > Health::Degraded {
+        return found;
+    }
+    let growth = progress
+        .trend
+        .growth_per_minute
+        .filter(|_| is_copying(view) && view.lag_ms >= Some(STALLED_AFTER_MS));
+    let growth = growth.map(|offsets| format!("its lag keeps growing, by about {offsets} offsets a minute"));
+    let problems: Vec<String> =
+        growth.into_iter().chain(progress.stuck_cleaner.as_deref().map(str::to_owned)).collect();
+    let fill = fill_seconds(view).filter(|seconds| *seconds > LONG_FILL_SECONDS).map(|seconds| {
+        let time = humantime::format_duration(Duration::from_secs(seconds / 60 * 60));
+        format!("it fills offsets without a record, and needs about {time} more at its current rate")
+    });
+    let health = match (problems.is_empty(), &fill) {
+        (true, None) => return found,
+        (true, Some(_)) => Health::Waiting,
+        (false, _) => Health::Degraded,
+    };
+    health.because(problems.into_iter().chain(fill).chain(found.reason).collect::<Vec<_>>().join("; "))
+}
+
+/// Returns the time that the partition's fill still takes.
+pub fn fill_seconds(view: &PartitionView) -> Option<u64> {
+    view.progress.trend.fill_seconds.filter(|_| is_copying(view))
+}
+
+/// Returns true if a quicker fill would end the wait or the growing lag that the row reports.
+pub(super) fn has_slow_fill(row: &LagRow) -> bool {
+    row.fill_seconds
+        .is_some_and(|seconds| seconds > LONG_FILL_SECONDS || row.health == Some(Health::Degraded))
+}
+
+fn is_copying(view: &PartitionView) -> bool {
+    matches!(PartitionState::from(view.state), PartitionState::Running | PartitionState::Filling)
+        && view.progress.idle_ms < STALLED_AFTER_MS
+        && view.progress.open_transaction.is_none()
+}
+
+fn of_progress(view: &PartitionView) -> Assessment {
     let progress = &view.progress;
     let error = view.error.as_ref().filter(|(name, _)| *name != THROTTLED);
     if let Some((error, message)) = error.or(progress.park_error.as_ref()) {

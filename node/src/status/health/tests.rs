@@ -335,3 +335,43 @@ fn health_is_derived_from_state_and_lag_for_an_older_node() {
         serde_json::from_value(json!({"links": [], "mirrors": [], "trust": false})).expect("a request");
     assert!(!request.brief, "an older node needs every row");
 }
+
+#[test]
+fn a_growing_lag_and_a_stuck_cleaner_degrade_a_partition() {
+    let growing = |lag_ms, idle_ms| {
+        of_view(&behind(idle_ms, |v| {
+            (v.lag_ms, v.progress.trend.growth_per_minute) = (Some(lag_ms), Some(70))
+        }))
+    };
+    assert_eq!(
+        [growing(59_000, 0), growing(60_000, 0), growing(60_000, 60_000)].map(|found| found.health),
+        [Health::Ok, Health::Degraded, Health::Stalled]
+    );
+    assert!(growing(60_000, 0).reason.unwrap().contains("70 offsets a minute"));
+    let stuck = of_view(&behind(0, |v| v.progress.stuck_cleaner = Some("no cleaner".into())));
+    assert_eq!((stuck.health, stuck.reason.as_deref()), (Health::Degraded, Some("no cleaner")));
+}
+
+#[test]
+fn a_long_fill_names_its_duration_and_a_quicker_method() {
+    use catalog::FirstCopy;
+    let row = |seconds| views::observed(behind(0, |v| v.progress.trend.fill_seconds = Some(seconds)));
+    assert_eq!([600, 601].map(|seconds| row(seconds).health), [Health::Ok, Health::Waiting].map(Some));
+    assert!(row(4_000).health_reason.unwrap().contains("about 1h 6m more"));
+    for (method, policy, first_copy, expected) in [
+        ("auto", "compact", None, "--config gap.fill=first-copy'"),
+        ("first-copy", "compact", None, "--config gap.fill=cleaner'"),
+        ("first-copy", "compact", Some(FirstCopy::Markers("why".into())), "because why"),
+        ("first-copy", "compact", Some(FirstCopy::Fillers), "quickest"),
+        ("cleaner", "compact", None, "quickest"),
+        ("cleaner", "delete", None, "--config gap.fill=record'"),
+    ] {
+        let mut link = TestFleet::new().link;
+        link.configs.insert("gap.fill".into(), method.into());
+        let mut mirror = (*link.mirrors["orders"]).clone();
+        mirror.configs.insert("cleanup.policy".into(), policy.into());
+        let partition = MirrorPartition { first_copy, ..MirrorPartition::default() };
+        let advice = super::slow_fill::advice(&link, &mirror, &partition, &row(4_000));
+        assert!(advice.contains(expected), "{advice}");
+    }
+}

@@ -12,7 +12,6 @@ use super::Invariant;
 use crate::checks::checker::{ClusterLogs, MirrorLog, Observation};
 use crate::env::clusters::DESTINATION;
 use crate::model::batches::StoredBatch;
-use crate::model::mirrors::FillMethod;
 use crate::model::source_history::TopicPartition;
 
 #[derive(Default)]
@@ -45,9 +44,7 @@ impl Invariant for FillersAreKnown {
                 self.mirrors = mirrors.map(|mirror| (mirror.name.clone(), mirror.clone())).collect();
             }
             Observation::Logs(logs) => {
-                for mirror_log in
-                    logs.checked_mirror_logs().filter(|log| log.fill_method == FillMethod::Cleaner)
-                {
+                for mirror_log in logs.checked_mirror_logs().filter(|log| log.fill_method.uses_cleaner()) {
                     let (topic, index) = &mirror_log.key;
                     let Some(mirror) = self.mirrors.get(topic.as_str()) else { continue };
                     let offsets = self.scans.entry(mirror_log.key.clone()).or_default().advance(&mirror_log);
@@ -105,6 +102,9 @@ fn filler_offsets(batch: &Batch) -> Vec<i64> {
 pub fn check_converged(mirror: &MirrorTopic, logs: &ClusterLogs<'_>) -> Result<(), String> {
     let name = &mirror.name;
     for (index, partition) in (0..).zip(&mirror.partitions) {
+        if let Some(phase) = partition.first_copy.as_ref().filter(|_| partition.failure.is_none()) {
+            return Err(format!("the first copy of {name}[{index}] is still {phase:?}"));
+        }
         let Some(fillers) = partition.fillers.as_ref().filter(|_| partition.failure.is_none()) else {
             continue;
         };

@@ -24,7 +24,6 @@ use super::Invariant;
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog, Observation};
 use crate::model::batches::{StoredBatch, StoredRecord};
-use crate::model::mirrors::FillMethod;
 use crate::model::source_history::TopicPartition;
 
 #[derive(Default)]
@@ -77,7 +76,7 @@ impl InOrderCopy {
         let records = records.ok_or(format!("no plain batch at offset {}", stored.base_offset))?;
         self.has_record |= stored.next_offset() > mirror_log.empty_to();
         for StoredRecord { offset, content_hash: record, is_filler, .. } in records {
-            if is_filler && mirror_log.fill_method == FillMethod::Cleaner {
+            if is_filler && mirror_log.fill_method.uses_cleaner() {
                 mirror_log.check_gap(offset..offset + 1, BatchContent::Fillers)?;
                 continue;
             }

@@ -17,7 +17,6 @@
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog};
 use crate::model::batches::StoredBatch;
-use crate::model::mirrors::FillMethod;
 
 #[derive(Default)]
 pub struct BytesUntouched {
@@ -54,7 +53,7 @@ fn check_matches_source(
     {
         return Ok(());
     }
-    if mirror_log.fill_method == FillMethod::Cleaner && is_padded_copy(mirror_log, stored) {
+    if mirror_log.fill_method.uses_cleaner() && is_padded_copy(mirror_log, stored) {
         return Ok(());
     }
     let candidates = mirror_log.source.batches_at(offset);

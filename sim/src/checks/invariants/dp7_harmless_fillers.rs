@@ -7,7 +7,6 @@
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::MirrorLog;
 use crate::model::batches::{HOLE_KEY, StoredBatch};
-use crate::model::mirrors::FillMethod;
 
 #[derive(Default)]
 pub struct FillersAreHarmless;
@@ -16,7 +15,7 @@ impl LogCheck for FillersAreHarmless {
     const ID: &'static str = "DP-7";
 
     fn check(&mut self, mirror_log: &MirrorLog<'_>, new: &NewBatches) -> Result<(), String> {
-        if mirror_log.fill_method != FillMethod::Cleaner {
+        if !mirror_log.fill_method.uses_cleaner() {
             return Ok(());
         }
         new.batches.iter().filter(|stored| !mirror_log.may_be_prefix(stored)).try_for_each(check_batch)

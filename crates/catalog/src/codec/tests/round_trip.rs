@@ -70,7 +70,7 @@ fn the_current_layout_changes_only_on_purpose() {
     let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
-        (17, 2_120_166_028_405_799_830),
+        (17, 5_721_305_698_523_588_860),
         "The layout of the catalog has changed. If this format is not released yet, record the new fingerprint. \
          Otherwise freeze the format first, as the documentation of `codec` describes."
     );

@@ -12,7 +12,6 @@ use kafka::record::split::{Piece, split};
 use kafka::{Client, TopicMetadata};
 use tokio::time::{Instant, timeout_at};
 
-use super::MirrorPlan;
 use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders;
 use crate::config::fill_rates::{GapCounts, GapEstimate};
@@ -27,32 +26,56 @@ const FETCH_BYTES: i32 = 32 * 1024;
 /// The estimate is only advice, so it must not use up the time limit of the request.
 const TIME_LIMIT: Duration = Duration::from_secs(3);
 
-/// Returns `None` if there is nothing to mirror, or if no section could be read in time.
-pub(super) async fn estimate(
+/// Estimates the gaps in these offsets of a topic's partitions. Returns `None` if there are no offsets, or if no section
+/// could be read in time.
+pub async fn estimate(
     source: &Client,
     destination: &Client,
-    plan: &MirrorPlan,
+    name: &str,
+    logs: Vec<Range<i64>>,
 ) -> Option<GapEstimate> {
     let deadline = Instant::now() + TIME_LIMIT;
-    let logs = plan.source_logs.iter().map(|log| log.first_offset..log.end_offset);
     let mut logs: Vec<(u32, Range<i64>)> = (0..).zip(logs).filter(|(_, log)| !log.is_empty()).collect();
     if logs.is_empty() {
         return None;
     }
     logs.sort_by_key(|(_, log)| Reverse(log.end - log.start));
-    let name = plan.source_topic.as_str();
     let topic = timeout_at(deadline, partition_leaders::topic(source, name)).await.ok()?.ok()?;
     let brokers = timeout_at(deadline, destination.metadata(Some(&[]))).await.ok()?.ok()?.brokers.len();
+    let density = gaps_per_offset(source, (name, &topic), &logs, deadline).await?;
+    Some(GapEstimate::new(logs.iter().map(|(_, log)| density.times((log.end - log.start) as f64)), brokers))
+}
+
+/// Estimates the gaps in one partition's `offsets`, which must not be empty.
+pub async fn of_partition(
+    source: &Client,
+    topic: (&str, &TopicMetadata),
+    partition: u32,
+    offsets: Range<i64>,
+) -> Option<GapCounts> {
+    let length = (offsets.end - offsets.start) as f64;
+    Some(
+        gaps_per_offset(source, topic, &[(partition, offsets)], Instant::now() + TIME_LIMIT)
+            .await?
+            .times(length),
+    )
+}
+
+async fn gaps_per_offset(
+    source: &Client,
+    topic: (&str, &TopicMetadata),
+    logs: &[(u32, Range<i64>)],
+    deadline: Instant,
+) -> Option<GapCounts> {
     let mut reads = Vec::new();
     for (partition, log) in logs.iter().take(PARTITIONS_MAX) {
         for section in sections(log.clone()) {
-            reads.push(timeout_at(deadline, read(source, (name, &topic), *partition, section)));
+            reads.push(timeout_at(deadline, read(source, topic, *partition, section)));
         }
     }
     let samples = join_unordered(SECTIONS as usize, reads).await.into_iter().flatten().flatten();
     let (counts, offsets) = samples.reduce(|all, one| (all.0.plus(one.0), all.1 + one.1))?;
-    let each = logs.iter().map(|(_, log)| counts.times((log.end - log.start) as f64 / offsets));
-    Some(GapEstimate::new(each, brokers))
+    Some(counts.times(1.0 / offsets))
 }
 
 fn sections(log: Range<i64>) -> impl Iterator<Item = Range<i64>> {
