@@ -156,6 +156,10 @@ impl Node {
     /// Starts the node on its existing data and waits until it exits by itself.
     pub fn run_until_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         self.spawn(&[])?;
+        self.wait_for_exit(limit)
+    }
+
+    pub fn wait_for_exit(&mut self, limit: Duration) -> Result<ExitStatus> {
         let status = self.running()?.wait(limit);
         self.process = None;
         status

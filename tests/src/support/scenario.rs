@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::num::ParseIntError;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::{Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -20,6 +20,9 @@ pub const SEED_VARIABLE: &str = "LOCKSTEP_TEST_SEED";
 pub const ALL_VARIANTS_VARIABLE: &str = "LOCKSTEP_TEST_ALL_CELLS";
 /// Overrides the number of node kills in tests that kill repeatedly.
 pub const KILLS_VARIABLE: &str = "LOCKSTEP_TEST_KILLS";
+/// Overrides [`SOAK_MINUTES`].
+pub const SOAK_MINUTES_VARIABLE: &str = "LOCKSTEP_TEST_SOAK_MINUTES";
+pub const SOAK_MINUTES: u64 = 30;
 
 /// The oldest and the newest Kafka version that tests use for both source and destination.
 pub const OLDEST_AND_NEWEST: [&str; 2] = ["3.9.1", "4.4.0"];
@@ -153,6 +156,10 @@ pub fn all_variants() -> bool {
 /// Returns the number of kills from [`KILLS_VARIABLE`], or `normal` if it is not set.
 pub fn kills(normal: u32) -> Result<u32> {
     number(KILLS_VARIABLE).transpose().map(|kills| kills.unwrap_or(normal))
+}
+
+pub fn soak_duration() -> Result<Duration> {
+    Ok(Duration::from_secs(60 * number(SOAK_MINUTES_VARIABLE).transpose()?.unwrap_or(SOAK_MINUTES)))
 }
 
 /// Returns the seed from [`SEED_VARIABLE`]. If it is not set, each call returns a new seed.

@@ -51,7 +51,7 @@ enum Command {
     Test(suite::Arguments),
     /// Run modules of the tests on real Kafka, and nothing else
     TestKafka {
-        /// The modules, such as fleet_gaps [default: all but the upgrade]
+        /// The modules, such as fleet_gaps [default: all but the upgrade and the soak]
         modules: Vec<String>,
         /// The seed of the tests [default: 1]
         #[arg(long)]

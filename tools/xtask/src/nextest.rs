@@ -18,6 +18,8 @@ use crate::{exec, released, setup};
 const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 /// These modules create network namespaces, which needs root.
 const NAMESPACE_MODULES: [&str; 2] = ["firewalled_source", "openapi_conformance"];
+/// This module takes half an hour, so it runs only when it is named.
+pub const SOAK_MODULE: &str = "soak";
 
 /// A set of tests.
 #[derive(Debug, Clone, Copy)]
@@ -81,6 +83,9 @@ impl Run<'_> {
             Tests::Modules(names) | Tests::AllVariants(names) if !names.is_empty() => in_modules(names),
             _ => "all()".to_owned(),
         };
+        if matches!(self.tests, Tests::Modules([]) | Tests::AllVariants([])) {
+            filter += &format!(" - {}", in_modules(&[SOAK_MODULE]));
+        }
         if self.released.is_none() {
             filter += &format!(" - {}", in_modules(&[released::UPGRADE_MODULE]));
         }

@@ -1,8 +1,9 @@
 //! `cargo xtask nightly`: the search for new failures.
 //!
 //! It repeats the tests on real Kafka, in all variants and with new seeds, until the time is up. The simulation then
-//! runs for half as long. It also checks the planted bugs, the dependency rules and the container image. A failure does
-//! not end the run. The log in `target/reports/` has each outcome and the output of the tests on Kafka.
+//! runs for half as long. It also runs the soak, and checks the planted bugs, the dependency rules and the container
+//! image. A failure does not end the run. The log in `target/reports/` has each outcome and the output of the tests
+//! on Kafka.
 
 use std::fs::File;
 use std::io::Write;
@@ -41,18 +42,26 @@ pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Re
         append(&line).map(|()| summary.push(line))
     };
     let passed = |outcome: Result<()>| outcome.map(|()| "passed");
-    let started = Instant::now();
-    while started.elapsed() < Duration::from_secs(minutes * 60) {
-        let seed = fresh_seed();
+    let on_kafka = |modules: &[String], seed: u64| {
         let run =
             Run { tests: Tests::AllVariants(modules), profile, lockstep, seed, released: released.clone() };
         let mut command = run.command(&[])?;
         command.env(ALL_VARIANTS_VARIABLE, "1").env(KILLS_VARIABLE, kills.to_string());
-        let has_passed = exec::follow(&mut command, append)?;
-        note(&format!("Kafka with seed {seed}"), has_passed.then_some("passed").context("see the log"))?;
+        anyhow::Ok(exec::follow(&mut command, append)?.then_some("passed").context("see the log"))
+    };
+    let started = Instant::now();
+    while started.elapsed() < Duration::from_secs(minutes * 60) {
+        let seed = fresh_seed();
+        note(&format!("Kafka with seed {seed}"), on_kafka(modules, seed)?)?;
     }
     if is_whole {
-        nextest::unavailable().map_or(Ok(()), |modules| note(&modules, Ok("NOT CHECKED")))?;
+        // The soak mounts a file system, which needs the same privilege as a network namespace.
+        if let Some(modules) = nextest::unavailable() {
+            note(&format!("the soak and {modules}"), Ok("NOT CHECKED"))?;
+        } else {
+            let seed = fresh_seed();
+            note(&format!("soak with seed {seed}"), on_kafka(&[nextest::SOAK_MODULE.into()], seed)?)?;
+        }
         note("simulation", passed(sim::run_nightly(minutes.div_ceil(2))))?;
         note("planted bugs", passed(mutants::run(&mutants::Arguments::parse_from(["mutants"]))))?;
         let mut deny = exec::in_workspace(setup::tool("cargo-deny")?);

@@ -43,7 +43,7 @@ const ADDITIONS: [(Tier, &str); 3] = [
     ),
     (
         Tier::Nightly,
-        "planted bugs, coverage marks, dependency rules and the container image: cargo xtask nightly",
+        "the soak, planted bugs, coverage marks, dependency rules and the container image: cargo xtask nightly",
     ),
 ];
 

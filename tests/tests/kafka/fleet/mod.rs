@@ -14,3 +14,4 @@ pub(crate) mod fleet_stops;
 pub(crate) mod fleet_upgrade;
 pub(crate) mod fleet_zombies;
 mod helm_chart;
+pub(crate) mod soak;
