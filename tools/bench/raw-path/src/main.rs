@@ -41,7 +41,7 @@ enum Command {
     Gaps(transactions::GapArguments),
     /// Write batches of an exact shape and print the amount written
     Load(load::Arguments),
-    /// Fill a topic with many offsets in few bytes, or with one-record transactions
+    /// Fill a topic with many offsets in few bytes
     Offsets(offsets::Arguments),
     /// Write batches at a fixed rate and print the acknowledgement latency for each second
     Pace(pace::Arguments),

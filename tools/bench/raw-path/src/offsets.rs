@@ -1,19 +1,16 @@
-//! `raw-path offsets` fills a topic with many offsets in few bytes, or with tiny transactions. Each
-//! transaction is a batch of one record followed by a commit marker.
+//! `raw-path offsets` fills a topic with many offsets in few bytes.
 
-use std::io::{IoSlice, Write};
+use std::io::IoSlice;
 
 use anyhow::{Context, Result, ensure};
 
 use crate::append::write_all;
-use crate::batch::{CODEC_NONE, CODEC_ZSTD, plain, put_varint};
+use crate::batch::{CODEC_ZSTD, plain, put_varint};
 use crate::load::{IN_FLIGHT_MAX, await_response, now_ms};
-use crate::wire::{Connection, Producer, partition_head, read_frame};
+use crate::wire::{Connection, Producer, partition_head};
 
 /// The maximum number of records in a batch. A broker validates each of them.
 const RECORDS_MAX: i32 = 200_000;
-/// The value size of the record in a tiny transaction.
-const VALUE_BYTES: usize = 100;
 pub const MARKERS_KEY: i16 = 27;
 pub const MARKERS_VERSION: i16 = 1;
 
@@ -26,54 +23,42 @@ pub struct Arguments {
     topic: String,
     #[arg(long)]
     partitions: i32,
-    /// Number of offsets, or of transactions, per partition
+    /// Number of offsets per partition
     #[arg(long)]
     count: i32,
-    /// Write transactions of one record and one marker each
-    #[arg(long)]
-    transactions: bool,
 }
 
 pub fn run(arguments: &Arguments) -> Result<()> {
-    let Arguments { broker, topic, partitions, count, transactions } = arguments;
+    let Arguments { broker, topic, partitions, count } = arguments;
     let mut connection = Connection::open(broker)?;
     connection.log_ends(topic, *partitions)?;
-    let expected = if *transactions {
-        write_transactions(&mut connection, topic, *partitions, *count)?;
-        i64::from(*count) * 2
-    } else {
-        write_offsets(&mut connection, topic, *partitions, *count)?;
-        i64::from(*count)
-    };
+    write_offsets(&mut connection, topic, *partitions, *count)?;
+    let expected = i64::from(*count);
     let ends = connection.log_ends(topic, *partitions)?;
     ensure!(ends.iter().all(|end| *end == expected), "{topic} ends at {ends:?}, and should at {expected}");
     Ok(())
 }
 
 /// Builds a batch of minimal records. They have a key, because compacted topics require one.
-fn batch(count: i32, value: &[u8], codec: i16) -> Result<Vec<u8>> {
+fn batch(count: i32) -> Result<Vec<u8>> {
     let mut records = Vec::new();
     for delta in 0..count {
         let mut record = vec![0, 0]; // attributes, timestamp delta
         put_varint(&mut record, i64::from(delta));
         put_varint(&mut record, 1);
         record.push(b'k');
-        put_varint(&mut record, value.len() as i64);
-        record.extend(value);
-        record.push(0); // headers
+        record.extend([0, 0]); // empty value, no headers
         put_varint(&mut records, record.len() as i64);
         records.extend(record);
     }
-    if codec == CODEC_ZSTD {
-        records = zstd::encode_all(&records[..], 0).context("compress")?;
-    }
-    Ok(plain(&records, count, codec, now_ms()?))
+    let records = zstd::encode_all(&records[..], 0).context("compress")?;
+    Ok(plain(&records, count, CODEC_ZSTD, now_ms()?))
 }
 
 fn write_offsets(connection: &mut Connection, topic: &str, partitions: i32, count: i32) -> Result<()> {
-    let full = batch(RECORDS_MAX, &[], CODEC_ZSTD)?;
+    let full = batch(RECORDS_MAX)?;
     let (batches, rest) = (count / RECORDS_MAX, count % RECORDS_MAX);
-    let rest = if rest > 0 { Some(batch(rest, &[], CODEC_ZSTD)?) } else { None };
+    let rest = if rest > 0 { Some(batch(rest)?) } else { None };
     let all = (0..batches).map(|_| &full).chain(&rest);
     let mut in_flight = 0;
     for batch in all {
@@ -85,30 +70,6 @@ fn write_offsets(connection: &mut Connection, topic: &str, partitions: i32, coun
         in_flight += 1;
     }
     (0..in_flight).try_for_each(|_| await_response(connection, topic))
-}
-
-/// Writes one-record transactions. A broker handles a connection's requests in order, so each marker follows its
-/// record.
-fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32, count: i32) -> Result<()> {
-    let producer = connection.init_producer()?;
-    let record = batch(1, &[b'v'; VALUE_BYTES], CODEC_NONE)?;
-    let marker = markers(producer, true, topic, partitions);
-    let await_both = |connection: &mut Connection| {
-        await_response(connection, topic)?;
-        read_frame(&mut connection.stream, &mut Vec::new()).context("receive an answer to markers").map(drop)
-    };
-    let mut in_flight = 0;
-    for _ in 0..count {
-        if in_flight == IN_FLIGHT_MAX {
-            await_both(connection)?;
-            in_flight -= 1;
-        }
-        send(connection, topic, partitions, &record)?;
-        let frame = connection.frame(MARKERS_KEY, MARKERS_VERSION, &marker);
-        connection.stream.write_all(&frame).context("send a marker")?;
-        in_flight += 1;
-    }
-    (0..in_flight).try_for_each(|_| await_both(connection))
 }
 
 /// Sends the same batch to every partition.

@@ -118,7 +118,7 @@ mod tests {
             raw_bytes: 3e6,
             stored_bytes: 3e6,
         };
-        for (system, offsets) in [(System::MirrorMaker, 1_000), (System::LockstepCleaner, 3_000)] {
+        for (system, offsets) in [(System::MirrorMaker, 1_000), (System::LockstepAll, 3_000)] {
             let expected = loaded.expected(system, Duration::ZERO);
             assert_eq!(expected.records, offsets);
             let rates = loaded.rates(offsets as f64 * expected.record_bytes / 1e6);

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -36,7 +38,7 @@ const LATEST: i64 = -1;
 const UNKNOWN_TOPIC: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
-/// A connection to a cluster's only broker.
+/// A connection to the broker that leads every partition.
 pub struct Client(BlockingConnection);
 
 impl Client {
@@ -65,6 +67,24 @@ impl Client {
             .with_num_partitions(partitions)
             .with_replication_factor(1)
             .with_configs(configs.collect());
+        self.create(topic, creatable)
+    }
+
+    /// Creates a topic on the first brokers. Broker 1 leads all of its partitions.
+    pub fn create_topic_on(&mut self, topic: &str, partitions: i32, brokers: u16) -> Result<()> {
+        let assignment = |index| {
+            let ids = (1..=brokers.into()).map(BrokerId).collect();
+            CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(ids)
+        };
+        let creatable = CreatableTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments((0..partitions).map(assignment).collect());
+        self.create(topic, creatable)
+    }
+
+    fn create(&mut self, topic: &str, creatable: CreatableTopic) -> Result<()> {
         let request =
             CreateTopicsRequest::default().with_topics(vec![creatable]).with_timeout_ms(BROKER_TIMEOUT_MS);
         let deadline = Instant::now() + RECREATE_TIMEOUT;

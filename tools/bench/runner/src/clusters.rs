@@ -39,9 +39,11 @@ pub struct BenchClusters {
     proxy: Proxy,
 }
 
-/// A cluster of one broker, with the addresses of its listeners.
+/// A cluster, with the addresses of its first broker. Several brokers have only plaintext listeners.
 pub struct BenchCluster {
     cluster: KafkaCluster,
+    /// The number of brokers, each of which has a replica of every mirror.
+    pub replicas: u16,
     /// The plaintext listener. All addresses have the form HOST:PORT.
     plain: String,
     tls: String,
@@ -57,12 +59,12 @@ impl BenchClusters {
     }
 
     /// Starts the brokers for the comparison of mirrors. They touch their heaps first, so that no run pays for that.
-    pub fn start_for_comparison(version: &str, directory: &Path) -> Result<BenchClusters> {
-        let start = |name, settings: &[_]| {
-            BenchCluster::start(name, version, directory, &["-XX:+AlwaysPreTouch"], settings)
+    pub fn start_for_comparison(version: &str, directory: &Path, replicas: u16) -> Result<BenchClusters> {
+        let start = |name, brokers, settings: &[_]| {
+            BenchCluster::start(name, brokers, version, directory, &["-XX:+AlwaysPreTouch"], settings)
         };
-        let (source, proxy) = start("source", &[COMPARISON, COMPARISON_SOURCE].concat())?;
-        let (destination, _) = start("destination", &COMPARISON)?;
+        let (source, proxy) = start("source", 1, &[COMPARISON, COMPARISON_SOURCE].concat())?;
+        let (destination, _) = start("destination", replicas, &COMPARISON)?;
         Ok(BenchClusters { source, destination, proxy })
     }
 
@@ -72,8 +74,8 @@ impl BenchClusters {
         directories: [&Path; 2],
         jvm: [&[&str]; 2],
     ) -> Result<BenchClusters> {
-        let (source, proxy) = BenchCluster::start("source", version, directories[0], jvm[0], &[])?;
-        let (destination, _) = BenchCluster::start("destination", version, directories[1], jvm[1], &[])?;
+        let (source, proxy) = BenchCluster::start("source", 1, version, directories[0], jvm[0], &[])?;
+        let (destination, _) = BenchCluster::start("destination", 1, version, directories[1], jvm[1], &[])?;
         Ok(BenchClusters { source, destination, proxy })
     }
 
@@ -93,12 +95,14 @@ impl BenchClusters {
 impl BenchCluster {
     fn start(
         name: &str,
+        brokers: u16,
         version: &str,
         parent: &Path,
         jvm: &[&str],
         settings: &[(&str, &str)],
     ) -> Result<(BenchCluster, Proxy)> {
-        let mut config = KafkaConfig::single(name, parent);
+        let mut config = KafkaConfig { brokers, ..KafkaConfig::single(name, parent) }
+            .property(DELETE_DELAY.0, DELETE_DELAY.1);
         version.clone_into(&mut config.version);
         fs::create_dir_all(&config.directory)
             .with_context(|| format!("create {}", config.directory.display()))?;
@@ -112,15 +116,18 @@ impl BenchCluster {
         // A broker needs two consecutive ports.
         let ports = PortLease::take_consecutive::<5>()?;
         let [first, _, tls, behind, proxied] = ports.each_ref().map(PortLease::port);
-        config.first_port = Some(first);
-        config.properties.extend(properties(first, [tls, behind, proxied], &pem));
+        if brokers == 1 {
+            config.first_port = Some(first);
+            config.properties.extend(properties(first, [tls, behind, proxied], &pem));
+        }
         let config = settings.iter().fold(config, |config, (key, value)| config.property(key, value));
         let jvm = BROKER_JVM.iter().chain(jvm).map(|option| (*option).to_owned()).collect();
         let cluster = KafkaCluster::start_tuned(config, &[], jvm)?;
         let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let proxy = Proxy::start(local(proxied), local(behind))?;
         let side = BenchCluster {
-            plain: cluster.bootstrap(),
+            replicas: brokers,
+            plain: cluster.bootstrap().split(',').next().unwrap_or_default().to_owned(),
             tls: format!("localhost:{tls}"),
             proxied: local(proxied).to_string(),
             cluster,
@@ -174,7 +181,6 @@ fn properties(first: u16, [tls, behind, proxied]: [u16; 3], pem: &Path) -> Vec<(
         ("inter.broker.listener.name", "PLAINTEXT".to_owned()),
         ("listener.name.tls.ssl.keystore.type", "PEM".to_owned()),
         ("listener.name.tls.ssl.keystore.location", pem.display().to_string()),
-        (DELETE_DELAY.0, DELETE_DELAY.1.to_owned()),
     ]
     .map(|(key, value)| (key.to_owned(), value))
     .to_vec()

@@ -80,7 +80,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         (BenchDirectory::make()?, BenchDirectory::make_in(&arguments.logs.join("lockstep"))?);
     let (seed, bytes) = (options.seed(), arguments.megabytes * 1_000_000);
     ensure_free_space(&logs.path, bytes as f64 * LOGS_PER_BACKLOG / 1e9)?;
-    let clusters = BenchClusters::start_for_comparison(&options.kafka, &logs.path)?;
+    let clusters = BenchClusters::start_for_comparison(&options.kafka, &logs.path, 1)?;
     let bench = CutBench { lockstep, raw_path, clusters, directory, logs, bytes, seed };
 
     let ages = bench.sample_ages(&options.kafka).context("the Streams load")?;

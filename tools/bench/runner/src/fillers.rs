@@ -1,4 +1,4 @@
-//! Waits until the destination's cleaner has removed the fillers of a mirror with `gap.fill=cleaner`.
+//! Waits until the destination's cleaner has removed the fillers of a first copy.
 
 use std::time::{Duration, Instant};
 

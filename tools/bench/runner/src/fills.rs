@@ -1,6 +1,5 @@
-//! `cargo xtask bench fills` measures how fast each fill method fills offsets that have no record, and how
-//! many tiny transactions are mirrored per second. It runs on 1 and on 16 partitions, between two real
-//! brokers on the same machine.
+//! `cargo xtask bench fills` measures how fast each fill method fills offsets that have no record. It runs on 1 and
+//! on 16 partitions, between two real brokers on the same machine.
 //!
 //! A mirror that starts at the end of a long topic must fill all earlier offsets. If the topic allows
 //! deleting records, the mirror writes filler records and then deletes them. Otherwise it uses the method
@@ -12,6 +11,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use clap::ValueEnum;
 use harness::lockstep::node::Node;
 use serde::Serialize;
 use xtask::checkouts::describe_head;
@@ -19,46 +19,50 @@ use xtask::exec;
 use xtask::reports::utc;
 
 use super::clusters::BenchClusters;
+use super::goals::at_least;
 use super::measure::{self, ExpectedCopy, Pids};
 use super::options::CommonOptions;
 use super::outcome::CopyResult;
 use super::plan::NetworkPath;
-use super::report::{json, number, table};
+use super::report::{goals_table, json, number, table};
 use super::stats::median;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
 const PARTITIONS: [i32; 2] = [1, 16];
 const LIMIT: Duration = Duration::from_secs(30);
-/// The offsets per partition that add up to a billion on 16 partitions.
-const BILLION_PER_PARTITION: i32 = 62_500_000;
-const BILLION_LIMIT: Duration = Duration::from_secs(600);
+/// The least rate of prefix fillers, relative to an older version.
+const OLDER_RATIO_MIN: f64 = 0.9;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
     /// Number of rounds. Each round runs every case once
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// Measure only the filling of a billion offsets over 16 partitions, with cleanup.policy delete and
-    /// compact
-    #[arg(long)]
-    billion: bool,
+    /// Measure only these cases
+    #[arg(long, value_enum, value_delimiter = ',')]
+    row: Vec<FillCase>,
+    /// Also fill each prefix with this binary of an older version
+    #[arg(long, value_name = "FILE")]
+    older: Option<PathBuf>,
     #[command(flatten)]
     ground: CommonOptions,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 enum FillCase {
     Prefix,
+    /// The same fill by the binary of `--older`.
+    #[value(skip)]
+    OlderPrefix,
     /// A prefix fill in a topic whose cleanup policy is only `compact`.
     Compacted,
     Control,
     Record,
-    Transactions,
 }
 
 const ALL: [FillCase; 5] =
-    [FillCase::Prefix, FillCase::Compacted, FillCase::Control, FillCase::Record, FillCase::Transactions];
+    [FillCase::Prefix, FillCase::OlderPrefix, FillCase::Compacted, FillCase::Control, FillCase::Record];
 
 impl FillCase {
     fn label(self) -> &'static str {
@@ -67,42 +71,34 @@ impl FillCase {
             Self::Compacted => "the same, the topic is only compacted",
             Self::Control => "control batches",
             Self::Record => "filler records in a gap",
-            Self::Transactions => "transactions of one record",
+            Self::OlderPrefix => "the same, by the older version",
         }
     }
 
-    /// Returns the offsets or transactions per partition, chosen so that a run takes a few seconds.
+    /// Returns the offsets per partition, chosen so that a run takes a few seconds.
     fn count(self, partitions: i32) -> i32 {
         match (self, partitions) {
-            (Self::Prefix, 1) => 40_000_000,
-            (Self::Prefix, _) => 6_000_000,
+            (Self::Prefix | Self::OlderPrefix, 1) => 40_000_000,
+            (Self::Prefix | Self::OlderPrefix, _) => 6_000_000,
             (Self::Compacted | Self::Record, 1) => 10_000_000,
             (Self::Compacted | Self::Record, _) => 1_500_000,
             (Self::Control, 1) => 200_000,
             (Self::Control, _) => 30_000,
-            (Self::Transactions, 1) => 8_000,
-            (Self::Transactions, _) => 2_000,
         }
-    }
-
-    /// Returns the number of offsets per counted unit. A transaction takes two.
-    fn offsets_each(self) -> i64 {
-        if self == Self::Transactions { 2 } else { 1 }
     }
 
     fn policy(self) -> &'static str {
         match self {
-            Self::Prefix | Self::Transactions => "delete",
+            Self::Prefix | Self::OlderPrefix => "delete",
             Self::Compacted | Self::Control | Self::Record => "compact",
         }
     }
 
     fn link_config(self) -> &'static str {
         match self {
-            Self::Prefix | Self::Compacted => "mirror.start.offset.spec=latest",
+            Self::Prefix | Self::OlderPrefix | Self::Compacted => "mirror.start.offset.spec=latest",
             Self::Control => "mirror.start.offset.spec=latest,gap.fill.markers.max=1000000000",
             Self::Record => "mirror.start.offset.spec=latest,gap.fill=record,gap.fill.markers.max=1000000000",
-            Self::Transactions => "gap.fill=control",
         }
     }
 }
@@ -117,9 +113,9 @@ struct FillRun {
 }
 
 impl FillRun {
-    /// Returns the offsets or transactions per second on all partitions. [`CopyResult`] counts an offset as a byte.
+    /// Returns the offsets per second on all partitions. [`CopyResult`] counts an offset as a byte.
     fn per_second(&self) -> f64 {
-        self.copied.megabytes_per_second * 1e6 / self.what.offsets_each() as f64
+        self.copied.megabytes_per_second * 1e6
     }
 
     /// Converts a process's CPU seconds per billion offsets to the number of cores that it kept busy.
@@ -131,23 +127,24 @@ impl FillRun {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let load = load_average()?;
     let lockstep = arguments.ground.lockstep()?;
+    let older = arguments.older.as_ref().map(fs::canonicalize).transpose().context("--older")?;
     let raw_path = arguments.ground.raw_path(&[])?;
     let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
     let directory = BenchDirectory::make()?;
     let clusters = BenchClusters::start(&arguments.ground.kafka, &directory.path)?;
-    let mut bench = FillBench { lockstep, raw_path, clusters, directory: directory.path.clone(), count: 0 };
-    let usual = ALL.into_iter().flat_map(|what| PARTITIONS.map(|count| (what, count, what.count(count))));
-    let billion =
-        || [FillCase::Prefix, FillCase::Compacted].map(|what| (what, 16, BILLION_PER_PARTITION)).into();
-    let loads: Vec<_> = if arguments.billion { billion() } else { usual.collect() };
-    let limit = if arguments.billion { BILLION_LIMIT } else { LIMIT };
+    let mut bench =
+        FillBench { lockstep, older, raw_path, clusters, directory: directory.path.clone(), count: 0 };
+    let is_wanted = |what: &FillCase| match what {
+        FillCase::OlderPrefix => arguments.older.is_some(),
+        _ => arguments.row.is_empty() || arguments.row.contains(what),
+    };
+    let cases = |partitions| ALL.into_iter().filter(is_wanted).map(move |what| (what, partitions));
     let mut runs = Vec::new();
     // Round 0 warms the brokers up.
     for round in 0..=arguments.runs {
-        for &(what, partitions, count) in &loads {
-            let run =
-                FillRun { what, partitions, round, copied: bench.measure(what, partitions, count, limit)? };
+        for (what, partitions) in PARTITIONS.into_iter().flat_map(cases) {
+            let run = FillRun { what, partitions, round, copied: bench.measure(what, partitions)? };
             eprintln!("#{round} {}, {partitions} partitions: {:.0}/s", what.label(), run.per_second());
             runs.extend((round > 0).then_some(run));
         }
@@ -165,6 +162,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 struct FillBench {
     lockstep: PathBuf,
+    older: Option<PathBuf>,
     raw_path: PathBuf,
     clusters: BenchClusters,
     directory: PathBuf,
@@ -173,13 +171,8 @@ struct FillBench {
 
 impl FillBench {
     /// Measures one case with a new node and a new topic.
-    fn measure(
-        &mut self,
-        what: FillCase,
-        partitions: i32,
-        count: i32,
-        limit: Duration,
-    ) -> Result<CopyResult> {
+    fn measure(&mut self, what: FillCase, partitions: i32) -> Result<CopyResult> {
+        let count = what.count(partitions);
         self.count += 1;
         let (topic, directory) =
             (format!("past-{}", self.count), self.directory.join(self.count.to_string()));
@@ -193,13 +186,10 @@ impl FillBench {
             "--count",
             &count.to_string(),
         ]);
-        if what == FillCase::Transactions {
-            command.arg("--transactions");
-        }
         let (written, output) = exec::capture(&mut command)?;
         ensure!(written, "no load: {output}");
-        let records = i64::from(count) * i64::from(partitions) * what.offsets_each();
-        let expected = ExpectedCopy { records, record_bytes: 1.0, limit };
+        let records = i64::from(count) * i64::from(partitions);
+        let expected = ExpectedCopy { records, record_bytes: 1.0, limit: LIMIT };
         let copied = self.mirror(&topic, what, partitions, expected, &directory);
         source.delete_topics(std::slice::from_ref(&topic))?;
         self.clusters.destination.client()?.delete_topics(&[topic])?;
@@ -215,7 +205,8 @@ impl FillBench {
         expected: ExpectedCopy,
         directory: &Path,
     ) -> Result<CopyResult> {
-        let mut node = Node::bootstrap_binary(self.lockstep.clone(), "node", directory)?;
+        let binary = self.older.as_ref().filter(|_| what == FillCase::OlderPrefix).unwrap_or(&self.lockstep);
+        let mut node = Node::bootstrap_binary(binary.clone(), "node", directory)?;
         let (source, destination) = self.clusters.select_network_path(NetworkPath::Plain);
         for (name, bootstrap) in [("source", &source), ("destination", &destination)] {
             node.cli(&["cluster", "create", name, "--bootstrap-server", bootstrap])?;
@@ -268,12 +259,20 @@ fn report(setting: &str, runs: &[FillRun]) -> String {
         "cores of the destination broker",
     ];
     let rows = ALL.into_iter().flat_map(|what| PARTITIONS.map(|partitions| (what, partitions)));
+    let rates =
+        |what| runs.iter().filter(move |run| run.what == what && run.partitions > 1).map(FillRun::per_second);
+    let ratios = Vec::from_iter(
+        rates(FillCase::Prefix).zip(rates(FillCase::OlderPrefix)).map(|(own, older)| own / older),
+    );
     let mut text = format!(
         "# How fast offsets without a record are filled\n\n{setting}\nBoth brokers and the node share the machine. A \
-         figure is the median of its rounds, from the first offset seen at the destination to the last. A transaction is \
-         a batch of one record of 100 bytes with a marker behind it. Where neither the mirror nor the broker keeps a \
-         core busy, it is the answers that are waited for.\n\n{}\n\n```json\n",
+         figure is the median of its rounds, from the first offset seen at the destination to the last.\n\n{}\n\n{}\n\n```json\n",
         table(&head, rows.filter_map(row)),
+        goals_table(&[at_least(
+            "a prefix on 16 partitions: rate over the older version's".into(),
+            OLDER_RATIO_MIN,
+            median(&ratios)
+        )]),
     );
     runs.iter().for_each(|run| text += &format!("{}\n", json(run)));
     text + "```\n"
@@ -287,16 +286,13 @@ mod tests {
     use crate::plan::{BenchPart, System};
 
     #[test]
-    fn a_transaction_counts_once_though_it_has_two_offsets() {
-        let run = |what, partitions| {
+    fn a_prefix_is_compared_with_the_older_version() {
+        let run = |what, rate| {
             let key = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
-            let RunOutcome::Copied(copied) = copied(key, 1, 0.004, 1.0, 64).outcome else { unreachable!() };
-            FillRun { what, partitions, round: 1, copied }
+            let RunOutcome::Copied(copied) = copied(key, 1, rate, 1.0, 64).outcome else { unreachable!() };
+            FillRun { what, partitions: 16, round: 1, copied }
         };
-        let text = report("", &[run(FillCase::Transactions, 16), run(FillCase::Control, 1)]);
-        let rows: Vec<&str> =
-            text.lines().filter(|line| line.contains("2000") || line.contains("4000")).collect();
-        assert!(rows[0].contains("control batches") && rows[0].contains("| 4000"), "{text}");
-        assert!(rows[1].contains("transactions") && rows[1].contains("| 125 "), "{text}");
+        let text = report("", &[run(FillCase::Prefix, 0.004), run(FillCase::OlderPrefix, 0.005)]);
+        assert!(["| 4000 ", "| 250 ", "| 0.80 "].iter().all(|cell| text.contains(cell)), "{text}");
     }
 }

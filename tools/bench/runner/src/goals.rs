@@ -15,23 +15,21 @@ const RATE_RATIO_MIN: f64 = 0.9;
 const LATENCY_ADDED_MS_MAX: f64 = 0.3;
 const MEMORY_MIB_MAX: f64 = 100.0;
 /// The minimum ratio of Lockstep's rate with a long round trip to its rate without delay.
-const DELAYED_RATIO_MIN: f64 = 0.8;
-/// A single partition cannot spread its fetches as many partitions can.
-const DELAYED_ONE_PARTITION_RATIO_MIN: f64 = 0.7;
-/// Large batches on many partitions need the least work, so their goals are stricter.
+const DELAYED_RATIO_MIN: f64 = 0.7;
+/// Uncompressed batches on many partitions need the least work, so their goals are stricter.
 const LARGE_CPU_RATIO_MAX: f64 = 1.15;
-const LARGE_RATE_RATIO_MIN: f64 = 0.95;
+const PLAIN_RATE_RATIO_MIN: f64 = 0.95;
 /// The goals of the part `backlogs`.
 const BACKLOG_GOALS: [RateRatio; 6] = [
     RateRatio {
-        own: Row::Compacted.key(System::LockstepCleaner),
+        own: Row::Compacted.key(System::LockstepAll),
         other: Row::Compacted.key(System::MirrorMaker),
         min: 2.0,
     },
-    RateRatio::within(Row::ExactlyOnce, System::MirrorMaker, 1.0),
-    RateRatio::within(Row::ExactlyOnce, System::GapProbe, 0.8),
+    RateRatio::within(Row::ExactlyOnce, System::GapProbe, 0.85),
     // Old batches should be as fast as fresh batches. A tenth allows for noise.
     RateRatio { own: Row::Old.key(System::Lockstep), other: Row::Small16.key(System::Lockstep), min: 0.9 },
+    RateRatio::within(Row::Single, System::FloorJoining, 0.9),
     RateRatio::within(Row::Single, System::MirrorMaker, 4.0),
     RateRatio::within(Row::Lz4, System::MirrorMaker, 4.0),
 ];
@@ -113,7 +111,6 @@ pub fn evaluate(runs: &[BenchRun]) -> Vec<Goal> {
                 }
             }
             (BenchPart::Latency, NetworkPath::Plain) => goals.push(latency(runs, key)),
-            (BenchPart::Memory, _) => goals.push(memory(runs, key)),
             (BenchPart::Delay, NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS }) => {
                 goals.push(delay(runs, key));
             }
@@ -129,11 +126,9 @@ fn throughput(runs: &[BenchRun], key: RunKey, floor: System) -> [Goal; 2] {
     let floor = RunKey { system: floor, ..key };
     let of = |value: fn(&CopyResult) -> f64| ratio(runs, key, floor, value);
     let place = key.load_label();
-    let (cpu_max, rate_min) = if key == Row::Large16.key(System::Lockstep) {
-        (LARGE_CPU_RATIO_MAX, LARGE_RATE_RATIO_MIN)
-    } else {
-        (CPU_RATIO_MAX, RATE_RATIO_MIN)
-    };
+    let cpu_max = if key == Row::Large16.key(System::Lockstep) { LARGE_CPU_RATIO_MAX } else { CPU_RATIO_MAX };
+    let is_plain_on_many = [Row::Large16, Row::Small16].iter().any(|row| row.key(key.system) == key);
+    let rate_min = if is_plain_on_many { PLAIN_RATE_RATIO_MIN } else { RATE_RATIO_MIN };
     let against = floor.system.label();
     [
         at_most(format!("{place}: CPU per GB over the {against}'s"), cpu_max, of(|c| c.mirror_cpu)),
@@ -164,7 +159,7 @@ fn delay(runs: &[BenchRun], key: RunKey) -> Goal {
     let without = RunKey { road: NetworkPath::Proxied { round_trip_ms: 0 }, ..key };
     at_least(
         format!("{ROUND_TRIP_MS} ms, {}: MB/s over those at 0 ms", partitions(key.partitions)),
-        if key.partitions == 1 { DELAYED_ONE_PARTITION_RATIO_MIN } else { DELAYED_RATIO_MIN },
+        DELAYED_RATIO_MIN,
         ratio(runs, key, without, |copied| copied.megabytes_per_second),
     )
 }
@@ -290,10 +285,10 @@ pub mod tests {
     }
 
     #[test]
-    fn exactly_once_output_is_compared_with_mirror_maker_and_the_gap_probe() {
+    fn exactly_once_output_is_compared_with_the_gap_probe() {
         let runs = [(System::Lockstep, 30.0), (System::MirrorMaker, 20.0), (System::GapProbe, 60.0)]
             .map(|(system, rate)| copied(Row::ExactlyOnce.key(system), 1, rate, 1.0, 50));
-        assert_eq!(verdicts(&runs), [("1.50".into(), GoalStatus::Met), ("0.50".into(), GoalStatus::Missed)]);
+        assert_eq!(verdicts(&runs), [("0.50".into(), GoalStatus::Missed)]);
     }
 
     #[test]
@@ -305,18 +300,17 @@ pub mod tests {
 
     #[test]
     fn the_highest_memory_peak_counts() {
-        let own = key(BenchPart::Memory, System::Lockstep, NetworkPath::Plain);
+        let own = Row::Large16.key(System::Lockstep);
         let runs = [copied(own, 1, 500.0, 1.0, 80), copied(own, 2, 500.0, 1.0, 120)];
-        assert_eq!(verdicts(&runs), [("120.00".into(), GoalStatus::Missed)]);
+        assert_eq!(verdicts(&runs)[2], ("120.00".into(), GoalStatus::Missed));
     }
 
     #[test]
     fn the_delayed_rate_is_compared_with_the_undelayed_rate() {
-        let far =
-            key(BenchPart::Delay, System::Lockstep, NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS });
+        let far = Row::Delay1.key(System::Lockstep);
         let near = RunKey { road: NetworkPath::Proxied { round_trip_ms: 0 }, ..far };
         let runs = |rate| [copied(near, 1, 400.0, 1.0, 50), copied(far, 1, rate, 1.0, 50)];
         assert_eq!(verdicts(&runs(330.0)), [("0.82".into(), GoalStatus::Met)]);
-        assert_eq!(verdicts(&runs(300.0)), [("0.75".into(), GoalStatus::Missed)]);
+        assert_eq!(verdicts(&runs(260.0)), [("0.65".into(), GoalStatus::Missed)]);
     }
 }

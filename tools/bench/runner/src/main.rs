@@ -3,6 +3,7 @@
 //! does not fail the command. Only `--quick` fails when Lockstep is too slow.
 
 mod backlog;
+mod chart;
 mod client;
 mod clusters;
 mod cuts;
@@ -15,7 +16,6 @@ mod mirror;
 mod mirror_maker;
 mod options;
 mod outcome;
-mod placement;
 mod plan;
 mod proc;
 mod profile;
@@ -26,7 +26,6 @@ mod relay;
 mod report;
 mod runner;
 mod scale;
-mod scale_out;
 mod schemas;
 mod stats;
 mod timing_tests;
@@ -37,7 +36,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use clap::{Parser, ValueEnum};
+use clap::Parser;
 use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT, kafka_home};
 use harness::workspace_root;
 use xtask::checkouts::describe_head;
@@ -48,7 +47,7 @@ use self::clusters::BenchClusters;
 use self::mirror::Programs;
 use self::options::CommonOptions;
 use self::outcome::{BenchRun, RunOutcome};
-use self::plan::{BenchPart, BenchScenario, MeasurementKind, Row, Scale, Shape, System};
+use self::plan::{BenchScenario, MeasurementKind, NetworkPath, Row, Scale, Shape, System};
 use self::report::BenchEnvironment;
 use self::runner::BenchRunner;
 
@@ -62,14 +61,14 @@ struct Arguments {
     #[command(subcommand)]
     other: Option<Benchmark>,
     /// Compare Lockstep with the baselines on the key backlogs for a few minutes, and fail on a regression
-    #[arg(long, conflicts_with_all = ["only", "system", "profile", "all_rows"])]
+    #[arg(long, conflicts_with_all = ["system", "profile", "replicated"])]
     quick: bool,
-    /// Measure only these key backlogs
-    #[arg(long, value_enum, value_delimiter = ',', conflicts_with = "only")]
+    /// Measure only these rows
+    #[arg(long, value_enum, value_delimiter = ',')]
     row: Vec<Row>,
-    /// Measure every backlog that --row can name
-    #[arg(long, conflicts_with_all = ["only", "row"])]
-    all_rows: bool,
+    /// Give each mirror three replicas, all led by one broker. Without --row, measure one plain backlog and transactions
+    #[arg(long)]
+    replicated: bool,
     /// Run only these systems. `floor` also selects the joining floor and the gap probe
     #[arg(long, value_enum, value_delimiter = ',')]
     system: Vec<System>,
@@ -79,9 +78,6 @@ struct Arguments {
     /// Directory for the brokers' logs. In memory, no disk disturbs the rates
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     logs: PathBuf,
-    /// Measure only this part. May be repeated
-    #[arg(long, value_enum, value_name = "PART")]
-    only: Vec<BenchPart>,
     /// Number of rounds, each of which runs every system once. 3 by default
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: Option<u32>,
@@ -97,14 +93,20 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn replicas(&self) -> u16 {
+        if self.replicated { 3 } else { 1 }
+    }
+
     fn scenarios(&self, scale: Scale) -> Vec<BenchScenario> {
-        let mut scenarios = plan::scenarios(&self.only, scale);
-        let rows = if self.all_rows { Row::value_variants() } else { &self.row };
+        let mut scenarios = plan::scenarios(scale);
+        let rows = if self.replicated && self.row.is_empty() { &Row::REPLICATED[..] } else { &self.row };
         if self.quick {
             plan::retain(&mut scenarios, |key| quick::needs(rows, key));
         } else if !rows.is_empty() {
             plan::retain(&mut scenarios, |key| rows.iter().any(|row| row.needs(key)));
         }
+        // Only a single broker has a TLS listener.
+        plan::retain(&mut scenarios, |key| !self.replicated || key.road != NetworkPath::Tls);
         if !self.system.is_empty() {
             let with_baselines = self.system.contains(&System::Floor);
             plan::retain(&mut scenarios, |key| {
@@ -128,8 +130,7 @@ enum Benchmark {
     Cuts(cuts::Arguments),
     /// Measure how long partitions stall when one of three nodes is killed or stopped
     Fleet(timing_tests::Arguments),
-    /// Measure how fast each fill method fills offsets that have no record, and how fast tiny transactions
-    /// are mirrored
+    /// Measure how fast each fill method fills offsets that have no record
     Fills(fills::Arguments),
     /// Measure how soon the committed offsets of a thousand groups are synced to the destination
     Groups(timing_tests::Arguments),
@@ -137,8 +138,6 @@ enum Benchmark {
     Impact(impact::Arguments),
     /// Measure how much of a network of 1 or 10 Mbit/s to either cluster is used for mirrored records
     Networks(timing_tests::Arguments),
-    /// Measure how long the planner takes to place 50,000 partitions on ten nodes
-    Placement,
     /// Measure how long a link of thousands of topics takes to start, fail over and promote, and its idle cost
     Region(region::Arguments),
     /// Compare a link through a relay with a direct link, at a round trip of 80 ms
@@ -150,8 +149,6 @@ enum Benchmark {
     Schemas(schemas::Arguments),
     /// Measure how soon new topics and partitions are mirrored
     Topics(timing_tests::Arguments),
-    /// Measure the overhead of spreading one copy over a fleet of one, two and three nodes
-    ScaleOut(scale_out::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -166,13 +163,11 @@ fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Fills(arguments)) => return fills::run(arguments),
         Some(Benchmark::Groups(arguments)) => return timing_tests::run(&timing_tests::GROUPS, arguments),
         Some(Benchmark::Impact(arguments)) => return impact::run(arguments),
-        Some(Benchmark::Placement) => return placement::run(),
         Some(Benchmark::Region(arguments)) => return region::run(arguments),
         Some(Benchmark::Relay(arguments)) => return relay::run(arguments),
         Some(Benchmark::Scale(arguments)) => return scale::run(arguments),
         Some(Benchmark::Schemas(arguments)) => return schemas::run(arguments),
         Some(Benchmark::Topics(arguments)) => return timing_tests::run(&timing_tests::TOPICS, arguments),
-        Some(Benchmark::ScaleOut(arguments)) => return scale_out::run(arguments),
         None => {}
     }
     // The load average is read before the benchmark's builds raise it.
@@ -205,12 +200,19 @@ fn run(arguments: &Arguments) -> Result<()> {
     // JSON is stored compressed, and then takes less space than the large batches beside it.
     let sizes =
         scenarios.iter().filter(|scenario| scenario.shape != Shape::Json).map(|scenario| scenario.bytes);
-    impact::ensure_free_space(&logs.path, sizes.max().unwrap_or(0) as f64 * LOGS_PER_BACKLOG / 1e9)?;
+    impact::ensure_free_space(
+        &logs.path,
+        sizes.max().unwrap_or(0) as f64 * (LOGS_PER_BACKLOG + f64::from(arguments.replicas() - 1)) / 1e9,
+    )?;
     let directory = BenchDirectory::make()?;
     let setting = setting(arguments, scale, load)?;
     let mut bench = BenchRunner {
         worker: None,
-        clusters: BenchClusters::start_for_comparison(&arguments.ground.kafka, &logs.path)?,
+        clusters: BenchClusters::start_for_comparison(
+            &arguments.ground.kafka,
+            &logs.path,
+            arguments.replicas(),
+        )?,
         programs,
         directory: directory.path.clone(),
         seed: setting.seed,
@@ -236,6 +238,7 @@ fn run(arguments: &Arguments) -> Result<()> {
     let checks = if arguments.quick { quick::evaluate(&arguments.row, &runs) } else { Vec::new() };
     let appendix = quick::section(&checks);
     write_report(&path, &setting, &runs, started, &appendix)?;
+    chart::write(&path.with_extension("svg"), &runs)?;
     println!("{}{appendix}", report::summary(&runs));
     println!("report: {}", path.strip_prefix(workspace_root()).unwrap_or(&path).display());
     outcome?;
@@ -315,8 +318,9 @@ fn setting(arguments: &Arguments, scale: Scale, load: String) -> Result<BenchEnv
         machine: machine_line()?,
         load,
         kafka: format!(
-            "Apache Kafka {}, one broker a cluster, logs in {}",
+            "Apache Kafka {}, 1 at the source and {} at the destination, logs in {}",
             arguments.ground.kafka,
+            arguments.replicas(),
             arguments.logs.display()
         ),
         mirror_maker: MIRROR_MAKER_DEFAULT.to_owned(),
@@ -384,11 +388,15 @@ mod tests {
     }
 
     #[test]
-    fn every_row_runs_lockstep_and_mirror_maker() {
-        let keys = planned("--all-rows");
-        for row in Row::value_variants() {
+    fn every_row_is_measured_by_default() {
+        let keys = planned("--runs 1");
+        for row in <Row as clap::ValueEnum>::value_variants() {
             assert!(keys.contains(&row.key(System::Lockstep)), "{row:?}");
-            assert!(keys.contains(&row.key(System::MirrorMaker)), "{row:?}");
+            assert_eq!(keys.contains(&row.key(System::MirrorMaker)), *row != Row::ExactlyOnce1, "{row:?}");
         }
+        assert_eq!(
+            planned("--replicated --system lockstep"),
+            Row::REPLICATED.map(|row| row.key(System::Lockstep))
+        );
     }
 }

@@ -77,7 +77,7 @@ impl RunningMirror {
     pub fn start(task: &MirrorTask, clusters: &BenchClusters, programs: &Programs) -> Result<RunningMirror> {
         let (source, destination) = clusters.select_network_path(task.network_path);
         match task.system {
-            System::Lockstep | System::LockstepCleaner | System::LockstepApart => {
+            System::Lockstep | System::LockstepAll => {
                 let node = Node::bootstrap_binary(programs.lockstep.clone(), "node", &task.directory)?;
                 Ok(RunningMirror::Lockstep(Box::new(node)))
             }
@@ -85,7 +85,6 @@ impl RunningMirror {
                 if task.network_path == NetworkPath::Tls {
                     bail!("the floor speaks no TLS");
                 }
-                clusters.destination.client()?.create_topic(&task.mirror_topic(), task.partitions)?;
                 let mode = if task.system == System::FloorJoining { "coalesce" } else { "idem" };
                 let mut command = Command::new(&programs.raw_path);
                 command
@@ -96,7 +95,6 @@ impl RunningMirror {
                 spawn("the floor", command, &task.directory)
             }
             System::GapProbe => {
-                clusters.destination.client()?.create_topic(&task.mirror_topic(), task.partitions)?;
                 let mut command = Command::new(&programs.raw_path);
                 command
                     .args(["gaps", "--broker", &destination, "--topic", &task.mirror_topic()])
@@ -135,6 +133,7 @@ impl RunningMirror {
         }
         let mut link = vec!["link", "create", "link", "--source", "source", "--destination", "destination"];
         link.extend(task.link_config.iter().flat_map(|key| ["--config", key]));
+        link.extend((task.system == System::LockstepAll).then_some("--all"));
         node.cli(&link)?;
         let topic = task.mirror_topic();
         node.cli(&["mirror", "create", &topic, "--link", "link", "--source-topic", task.topic])?;

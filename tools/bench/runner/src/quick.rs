@@ -19,7 +19,7 @@ const THRESHOLDS: [RateRatio; 8] = [
     RateRatio::within(Row::ExactlyOnce, System::GapProbe, 0.25),
     // No floor copies a compacted topic, so the floor of plain batches stands for the machine's speed.
     RateRatio {
-        own: Row::Compacted.key(System::LockstepCleaner),
+        own: Row::Compacted.key(System::LockstepAll),
         other: Row::Small16.key(System::FloorJoining),
         min: 0.2,
     },

@@ -86,7 +86,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let (seed, partitions, bytes) =
         (arguments.ground.seed(), arguments.partitions, arguments.megabytes * 1_000_000);
     ensure_free_space(&logs.path, bytes as f64 * LOGS_PER_BACKLOG / 1e9)?;
-    let clusters = BenchClusters::start_for_comparison(&arguments.ground.kafka, &logs.path)?;
+    let clusters = BenchClusters::start_for_comparison(&arguments.ground.kafka, &logs.path, 1)?;
     clusters.source.client()?.create_topic(TOPIC, partitions)?;
     let loaded =
         backlog::load(&raw_path, clusters.source.plain(), TOPIC, partitions, Shape::Large, bytes, seed)?;

@@ -55,7 +55,7 @@ pub fn markdown(setting: &BenchEnvironment, runs: &[BenchRun], minutes: f64) -> 
 }
 
 const EXPLANATION: &str = "\
-Two clusters of one broker each, the mirror and the bench share this machine; so compare within this
+The brokers, the mirror and the bench share this machine; so compare within this
 report, not with another machine's. The systems take turns on the same topic. A figure is the median
 of its rounds, a ratio the median of the ratios within a round. MB and GB are 10⁶ and 10⁹ bytes of
 batches before compression. MB/s and CPU time count from the first record seen at the destination to
@@ -75,8 +75,6 @@ pub fn summary(runs: &[BenchRun]) -> String {
         (BenchPart::Backlogs, "Other backlogs"),
         (BenchPart::Tls, "TLS to both clusters"),
         (BenchPart::Delay, "A long round trip to the source"),
-        (BenchPart::Memory, "Memory while catching up"),
-        (BenchPart::Profile, "Under the profiler"),
     ] {
         let part_keys = keys(runs, part);
         if !part_keys.is_empty() {

@@ -53,7 +53,7 @@ pub struct BenchRunner {
     pub seed: u64,
     /// The parent of the brokers' logs.
     pub logs: PathBuf,
-    /// Measured runs with `gap.fill=cleaner` wait until their fillers are gone.
+    /// Measured runs with cleaner fillers wait until their fillers are gone.
     pub awaits_cleaner: bool,
     /// The time after which no run starts.
     pub deadline: Instant,
@@ -184,10 +184,15 @@ impl BenchRunner {
         let outcome = if round == WARM_UP_ROUND || task.kind == MeasurementKind::Probe {
             self.watch(&task, loaded, scenario.limit, false)
         } else {
-            let awaits_cleaner = self.awaits_cleaner && task.system == System::LockstepCleaner;
+            let awaits_cleaner = self.awaits_cleaner && task.system == System::LockstepAll;
             let limit = if awaits_cleaner { fillers::COPY_LIMIT } else { scenario.limit };
-            MemoryReserve::new(self.logs.clone(), loaded.stored_bytes as u64 + RESERVE_MARGIN_BYTES, None)
-                .release_during(|| self.watch(&task, loaded, limit, awaits_cleaner))
+            MemoryReserve::new(
+                self.logs.clone(),
+                loaded.stored_bytes as u64 * u64::from(self.clusters.destination.replicas)
+                    + RESERVE_MARGIN_BYTES,
+                None,
+            )
+            .release_during(|| self.watch(&task, loaded, limit, awaits_cleaner))
         };
         // The cleanup also follows a failed run, so that every run starts from the same state.
         self.clusters.destination.remove_topic(&task.mirror_topic())?;
@@ -203,6 +208,13 @@ impl BenchRunner {
         limit: Duration,
         awaits_cleaner: bool,
     ) -> Result<RunOutcome> {
+        let destination = &self.clusters.destination;
+        let creates_its_topic = task.system.is_lockstep() || task.system == System::MirrorMaker;
+        if !creates_its_topic || destination.replicas > 1 {
+            let mut client = destination.client()?;
+            client.create_topic_on(&task.mirror_topic(), task.partitions, destination.replicas)?;
+            client.await_leaders(&task.mirror_topic(), task.partitions)?;
+        }
         let started = Instant::now();
         let mirror = match (&self.worker, task.system) {
             (Some(worker), System::MirrorMaker) => RunningMirror::Connector(worker.connector(task)),

@@ -6,12 +6,10 @@
 //! - `cores`: pins processes to cores.
 //! - `reserve`: pre-faults memory for the destination's logs.
 //! - `figures`, `report`: compute and format the results.
-//! - `floor`: measures the least impact that any writer has.
 
 mod client;
 mod cores;
 mod figures;
-mod floor;
 mod pauses;
 mod report;
 pub mod reserve;
@@ -32,7 +30,6 @@ use self::client::ProducerKind;
 use self::figures::{CompetingLoad, ImpactRun, KINDS};
 use self::single_run::{
     BACKLOG, CLIENT_CORE, CLIENT_PARTITIONS, ImpactBench, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS,
-    WRITER_BATCH_BYTES,
 };
 use super::backlog;
 use super::clusters::BenchClusters;
@@ -72,10 +69,6 @@ pub struct Arguments {
     /// The client whose latency is measured
     #[arg(long, value_enum, default_value = "librdkafka")]
     client: ProducerKind,
-    /// Compare Lockstep with plain writers at several rates and request sizes, to find the least possible
-    /// impact
-    #[arg(long, conflicts_with = "only")]
-    floor: bool,
     /// Size of the backlog in MB. It must last for a whole run of the fastest mirror
     #[arg(long, value_name = "N", default_value_t = 5_500, value_parser = clap::value_parser!(u64).range(50..=100_000))]
     megabytes: u64,
@@ -113,10 +106,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     eprintln!("the client alone: {:.1} MB/s; its pace: {:.1} MB/s", capacity / 1e6, bench.pace as f64 / 1e6);
     let kinds: Vec<CompetingLoad> =
         KINDS.into_iter().filter(|kind| arguments.only.is_empty() || arguments.only.contains(kind)).collect();
-    let runs = match arguments.floor {
-        true => floor::all_rounds(&mut bench, arguments.runs)?,
-        false => all_rounds(&mut bench, &kinds, arguments.runs)?,
-    };
+    let runs = all_rounds(&mut bench, &kinds, arguments.runs)?;
     let setting = format!(
         "Commit {}, `{}`, started {started}, {:.0} minutes, seed {}.\n\n{machine}, load average before {load}. Apache Kafka \
          {}, one broker a cluster, the destination with a heap of {} GiB, all logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
@@ -136,10 +126,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         bench.pace as f64 / 1e6,
         arguments.seconds,
     );
-    match arguments.floor {
-        true => save_and_print_report("impact-floor", &started, &floor::markdown(&setting, &runs))?,
-        false => save_and_print_report("impact", &started, &report::markdown(&setting, &runs))?,
-    }
+    save_and_print_report("impact", &started, &report::markdown(&setting, &runs))?;
     ensure!(runs.iter().any(|run| run.measured().is_some()), "no run gave a figure");
     Ok(())
 }
@@ -147,7 +134,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 fn programs(arguments: &Arguments) -> Result<Programs> {
     let lockstep = arguments.ground.lockstep()?;
     let is_wanted = arguments.only.is_empty() || arguments.only.contains(&CompetingLoad::MirrorMaker);
-    let mirror_maker = if is_wanted && !arguments.floor {
+    let mirror_maker = if is_wanted {
         Artifacts::ensure_mirror_maker(MIRROR_MAKER_DEFAULT)
     } else {
         Err(anyhow!("not to be measured"))
@@ -190,7 +177,6 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
         producer: arguments.client,
         pace: 0,
         writer_pace: 0,
-        writer_batch_bytes: WRITER_BATCH_BYTES,
         count: 0,
     })
 }

@@ -60,7 +60,6 @@ pub struct ImpactBench {
     pub pace: u64,
     /// The second client's rate, which is half of the ungoverned mirror's latest rate.
     pub writer_pace: u64,
-    pub writer_batch_bytes: usize,
     /// Runs begun so far.
     pub count: u32,
 }
@@ -123,7 +122,7 @@ impl ImpactBench {
         command
             .args(["pace", "--broker", self.clusters.destination.plain(), "--topic", &topic])
             .args(["--partitions", &PARTITIONS.to_string(), "--seed", &self.seed.to_string()])
-            .args(["--batch-bytes", &self.writer_batch_bytes.to_string()])
+            .args(["--batch-bytes", &WRITER_BATCH_BYTES.to_string()])
             .args(["--bytes-per-second", &self.writer_pace.to_string()])
             .args(["--warm-up-seconds", "1", "--seconds", &WRITER_SECONDS_MAX.to_string()]);
         let mut writer =

@@ -29,10 +29,8 @@ pub enum System {
     /// The baseline for gaps, which writes records and markers without reading a source.
     GapProbe,
     Lockstep,
-    /// Lockstep with `gap.fill=cleaner`.
-    LockstepCleaner,
-    /// Lockstep with `batch.coalesce=off`.
-    LockstepApart,
+    /// Lockstep on a link that was created with `--all`, which sets `gap.fill=first-copy`.
+    LockstepAll,
     #[value(name = "mm2")]
     MirrorMaker,
 }
@@ -91,14 +89,14 @@ impl System {
     /// Returns the configs of Lockstep's link, as KEY=VALUE.
     pub fn link_config(self) -> &'static [&'static str] {
         match self {
-            System::LockstepApart => &["batch.coalesce=off"],
-            System::LockstepCleaner => &["gap.fill=cleaner"],
+            // The benchmark names its mirror itself, and its brokers have no authorizer.
+            System::LockstepAll => &["auto.create.mirror.topics.enable=false", "acl.sync.enable=false"],
             _ => &[],
         }
     }
 
     pub fn is_lockstep(self) -> bool {
-        matches!(self, System::Lockstep | System::LockstepCleaner | System::LockstepApart)
+        matches!(self, System::Lockstep | System::LockstepAll)
     }
 
     pub fn label(self) -> &'static str {
@@ -106,9 +104,8 @@ impl System {
             System::Floor => "floor",
             System::FloorJoining => "floor, joining",
             System::Lockstep => "Lockstep",
-            System::LockstepCleaner => "Lockstep, cleaner",
+            System::LockstepAll => "Lockstep, --all",
             System::GapProbe => "gap probe",
-            System::LockstepApart => "Lockstep, not joining",
             System::MirrorMaker => "MirrorMaker 2",
         }
     }
