@@ -10,7 +10,9 @@ use crate::record::cleaner_filler::{self, RECORD_OVERHEAD_BYTES};
 use crate::record::compression::CODEC_MASK;
 use crate::record::filler;
 use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
-use crate::record::records::{Record, Records, UnparsedRecord, compress_batch, decompress, put_checked};
+use crate::record::records::{
+    Record, Records, UnparsedRecord, compress_batch, decompress, is_tombstone_of, put_checked,
+};
 use crate::record::reencode::RecordFilter;
 
 /// The limit for the uncompressed size of a padded batch. The governor cannot split such a batch, so it stays close
@@ -219,9 +221,14 @@ impl OpenBatch {
         let (mut filler_body, mut next) = (Vec::new(), self.base_offset);
         for record in &self.records {
             let StagedRecord { offset, timestamp_ms, attributes, .. } = *record;
+            let body = &self.staged[record.body.clone()];
             if next < offset {
                 filler_body.clear();
                 cleaner_filler::put_body(&mut filler_body, &self.staged[record.key.clone()]);
+                // A filler with any other key would delete that key.
+                if !is_tombstone_of(&filler_body, body) {
+                    return Err(format!("the fillers before offset {offset} do not have that record's key"));
+                }
             }
             for offset in next..offset {
                 put_checked(
@@ -230,7 +237,6 @@ impl OpenBatch {
                     &UnparsedRecord { offset, timestamp_ms, attributes: 0, body: &filler_body },
                 )?;
             }
-            let body = &self.staged[record.body.clone()];
             put_checked(&mut bytes, &header, &UnparsedRecord { offset, timestamp_ms, attributes, body })?;
             next = offset + 1;
         }

@@ -64,6 +64,12 @@ pub fn has_value(body: &[u8]) -> bool {
     bytes.nullable_bytes().is_ok() && bytes.nullable_bytes().is_ok_and(|value| value.is_some())
 }
 
+/// Returns true if the body `tombstone` has a null value and the key of the body `record`.
+pub(super) fn is_tombstone_of(tombstone: &[u8], record: &[u8]) -> bool {
+    let (mut tombstone, key) = (Reader(tombstone), Reader(record).nullable_bytes());
+    matches!(key, Ok(Some(_))) && tombstone.nullable_bytes() == key && tombstone.nullable_bytes() == Ok(None)
+}
+
 /// An iterator over the headers of a record in their original order, including duplicates. Their encoding has
 /// been validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -146,3 +146,15 @@ fn a_gap_is_transactional_only_if_none_of_its_offsets_was_removed() {
     let is_transactional = |from| matches!(split(&source, from, Vec::new()).pieces[..], [Piece::Gap(gap)] if gap.is_transactional);
     assert!(is_transactional(5) && !is_transactional(4));
 }
+
+#[test]
+fn a_filler_with_the_key_of_another_record_is_refused() {
+    let builds = |key: &[u8]| {
+        let mut open = super::OpenBatch::new(0, &crate::record::filler::header(0, 2, 5, 0));
+        // The body has the key `a`, the value `v` and no headers.
+        let (key, body) = (open.stage(key), open.stage(&[2, b'a', 2, b'v', 0]));
+        open.records.push(super::StagedRecord { offset: 1, timestamp_ms: 5, attributes: 0, key, body });
+        open.build().is_ok()
+    };
+    assert_eq!([builds(b"a"), builds(b"b")], [true, false]);
+}
