@@ -118,7 +118,8 @@ async fn permitted_phase(
     Ok(Some(FirstCopy::Fillers))
 }
 
-/// A broker may hide its configs. If its cleaner is off, the partition then reports that the cleaning is overdue.
+/// Names the config that turns the broker's log cleaner off. Returns `None` if the configs cannot be read. A disabled
+/// cleaner then shows in the mirror's health.
 async fn disabled_cleaner(clusters: &LinkClusters, broker: i32) -> Option<String> {
     let keys = CLEANER_OFF.map(|(key, _)| key);
     let configs = topics::broker_configs(clusters.destination(), broker, &keys).await.ok()?;

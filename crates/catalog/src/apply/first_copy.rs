@@ -55,8 +55,8 @@ impl MirrorTopic {
         }
     }
 
-    /// Has the owners check again what has ruled fillers out. They never do that by themselves, because a consumer that
-    /// restarts would then return to fillers.
+    /// Lets the partitions that fell back to markers choose their method again. Only a resume does this, because an
+    /// automatic retry could write fillers while a consumer restarts.
     pub(super) fn retry_first_copy(&mut self) {
         for partition in &mut self.partitions {
             if matches!(partition.first_copy, Some(FirstCopy::Markers(_))) {
