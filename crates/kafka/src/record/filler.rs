@@ -21,6 +21,10 @@ use crate::record::records::{self, Record, Records, build_batch, put_record, put
 /// smallest common `max.message.bytes` (1 MB). A broker validates it in a few dozen milliseconds.
 pub const RECORDS_MAX: i32 = 200_000;
 
+/// The number of records in a full batch of prefix fillers. A broker keeps an object for each record of the batch that
+/// it validates, and fills a long prefix more slowly with larger batches (`cargo xtask bench fills`).
+const PREFIX_RECORDS_MAX: i32 = 100_000;
+
 /// An upper bound for the compressed size of a full batch.
 const FULL_BYTES_MAX: usize = 900_000;
 
@@ -45,6 +49,7 @@ const UNCOMPRESSED_GAP_BYTES_MAX: usize = 1024;
 /// compress.
 pub fn records_max(batch_bytes_max: usize, is_compacted: bool) -> i32 {
     records_that_fit(batch_bytes_max, if is_compacted { KEYED_BYTES_MAX } else { RECORD_BYTES_MAX })
+        .min(PREFIX_RECORDS_MAX)
 }
 
 /// Works like [`records_max`], for gap fillers.
@@ -80,7 +85,7 @@ pub fn prefix_filler_batch(base_offset: i64, count: i32, timestamp_ms: i64, is_c
     let build = || gzip(&encode_fillers(count, 0, &prefix_body(is_compacted)));
     let header = header(base_offset, count, timestamp_ms, GZIP);
     match count {
-        RECORDS_MAX => build_batch(&header, FULL[usize::from(is_compacted)].get_or_init(build)),
+        PREFIX_RECORDS_MAX => build_batch(&header, FULL[usize::from(is_compacted)].get_or_init(build)),
         _ => build_batch(&header, &build()),
     }
 }
@@ -115,10 +120,14 @@ pub fn is_gap_filler(batch: &RawBatch) -> bool {
 
 /// Returns true if the batch consists of prefix fillers. The header rules out nearly every other batch, and only the
 /// first record is decompressed.
+#[inline]
 pub(super) fn is_prefix_filler(header: &BatchHeader, payload: &[u8]) -> bool {
-    if header.max_timestamp > EPOCH_MS || header.attributes & CODEC_MASK != GZIP {
-        return false;
-    }
+    header.max_timestamp <= EPOCH_MS
+        && header.attributes & CODEC_MASK == GZIP
+        && starts_with_prefix_filler(payload)
+}
+
+fn starts_with_prefix_filler(payload: &[u8]) -> bool {
     // The length of a filler is a zigzag varint of one byte.
     let (mut decoder, mut length) = (GzDecoder::new(payload), [0]);
     if decoder.read_exact(&mut length).is_err() || length[0] >= 0x80 {
@@ -212,11 +221,11 @@ mod tests {
     #[test]
     fn a_full_filler_batch_fits_the_smallest_common_message_limit() {
         for is_compacted in [false, true] {
-            let full = prefix_filler_batch(7_000_000_000, RECORDS_MAX, EPOCH_MS, is_compacted);
+            let full = prefix_filler_batch(7_000_000_000, PREFIX_RECORDS_MAX, EPOCH_MS, is_compacted);
             assert!(full.size_bytes() < FULL_BYTES_MAX, "{} bytes", full.size_bytes());
             assert_eq!(full.header.base_offset, 7_000_000_000);
-            assert_eq!(full.header.next_offset(), 7_000_000_000 + i64::from(RECORDS_MAX));
-            assert_eq!(full.header.record_count, RECORDS_MAX);
+            assert_eq!(full.header.next_offset(), 7_000_000_000 + i64::from(PREFIX_RECORDS_MAX));
+            assert_eq!(full.header.record_count, PREFIX_RECORDS_MAX);
         }
     }
 
@@ -229,7 +238,7 @@ mod tests {
                 assert!(batch.size_bytes() <= limit, "{} bytes of {limit}", batch.size_bytes());
             }
         }
-        assert_eq!((records_max(0, false), records_max(1_048_588, false)), (1, RECORDS_MAX));
+        assert_eq!((records_max(0, false), records_max(1_048_588, false)), (1, PREFIX_RECORDS_MAX));
     }
 
     #[test]

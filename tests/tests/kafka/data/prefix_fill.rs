@@ -29,7 +29,7 @@ const PARTITIONS: i32 = 4;
 
 /// Partitions 0 to 2 are under load. Partition 0 has no deleted records.
 const LOADED: i32 = 3;
-/// The partition whose prefix needs several filler batches of 200,000 offsets. Its log starts inside a batch.
+/// The partition whose prefix needs several filler batches of 100,000 offsets. Its log starts inside a batch.
 const LONG: i32 = 1;
 const LONG_RECORDS: u32 = 900_000;
 const LONG_LEFT: std::ops::Range<i64> = 10_000..60_000;

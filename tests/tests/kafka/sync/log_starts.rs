@@ -28,7 +28,7 @@ const WEST: &str = "west";
 const START: &str = "mirror.start.offset.spec";
 const FOLLOW: &str = "log.start.offset.sync.enable";
 
-/// This prefix needs several filler batches of 200,000 offsets, so that a kill can interrupt the fill.
+/// This prefix needs several filler batches of 100,000 offsets, so that a kill can interrupt the fill.
 const LONG: u32 = 900_000;
 const SHORT: u32 = 1_500;
 const LATER: u32 = 40;
