@@ -60,6 +60,7 @@ impl PendingItems {
         Self { items: VecDeque::new(), limits }
     }
 
+    #[inline]
     pub fn push(&mut self, piece: Piece, credit: &Arc<ChunkCredit>) {
         match piece {
             Piece::Gap(gap) => self.items.push_back(PendingItem::Gap(gap, credit.clone())),
@@ -78,6 +79,7 @@ impl PendingItems {
         }
     }
 
+    #[inline(always)]
     fn push_batch(&mut self, mut batch: RawBatch, path: AppendPath, credit: &Arc<ChunkCredit>) {
         if let Some(PendingItem::Batches(last)) = self.items.back_mut()
             && last.path == path

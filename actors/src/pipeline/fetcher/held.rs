@@ -36,11 +36,15 @@ pub fn attach_credit(
     (credit, frame): (&BrokerCredit, &Arc<FrameCredit>),
     bytes: usize,
 ) -> (Vec<Piece>, Arc<ChunkCredit>) {
-    let gap_offsets = |piece: &Piece| if let Piece::Gap(gap) = piece { gap.offsets() } else { 0 };
-    let is_reencoded =
-        pieces.iter().any(|piece| matches!(piece, Piece::Batch(_, AppendPath::Reencoded) | Piece::Padded(_)));
-    let gaps = pieces.iter().filter(|piece| matches!(piece, Piece::Gap(_))).count();
-    let is_slow = pieces.iter().map(gap_offsets).sum::<i64>() >= SLOW_GAP_OFFSETS
+    let (mut gaps, mut gap_offsets, mut is_reencoded) = (0, 0, false);
+    for piece in &pieces {
+        match piece {
+            Piece::Gap(gap) => (gaps, gap_offsets) = (gaps + 1, gap_offsets + gap.offsets()),
+            Piece::Batch(_, AppendPath::Reencoded) | Piece::Padded(_) => is_reencoded = true,
+            Piece::Batch(..) => {}
+        }
+    }
+    let is_slow = gap_offsets >= SLOW_GAP_OFFSETS
         || (gaps >= SLOW_GAPS && (is_reencoded || bytes / gaps <= SLOW_BYTES_PER_GAP_MAX));
     if !is_slow && !is_reencoded {
         // A gap may have no bytes, but it must still count as outstanding.

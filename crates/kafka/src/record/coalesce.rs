@@ -52,12 +52,6 @@ impl AdjacentBatches {
         self.bytes
     }
 
-    /// Returns the timestamp of the newest record, in milliseconds since 1970.
-    fn max_timestamp(&self) -> i64 {
-        let others = self.others.iter().map(|batch| batch.header.max_timestamp);
-        others.fold(self.first.header.max_timestamp, i64::max)
-    }
-
     /// Returns the lowest max timestamp of the batches, in milliseconds since 1970.
     pub fn least_max_timestamp(&self) -> i64 {
         self.least_max_timestamp
@@ -103,6 +97,7 @@ impl AdjacentBatches {
         }
         let mut others = self.others.split_off(kept).into_iter();
         let mut rest = Self::new(others.next()?);
+        rest.others.reserve(others.len());
         self.bytes = bytes;
         let kept = self.others.iter().map(|batch| batch.header.max_timestamp);
         self.least_max_timestamp = kept.fold(self.first.header.max_timestamp, i64::min);
@@ -153,17 +148,13 @@ impl AdjacentBatches {
         let first = &self.first.header;
         let next = self.others.last().unwrap_or(&self.first).header.next_offset();
         let record_count = (next - first.base_offset) as i32;
-        let header = BatchHeader {
-            last_offset_delta: record_count - 1,
-            max_timestamp: self.max_timestamp(),
-            record_count,
-            ..*first
-        };
+        let mut header = BatchHeader { last_offset_delta: record_count - 1, record_count, ..*first };
         let mut bytes = Vec::with_capacity(self.bytes);
         bytes.resize(HEADER_BYTES, 0);
         // An uncompressed batch needs no additional memory, so it does not count against this limit.
         let mut bytes_left = TOTAL_UNCOMPRESSED_BYTES_MAX;
         for batch in std::iter::once(&self.first).chain(&self.others) {
+            header.max_timestamp = header.max_timestamp.max(batch.header.max_timestamp);
             if first.attributes == NONE {
                 append(&mut bytes, &header, &batch.header, &batch.bytes[HEADER_BYTES..])?;
             } else {

@@ -14,6 +14,7 @@ use crate::record::records::{self, Records};
 /// Returns the header of the intact batch in `bytes`, with the max timestamp of its records if it had none.
 ///
 /// A batch that cannot be decoded keeps its header. It then counts as old, so it is sent with every precaution.
+#[inline]
 pub(super) fn complete(header: BatchHeader, bytes: &Bytes) -> BatchHeader {
     // Records without timestamps have the base timestamp -1, or 0 in a padded batch.
     if header.max_timestamp != NO_TIMESTAMP || header.base_timestamp <= 0 || !header.has_data() {

@@ -202,8 +202,8 @@ impl SplitRecords {
     /// The CRC does not cover a batch's base offset, and a damaged base offset could create a gap of any
     /// size.
     pub fn truncate_to_end(&mut self, end: i64, left_before: Option<i64>) -> Option<i64> {
-        let beyond = self.pieces.iter().position(|piece| piece.next_offset() > end)?;
-        let from = self.pieces[beyond].base_offset();
+        let beyond = self.pieces.partition_point(|piece| piece.next_offset() <= end);
+        let from = self.pieces.get(beyond)?.base_offset();
         self.pieces.truncate(beyond);
         self.unmirrorable = (left_before == Some(from)).then(|| {
             let reason = format!("the batch ends beyond the log end offset {end}");
@@ -235,6 +235,7 @@ impl SplitRecords {
         }
     }
 
+    #[inline]
     fn add_batch(
         &mut self,
         padder: &mut Option<Padder>,

@@ -59,6 +59,7 @@ impl AbortTracker {
     }
 
     /// Processes the next batch of the log and returns true if its records were aborted.
+    #[inline]
     pub fn advance(&mut self, header: &BatchHeader, payload: &[u8]) -> bool {
         while let Some(started) = self.upcoming.pop_if(|next| next.first_offset <= header.last_offset()) {
             // One abort marker ends a transaction, even if the broker has listed it twice.

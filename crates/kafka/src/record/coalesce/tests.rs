@@ -54,7 +54,8 @@ fn adjacent_batches_coalesce_into_one_with_the_same_records() {
         assert_eq!(decode_independently(&one), expected, "codec {codec}");
         let (header, first) = (one.header, batch_run.first().header);
         assert_eq!((header.base_offset, header.next_offset()), (7, parts.last().expect("some").0.end));
-        assert_eq!((header.base_timestamp, header.max_timestamp), (5_000, batch_run.max_timestamp()));
+        let newest = parts.iter().map(|part| build(part).header.max_timestamp).max();
+        assert_eq!((header.base_timestamp, Some(header.max_timestamp)), (5_000, newest));
         assert_eq!(header.leader_epoch, first.leader_epoch);
         if codec == 0 {
             assert!(
