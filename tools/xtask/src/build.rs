@@ -82,7 +82,7 @@ pub fn simulation(features: &[&str]) -> Result<PathBuf> {
 
 /// Builds the integration test target `name`, which must be unique in the workspace.
 pub fn test_target(name: &str) -> Result<TestBinary> {
-    let built = build(Profile::Optimised, &LIBRDKAFKA, &["--test", name])?;
+    let built = build(Profile::Dev, &LIBRDKAFKA, &["--test", name])?;
     let built = built.into_iter().find(|tests| tests.name == name);
     built.with_context(|| format!("the build did not produce the tests '{name}'"))
 }

@@ -29,13 +29,12 @@ use xtask::reports::utc;
 use self::client::ProducerKind;
 use self::figures::{CompetingLoad, ImpactRun, KINDS};
 use self::single_run::{
-    BACKLOG, CLIENT_CORE, CLIENT_PARTITIONS, ImpactBench, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS,
+    BACKLOG, CLIENT_CORE, CLIENT_PARTITIONS, ImpactBench, OTHERS_CORE, PARTITIONS, SHAPE, WARM_UP_SECONDS,
 };
 use super::backlog;
 use super::clusters::BenchClusters;
 use super::mirror::Programs;
 use super::options::CommonOptions;
-use super::plan::Shape;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
 /// The garbage collector options of Kafka's start scripts. On one core, a JVM would choose another collector.
@@ -75,9 +74,6 @@ pub struct Arguments {
     /// Java heap of the destination broker, in GiB
     #[arg(long, value_name = "N", default_value_t = HEAP_GIB, value_parser = clap::value_parser!(u32).range(1..=64))]
     heap: u32,
-    /// Shape of the backlog's batches. Small batches cause the most work for the destination
-    #[arg(long, value_enum, default_value = "small")]
-    shape: Shape,
     /// Directory for both brokers' logs. The default is in memory, so that the bottleneck is the
     /// destination's core and not a disk or its cache
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
@@ -120,7 +116,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         arguments.heap,
         arguments.logs.display(),
         bench.backlog.raw_bytes / 1e9,
-        arguments.shape.label(),
+        SHAPE.label(),
         arguments.client.label(),
         capacity / 1e6,
         bench.pace as f64 / 1e6,
@@ -161,16 +157,15 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
     }
     stage.source.client()?.create_topic(BACKLOG, PARTITIONS)?;
     let seed = arguments.ground.seed();
-    let (bytes, shape) = (arguments.megabytes * 1_000_000, arguments.shape);
+    let bytes = arguments.megabytes * 1_000_000;
     let source = stage.source.plain();
-    let backlog = backlog::load(&programs.raw_path, source, BACKLOG, PARTITIONS, shape, bytes, seed)?;
+    let backlog = backlog::load(&programs.raw_path, source, BACKLOG, PARTITIONS, SHAPE, bytes, seed)?;
     let (directory, seconds) = (directory.to_path_buf(), arguments.seconds);
     Ok(ImpactBench {
         clusters: stage,
         programs,
         reserve,
         directory,
-        shape,
         backlog,
         seed,
         seconds,

@@ -25,6 +25,8 @@ pub const OTHERS_CORE: usize = 1;
 pub const CLIENT_PARTITIONS: i32 = 6;
 pub const PARTITIONS: i32 = 8;
 pub const BACKLOG: &str = "backlog";
+/// Small batches cause the most work for the destination.
+pub const SHAPE: Shape = Shape::Small;
 /// The client's rate, as a fraction of the rate that the destination accepts from the client alone.
 const CAPACITY_FRACTION: f64 = 0.3;
 /// The client's warm-up time, during which the mirror also warms up.
@@ -51,7 +53,6 @@ pub struct ImpactBench {
     pub programs: Programs,
     pub reserve: MemoryReserve,
     pub directory: PathBuf,
-    pub shape: Shape,
     pub backlog: LoadSummary,
     pub seed: u64,
     pub seconds: u64,
@@ -145,7 +146,7 @@ impl ImpactBench {
             system: if kind == CompetingLoad::MirrorMaker { System::MirrorMaker } else { System::Lockstep },
             network_path: NetworkPath::Plain,
             kind: TaskKind::Copy,
-            shape: self.shape,
+            shape: SHAPE,
             topic: BACKLOG,
             partitions: PARTITIONS,
             link_config: if kind == CompetingLoad::Ungoverned { &UNGOVERNED } else { &[] },

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 
 /// Shape of a load, as `raw-path load` names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Shape {
     Large,
@@ -14,9 +14,7 @@ pub enum Shape {
     Single,
     Lz4,
     // Other benchmarks cannot select the shapes with gaps, which need special topics and brokers.
-    #[value(skip)]
     Compacted,
-    #[value(skip)]
     ExactlyOnce,
 }
 
