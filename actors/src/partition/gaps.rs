@@ -3,7 +3,7 @@
 
 use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{
-    Action, Capability, Catalog, Feature, Fill, FillIdentity, MirrorError, MirrorKey, MirrorTopic,
+    Action, Capability, Catalog, Feature, Fill, FillIdentity, Link, MirrorError, MirrorKey, MirrorTopic,
 };
 use kafka::api::producers;
 use kafka::api::versions::{self, ApiKey};
@@ -86,11 +86,8 @@ pub fn early_fill(
     context: &ResumeContext,
     resume_point: &ResumePoint,
 ) -> EarlyFill {
-    // A late batch of filler records could belong to any gap. A range of cleaner fillers is closed only after their
-    // requests have expired.
-    let may_have_sent_fillers = context.gap_fill == GapFill::Record
-        || context.has_open_filler_range
-        || catalog.links.get(&mirror.link).is_none_or(|link| link.has_used_filler_records);
+    let link = catalog.links.get(&mirror.link);
+    let may_have_sent_fillers = link.is_none_or(|link| may_have_late_fillers(link, context));
     match (resume_point.queue_start.fill_method, &context.fill) {
         _ if may_have_sent_fillers || !catalog.supports(Feature::EarlyFills) => EarlyFill::Never,
         _ if catalog.mirror(mirror).is_none_or(|mirror| may_have_had_older_owner(mirror)) => {
@@ -101,6 +98,12 @@ pub fn early_fill(
         }
         _ => EarlyFill::WithoutFence,
     }
+}
+
+/// A late batch of filler records could belong to any gap. A range of cleaner fillers is closed only after their
+/// requests have expired.
+fn may_have_late_fillers(link: &Link, context: &ResumeContext) -> bool {
+    context.gap_fill == GapFill::Record || context.has_open_filler_range || link.has_used_filler_records
 }
 
 /// An older version sends a whole gap in one request, which leaves no room for a fence. That request can still arrive
@@ -152,6 +155,18 @@ async fn take_identity(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::partition::context::tests::test_context;
+
+    #[test]
+    fn cleaner_fillers_can_arrive_late_only_while_their_range_is_open() {
+        let closed =
+            || ResumeContext { gap_fill: GapFill::FirstCopy, has_used_cleaner: true, ..test_context() };
+        let link = Link::default();
+        assert!(!may_have_late_fillers(&link, &closed()));
+        assert!(may_have_late_fillers(&link, &ResumeContext { has_open_filler_range: true, ..closed() }));
+        assert!(may_have_late_fillers(&link, &ResumeContext { gap_fill: GapFill::Record, ..closed() }));
+        assert!(may_have_late_fillers(&Link { has_used_filler_records: true, ..link }, &closed()));
+    }
 
     #[test]
     fn only_a_mirror_from_before_the_upgrade_may_have_had_an_older_owner() {
