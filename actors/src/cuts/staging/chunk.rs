@@ -208,4 +208,20 @@ mod tests {
         log.remove(1);
         assert!(assemble(&log, 1, 0) == [chunk(5..6, 1)]);
     }
+
+    /// A newer node lands the cut that an older one has staged, so these bytes must stay readable.
+    #[test]
+    fn a_fragment_has_the_bytes_of_format_1() {
+        let hex = |bytes: &[u8]| Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).concat();
+        let batches = chunk(5..9, 3).to_batches(2, 0);
+        let payload = batches[0].payload();
+        let record = Records::new(&batches[0].header, &payload).unwrap().next().unwrap().unwrap();
+        let key = "01 0000000000000002 0000000000000005 0000000000000009 00000000 00000001";
+        let value = "00 00000001 0000000000000007 0000000000000003 000102";
+        assert_eq!(
+            [record.key, record.value].map(|bytes| hex(bytes.unwrap())),
+            [key, value].map(|text| text.replace(' ', ""))
+        );
+        assert_eq!(assemble(&batches, 2, 0), [chunk(5..9, 3)]);
+    }
 }
