@@ -1,7 +1,7 @@
 //! The rates at which offsets without a record are filled, and the estimates that follow from them.
 //!
-//! The rates apply to a nearby destination to which no clients write. They are rough, and a slow machine such as
-//! that of `docs/performance.md` reaches about half of some.
+//! The rates apply to a nearby destination to which no clients write. They are rough, so a fill on a slow
+//! machine can take twice the estimated time. `docs/performance.md` has measured rates.
 
 use std::time::Duration;
 

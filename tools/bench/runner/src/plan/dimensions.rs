@@ -13,7 +13,6 @@ pub enum Shape {
     Old,
     Single,
     Lz4,
-    // Other benchmarks cannot select the shapes with gaps, which need special topics and brokers.
     Compacted,
     ExactlyOnce,
 }
