@@ -211,8 +211,8 @@ pub fn create_topic_on(bootstrap: &str, topic: &str, replicas: &[i32]) -> Result
     Ok(())
 }
 
-/// Deletes a topic and waits until it has disappeared from the metadata.
-pub fn delete_topic(bootstrap: &str, topic: &str) -> Result<()> {
+/// Deletes a topic that a link may create again at once, so that no client ever sees it missing.
+pub fn delete_topic_without_waiting(bootstrap: &str, topic: &str) -> Result<()> {
     let results = block_on(admin(bootstrap)?.delete_topics(&[topic], &options()))?
         .with_context(|| format!("delete topic {topic}"))?;
     for result in results {
@@ -220,6 +220,12 @@ pub fn delete_topic(bootstrap: &str, topic: &str) -> Result<()> {
             bail!("delete topic {name}: {code}");
         }
     }
+    Ok(())
+}
+
+/// Deletes a topic and waits until it has disappeared from the metadata.
+pub fn delete_topic(bootstrap: &str, topic: &str) -> Result<()> {
+    delete_topic_without_waiting(bootstrap, topic)?;
     let mut reader = RawReader::new(bootstrap)?;
     let gone =
         poll_until(ADMIN_LIMIT, PRODUCE_POLL, || reader.ends_if_exists(topic).ok()?.is_none().then_some(()));

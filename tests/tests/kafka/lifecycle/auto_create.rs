@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use tests::kafka::client::{Batching, delete_topic, write_records};
+use tests::kafka::client::{Batching, delete_topic_without_waiting, write_records};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::groups::commit_offsets;
 use tests::load::create_topic;
@@ -74,7 +74,7 @@ impl Fixture {
         self.wait_task_output(LINK, "TOPIC_EXISTS_ERROR")?;
         self.mirrors_a_new_topic()?;
         ensure!(self.mirrors(LINK)? == ["clicks", "orders"], "{:?}", self.mirrors(LINK)?);
-        delete_topic(&self.west.bootstrap(), "taken")?;
+        delete_topic_without_waiting(&self.west.bootstrap(), "taken")?;
         self.waits_for("taken").context("what was in its way is gone")?;
         self.ended_mirrors_are_not_recreated()?;
         self.names_begin_with_the_prefix()?;

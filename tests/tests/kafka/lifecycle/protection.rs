@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tests::kafka::artifacts::KAFKA_DEFAULT;
-use tests::kafka::client::{Batching, delete_records, delete_topic, write_records};
+use tests::kafka::client::{Batching, delete_records, delete_topic_without_waiting, write_records};
 use tests::load::create_topic;
 use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
 use tests::support::scenario::Scenario;
@@ -158,7 +158,7 @@ impl Fixture {
             "topic 'ledger'",
         ])?;
         ensure!(self.0.node.metric_with("lockstep_link_risk", "kind=\"TOPIC_NOT_MIRRORED\"")? == 1.0);
-        delete_topic(&self.0.west.bootstrap(), "ledger")?;
+        delete_topic_without_waiting(&self.0.west.bootstrap(), "ledger")?;
         self.wait_for_link("PROTECTED", "OK")
     }
 

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use broker::{Settings, TcpCluster, system_clock};
-use tests::kafka::client::{delete_records, delete_topic, write_keyed, write_values};
+use tests::kafka::client::{delete_records, delete_topic_without_waiting, write_keyed, write_values};
 use tests::kafka::cluster::KafkaCluster;
 use tests::kafka::groups::{commit_offsets, committed_offsets};
 use tests::load::create_topic;
@@ -75,7 +75,7 @@ fn two_fleets_do_not_mirror_records_back() {
             wait_until("the conflict is the cause", LIMIT, || {
                 shows("/lockstep/v1/clusters/west/links/there/unmirrored-topics", "it is not empty")
             })?;
-            delete_topic(&west.bootstrap(), "Eledger")?;
+            delete_topic_without_waiting(&west.bootstrap(), "Eledger")?;
             wait_until("the mirror can stop", LIMIT, || {
                 run(&node, "mirror promote Efailed --link there --dry-run")
             })?;
