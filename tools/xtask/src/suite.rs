@@ -52,7 +52,7 @@ pub struct Arguments {
     /// Also run a short test of every feature on real Kafka. `cargo xtask setup` installs what this needs
     #[arg(long)]
     kafka: bool,
-    /// Run every test, including the upgrade from each release. This takes over an hour
+    /// Run every test, including the upgrade from each release. This takes hours on two cores
     #[arg(long)]
     full: bool,
     /// Skip the steps and tests that passed in the previous run, and keep its seed
