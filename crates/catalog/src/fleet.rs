@@ -35,7 +35,10 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// - 18: stop acknowledgements, the last known end of a source, the count of skipped records without a key,
 ///   the group offsets that Lockstep committed, the audit trail, stored secrets, and the client configs of
 ///   OAUTHBEARER, hosted services and key stores, cleaner fillers, capabilities, and relays
-/// - 19: recorded risks, and the committed offsets that a restore keeps
+/// - 19: recorded risks, operations on a whole link, batches of commands, ordered offsets, consistent cuts, schema
+///   sync, and the other features to which `feature.rs` gives this level
+///
+/// Version 0.2.0 has level 19, so a new command needs a new level.
 pub const LEVEL: u32 = 19;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.

@@ -48,7 +48,7 @@ use crate::model::Catalog;
 /// The format version of every value except a whole catalog.
 pub const VERSION: u8 = 1;
 
-/// The newest format version of a whole catalog, which is the only one that is not frozen.
+/// The newest format version of a whole catalog. Version 0.2.0 writes it, so a change of layout needs a new one.
 pub const CATALOG_VERSION: u8 = released::VERSION + 1;
 
 /// The maximum decoded size. It bounds the allocation that a corrupt length can cause.

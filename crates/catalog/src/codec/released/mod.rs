@@ -22,10 +22,10 @@ use super::{CodecError, decode_body, encode_as};
 use crate::model::Catalog;
 use snapshot::Snapshot;
 
-/// The newest catalog format that a released build reads.
+/// The newest catalog format whose layout this module holds.
 pub(super) const VERSION: u8 = 16;
 
-/// The highest command level of a released build.
+/// The command level of the release that writes [`VERSION`].
 pub(super) const LEVEL: u32 = 18;
 
 /// Decodes a catalog of a format from 1 to [`VERSION`].
@@ -41,10 +41,10 @@ pub(super) fn decode(version: u8, body: &[u8]) -> Result<Catalog, CodecError> {
 }
 
 /// Encodes the catalog in the oldest released format that holds all of it. Returns `None` if converting the
-/// catalog to each released layout and back changes it, or if every member is newer than the last release.
+/// catalog to each released layout and back changes it, or if every member is above [`LEVEL`].
 ///
 /// The conversion cannot detect a new enum variant, because the released layouts share their enums with the
-/// model. Such a variant occurs only above [`LEVEL`], where the fleet admits no released build. That build must
+/// model. Such a variant occurs only above [`LEVEL`], where the fleet admits no older build. That build must
 /// then report a newer format, and not a damaged snapshot.
 pub(super) fn encode(catalog: &Catalog) -> Option<Vec<u8>> {
     // A catalog without members reports the level of this build.

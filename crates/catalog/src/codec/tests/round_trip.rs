@@ -71,7 +71,7 @@ fn the_current_layout_changes_only_on_purpose() {
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
         (17, 5_721_305_698_523_588_860),
-        "The layout of the catalog has changed. If this format is not released yet, record the new fingerprint. \
-         Otherwise freeze the format first, as the documentation of `codec` describes."
+        "The layout of the catalog has changed. Version 0.2.0 writes format 17, so start a new format \
+         as the documentation of `codec` describes, and record its fingerprint."
     );
 }

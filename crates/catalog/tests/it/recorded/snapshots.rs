@@ -66,7 +66,7 @@ fn a_single_field_of_format_16_selects_that_format() {
 }
 
 #[test]
-fn a_single_unreleased_field_selects_the_current_format() {
+fn a_single_newer_field_selects_the_current_format() {
     for is_of_link in [true, false] {
         let mut catalog = value_of(16);
         let link = Arc::make_mut(catalog.links.values_mut().next().expect("a link"));
