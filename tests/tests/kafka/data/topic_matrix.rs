@@ -23,14 +23,17 @@ use tests::verify::compare::{self, View};
 use tests::verify::image::{LogImage, check_same_log, read_both};
 use tests::verify::settled::{check_active_or_starting, wait_no_lag};
 use tests::verify::wire::RawReader;
+use tests::wait_until;
 
 const PARTITIONS: i32 = 2;
 /// The number of topic kinds that are tested together on one pair of clusters.
 const KINDS_AT_ONCE: usize = 6;
 const KILLS: u32 = 2;
 
-/// The initial load writes enough bursts for a prefix to be deleted.
+/// The load writes a backlog for at least this time before mirroring starts.
 const INITIAL_LOAD: Duration = Duration::from_secs(8);
+/// The load serves the topics in turn, and its first transaction waits for the broker to create a coordinator.
+const FIRST_BURST_LIMIT: Duration = Duration::from_secs(90);
 /// The load continues after the last kill, so that the restarted node mirrors a growing log.
 const FINAL_LOAD: Duration = Duration::from_secs(5);
 /// A restarted node waits 20 s if it does not know what its previous process wrote. Each gap then takes more time.
@@ -157,11 +160,13 @@ fn create_source(bootstrap: &str, topic: &str, kind: TopicKind) -> Result<()> {
 /// compaction hole.
 fn delete_random_prefix(fixture: &mut LinkFixture, topic: &str) -> Result<()> {
     let bootstrap = fixture.east.bootstrap();
-    let mut starts = Vec::new();
-    for (partition, (_, end)) in RawReader::new(&bootstrap)?.ends(topic)? {
-        ensure!(end > 2, "nothing written to {topic}-{partition} in {INITIAL_LOAD:?}");
-        starts.push((partition, fixture.rng.random_range(1..end)));
-    }
+    let ends = wait_until(&format!("each partition of {topic} has records"), FIRST_BURST_LIMIT, || {
+        let ends = RawReader::new(&bootstrap)?.ends(topic)?;
+        ensure!(ends.values().all(|(_, end)| *end > 2), "{ends:?}");
+        Ok(ends)
+    })?;
+    let starts: Vec<_> =
+        ends.into_iter().map(|(partition, (_, end))| (partition, fixture.rng.random_range(1..end))).collect();
     delete_records(&bootstrap, topic, &starts)
 }
 
