@@ -29,8 +29,9 @@ pub const BESIDE_KAFKA: [&str; 5] = [
 const LEADER_RESTARTS: &str = "replay 12000000000";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
-/// The longest run of the suite takes minutes, but it has a low priority beside the tests on Kafka.
-const RUN_LIMIT: Duration = Duration::from_secs(3_600);
+/// The longest run of the suite takes minutes, but its low priority can make it wait until the tests on Kafka have
+/// ended. They keep two cores busy for over an hour.
+const RUN_LIMIT: Duration = Duration::from_secs(3 * 3_600);
 
 /// Returns the runs of `--full`. The first three runs of a profile are its scripts and a run with random faults.
 pub fn full(seed: u64) -> Vec<String> {
