@@ -211,7 +211,7 @@ pub fn create_topic_on(bootstrap: &str, topic: &str, replicas: &[i32]) -> Result
     Ok(())
 }
 
-/// Deletes a topic that a link may create again at once, so that no client ever sees it missing.
+/// Deletes a topic. Use this if a link may create the topic again before [`delete_topic`] sees that it is gone.
 pub fn delete_topic_without_waiting(bootstrap: &str, topic: &str) -> Result<()> {
     let results = block_on(admin(bootstrap)?.delete_topics(&[topic], &options()))?
         .with_context(|| format!("delete topic {topic}"))?;
