@@ -168,6 +168,21 @@ mod tests {
             (Feature::SavedPositions, 18),
             (Feature::StoredSecrets, 18),
             (Feature::Writers, 18),
+            (Feature::AclExactName, 19),
+            (Feature::AclOwnershipKept, 19),
+            (Feature::Batches, 19),
+            (Feature::Cuts, 19),
+            (Feature::FirstCopy, 19),
+            (Feature::Kerberos, 19),
+            (Feature::LinkOperations, 19),
+            (Feature::OffsetSyncOptions, 19),
+            (Feature::OrderedOffsets, 19),
+            (Feature::PlainSecretsReplaced, 19),
+            (Feature::PrefixFillKey, 19),
+            (Feature::ReplicationFactorKey, 19),
+            (Feature::RestoredOffsets, 19),
+            (Feature::Risks, 19),
+            (Feature::Schemas, 19),
         ] {
             assert_eq!(feature.level(), level, "{feature:?}");
         }

@@ -37,9 +37,10 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 ///   OAUTHBEARER, hosted services and key stores, cleaner fillers, capabilities, and relays
 /// - 19: recorded risks, operations on a whole link, batches of commands, ordered offsets, consistent cuts, schema
 ///   sync, and the other features to which `feature.rs` gives this level
+/// - 20: the features to which `feature.rs` gives this level
 ///
-/// Version 0.2.0 has level 19, so a new command needs a new level.
-pub const LEVEL: u32 = 19;
+/// Version 0.2.0 has level 19. No release has level 20 yet, so new commands belong to it.
+pub const LEVEL: u32 = 20;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use crate::{checkouts, exec};
 
 /// The commits of all releases, oldest first.
-pub const COMMITS: [&str; 2] = ["b033b91", "e6761b88"];
+pub const COMMITS: [&str; 3] = ["b033b91", "e6761b88", "45663d1b"];
 /// The test module that needs the released binaries.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
 /// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.

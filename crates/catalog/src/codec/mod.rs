@@ -24,6 +24,7 @@
 //! 1. Add the field to [`Catalog`], `Fleet`, `Node`, `Cluster`, `Link`, `MirrorTopic` or `MirrorPartition`,
 //!    without a serde attribute. The encoding needs no other edit. An older snapshot yields the field's
 //!    default value. For `Stop` and `FormerSource`, the compiler asks for that value in `released::records`.
+//!    For the types of a link's operation, it asks in `released::format_17`.
 //! 2. Let `apply` set the field only at a command level that is not released yet ([`crate::fleet::LEVEL`]).
 //!    The field then keeps its default value while the fleet has a released node, and [`encode_catalog`]
 //!    keeps writing snapshots that this node reads.
@@ -48,7 +49,7 @@ use crate::model::Catalog;
 /// The format version of every value except a whole catalog.
 pub const VERSION: u8 = 1;
 
-/// The newest format version of a whole catalog. Version 0.2.0 writes it, so a change of layout needs a new one.
+/// The newest format version of a whole catalog. No release writes it yet, so its layout may still change.
 pub const CATALOG_VERSION: u8 = released::VERSION + 1;
 
 /// The maximum decoded size. It bounds the allocation that a corrupt length can cause.

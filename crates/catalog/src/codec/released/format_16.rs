@@ -1,7 +1,7 @@
 //! Catalog format 16, which is the derived encoding of the model as commit e6761b88 had it.
 //!
 //! A nested struct is encoded as its fields alone. A type that only appended fields to its layout of format 4
-//! therefore starts with its copy in [`records`].
+//! therefore starts with its copy in [`records`]. The type parameters let a later format replace the nested types.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,10 +29,10 @@ use crate::stop;
 use crate::writers::Writers;
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::codec) struct Catalog {
+pub(in crate::codec) struct Catalog<L = Link> {
     nodes: BTreeMap<NodeId, records::Node>,
     clusters: BTreeMap<Arc<str>, records::Cluster>,
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, L>,
     fleet: records::Fleet,
     deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
     acls: BTreeMap<LinkId, Arc<AclRecord>>,
@@ -44,7 +44,7 @@ pub(in crate::codec) struct Catalog {
     relays: Arc<Relays>,
 }
 
-impl From<&model::Catalog> for Catalog {
+impl<L: for<'a> From<&'a model::Link>> From<&model::Catalog> for Catalog<L> {
     fn from(new: &model::Catalog) -> Self {
         Self {
             nodes: new.nodes.iter().map(|(id, node)| (*id, node.into())).collect(),
@@ -63,8 +63,8 @@ impl From<&model::Catalog> for Catalog {
     }
 }
 
-impl From<Catalog> for model::Catalog {
-    fn from(old: Catalog) -> Self {
+impl<L: Into<model::Link>> From<Catalog<L>> for model::Catalog {
+    fn from(old: Catalog<L>) -> Self {
         Self {
             nodes: old.nodes.into_iter().map(|(id, node)| (id, node.into())).collect(),
             clusters: into_model(old.clusters),
@@ -84,7 +84,7 @@ impl From<Catalog> for model::Catalog {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Link {
+pub(in crate::codec) struct Link<M = MirrorTopic> {
     id: LinkId,
     name: Arc<str>,
     destination: Arc<str>,
@@ -92,11 +92,11 @@ struct Link {
     source_cluster_id: Arc<str>,
     destination_cluster_id: Arc<str>,
     configs: BTreeMap<String, String>,
-    mirrors: BTreeMap<Arc<str>, MirrorTopic>,
+    mirrors: BTreeMap<Arc<str>, M>,
     has_used_filler_records: bool,
 }
 
-impl From<&model::Link> for Link {
+impl<M: for<'a> From<&'a model::MirrorTopic>> From<&model::Link> for Link<M> {
     fn from(new: &model::Link) -> Self {
         Self {
             id: new.id.clone(),
@@ -112,8 +112,8 @@ impl From<&model::Link> for Link {
     }
 }
 
-impl From<Link> for model::Link {
-    fn from(old: Link) -> Self {
+impl<M: Into<model::MirrorTopic>> From<Link<M>> for model::Link {
+    fn from(old: Link<M>) -> Self {
         Self {
             id: old.id,
             name: old.name,
@@ -130,7 +130,7 @@ impl From<Link> for model::Link {
 }
 
 #[derive(Serialize, Deserialize)]
-struct MirrorTopic {
+pub(in crate::codec) struct MirrorTopic<P = MirrorPartition> {
     name: Arc<str>,
     source_topic: Arc<str>,
     source_topic_id: TopicId,
@@ -141,7 +141,7 @@ struct MirrorTopic {
     status_since_ms: i64,
     producer: Option<ProducerIdentity>,
     stop: Option<Stop>,
-    partitions: Vec<MirrorPartition>,
+    partitions: Vec<P>,
     history: History,
     former_source: Option<FormerSource>,
     adopted: Option<Arc<ExistingTopicState>>,
@@ -150,7 +150,7 @@ struct MirrorTopic {
     replaced_configs: BTreeMap<String, ReplacedConfig>,
 }
 
-impl From<&model::MirrorTopic> for MirrorTopic {
+impl<P: for<'a> From<&'a model::MirrorPartition>> From<&model::MirrorTopic> for MirrorTopic<P> {
     fn from(new: &model::MirrorTopic) -> Self {
         Self {
             name: new.name.clone(),
@@ -163,7 +163,7 @@ impl From<&model::MirrorTopic> for MirrorTopic {
             status_since_ms: new.status_since_ms,
             producer: new.producer,
             stop: new.stop.as_ref().map(Stop::from),
-            partitions: new.partitions.iter().map(MirrorPartition::from).collect(),
+            partitions: new.partitions.iter().map(P::from).collect(),
             history: new.history.clone(),
             former_source: new.former_source.as_deref().map(FormerSource::from),
             adopted: new.adopted.clone(),
@@ -174,8 +174,8 @@ impl From<&model::MirrorTopic> for MirrorTopic {
     }
 }
 
-impl From<MirrorTopic> for model::MirrorTopic {
-    fn from(old: MirrorTopic) -> Self {
+impl<P: Into<model::MirrorPartition>> From<MirrorTopic<P>> for model::MirrorTopic {
+    fn from(old: MirrorTopic<P>) -> Self {
         Self {
             name: old.name,
             source_topic: old.source_topic,
@@ -200,7 +200,7 @@ impl From<MirrorTopic> for model::MirrorTopic {
 }
 
 #[derive(Serialize, Deserialize)]
-struct MirrorPartition {
+pub(in crate::codec) struct MirrorPartition {
     first_fields: records::MirrorPartition,
     fill: Option<Fill>,
     missed_deletions: Option<MissedDeletions>,
@@ -292,6 +292,6 @@ fn from_model<'a, K: Clone + Ord, New, Old: From<&'a New>>(
     map.iter().map(|(key, new)| (key.clone(), Old::from(new.as_ref()))).collect()
 }
 
-fn into_model<K: Ord, Old, New: From<Old>>(map: BTreeMap<K, Old>) -> BTreeMap<K, Arc<New>> {
-    map.into_iter().map(|(key, old)| (key, Arc::new(New::from(old)))).collect()
+fn into_model<K: Ord, Old: Into<New>, New>(map: BTreeMap<K, Old>) -> BTreeMap<K, Arc<New>> {
+    map.into_iter().map(|(key, old)| (key, Arc::new(old.into()))).collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! - [`records`]: copies of the model types that gain fields, as formats 4 to 15 lay them out.
 //! - [`snapshot`]: formats 4 to 15, and their conversion from and to a [`Catalog`].
-//! - [`format_16`]: format 16, and its conversion from and to a [`Catalog`].
+//! - [`format_16`] and [`format_17`]: these formats, and their conversion from and to a [`Catalog`].
 //! - [`early`]: formats 1 to 3, which are only read.
 //! - [`shared`]: the types that released builds and this build have in common, with their fields pinned.
 //!
@@ -14,6 +14,7 @@
 
 mod early;
 pub(super) mod format_16;
+pub(super) mod format_17;
 mod records;
 mod shared;
 pub(super) mod snapshot;
@@ -23,10 +24,13 @@ use crate::model::Catalog;
 use snapshot::Snapshot;
 
 /// The newest catalog format whose layout this module holds.
-pub(super) const VERSION: u8 = 16;
+pub(super) const VERSION: u8 = 17;
 
 /// The command level of the release that writes [`VERSION`].
-pub(super) const LEVEL: u32 = 18;
+pub(super) const LEVEL: u32 = 19;
+
+/// The command level of the last release that does not read format 17.
+pub(super) const LEVEL_OF_FORMAT_16: u32 = 18;
 
 /// Decodes a catalog of a format from 1 to [`VERSION`].
 pub(super) fn decode(version: u8, body: &[u8]) -> Result<Catalog, CodecError> {
@@ -35,6 +39,7 @@ pub(super) fn decode(version: u8, body: &[u8]) -> Result<Catalog, CodecError> {
         2 => decode_body::<early::CatalogV2>(body)?.into(),
         3 => decode_body::<early::CatalogV3>(body)?.into(),
         16 => return decode_body::<format_16::Catalog>(body).map(Catalog::from),
+        17 => return decode_body::<format_17::Catalog>(body).map(Catalog::from),
         _ => Snapshot::decode(version, body)?,
     };
     Ok(snapshot.into())
@@ -44,14 +49,18 @@ pub(super) fn decode(version: u8, body: &[u8]) -> Result<Catalog, CodecError> {
 /// catalog to each released layout and back changes it, or if every member is above [`LEVEL`].
 ///
 /// The conversion cannot detect a new enum variant, because the released layouts share their enums with the
-/// model. Such a variant occurs only above [`LEVEL`], where the fleet admits no older build. That build must
-/// then report a newer format, and not a damaged snapshot.
+/// model. Such a variant occurs only at a level where the fleet admits no older build. That build must then
+/// report a newer format, and not a damaged snapshot, so the level sets the oldest format.
 pub(super) fn encode(catalog: &Catalog) -> Option<Vec<u8>> {
     // A catalog without members reports the level of this build.
-    if !catalog.nodes.is_empty() && catalog.level() > LEVEL {
-        return None;
+    let level = if catalog.nodes.is_empty() { 0 } else { catalog.level() };
+    match level {
+        ..=LEVEL_OF_FORMAT_16 => {
+            encode_up_to_15(catalog).or_else(|| encode_16(catalog)).or_else(|| encode_17(catalog))
+        }
+        LEVEL => encode_17(catalog),
+        _ => None,
     }
-    encode_up_to_15(catalog).or_else(|| encode_16(catalog))
 }
 
 fn encode_up_to_15(catalog: &Catalog) -> Option<Vec<u8>> {
@@ -61,7 +70,13 @@ fn encode_up_to_15(catalog: &Catalog) -> Option<Vec<u8>> {
 }
 
 fn encode_16(catalog: &Catalog) -> Option<Vec<u8>> {
-    let frozen = format_16::Catalog::from(catalog);
+    let frozen: format_16::Catalog = catalog.into();
     let bytes = encode_as(16, &frozen);
+    (Catalog::from(frozen) == *catalog).then_some(bytes)
+}
+
+fn encode_17(catalog: &Catalog) -> Option<Vec<u8>> {
+    let frozen = format_17::Catalog::from(catalog);
+    let bytes = encode_as(17, &frozen);
     (Catalog::from(frozen) == *catalog).then_some(bytes)
 }

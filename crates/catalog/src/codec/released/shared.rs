@@ -7,6 +7,7 @@
 //! pin the types of [`crate::positions`] that have private fields.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::acls::{AclBinding, AclChange, AclRecord, AclState};
@@ -15,6 +16,9 @@ use crate::audit::{AuditTrail, ConfigNames, RefusedAttempts, RefusedRequest};
 use crate::capabilities::{Capabilities, Capability, Support};
 use crate::command::{
     Action, Command, LagSamples, Move, NewLink, NewMirror, NodeDescription, ObservedEnd, ReleasedPartition,
+};
+use crate::cuts::{
+    Hold, LinkCuts, MirrorCut, Seal, SealedOffset, SealedPartition, SealedTopic, Uncovered, Verdict,
 };
 use crate::events::{
     Event, EventKind, Events, Initiator, LinkName, LinkReport, LinkState, StatusChange, Transition,
@@ -29,11 +33,17 @@ use crate::model::{
     MirrorKey, MirrorStatus, MissedDeletions, NodeId, Prefix, ProducerIdentity, SourceObservation, TopicId,
     WatermarkSample,
 };
+use crate::ordering::{Membership, MembershipUpdate, MirrorOrdering};
 use crate::positions::{Fingerprint, PositionUpdate, SavedPosition};
 use crate::relays::{Relay, RelayKeys, Relays};
 use crate::replaced_configs::ReplacedConfig;
+use crate::restored_offsets::RestoredOffset;
+use crate::risks::{Names, ObservedRisk, RecordedRisk, RiskChange, RiskKind};
+use crate::schemas::{ConflictKind, SchemaConflict, SchemaPhase, SchemaReport, SchemaSync};
 use crate::secret_keys::SecretKey;
 use crate::stop::{StopKind, StoppedPartition};
+use crate::topic_checks::{TopicCheck, TopicFacts, TopicLayout};
+use crate::write_blocks::{BlockChange, BlockState, WriteBlock};
 use crate::writers::{FenceDecision, StopAcknowledgement, Writer, Writers};
 
 /// Fails to compile unless each struct has exactly the listed fields, with the listed types.
@@ -55,6 +65,7 @@ pin! {
     }
     AclChange { acl: AclBinding, expected: Option<AclState>, state: Option<AclState> }
     Authority { certificate: Arc<[u8]>, key: Arc<[u8]> }
+    BlockChange { topic: Arc<str>, from: BlockState, to: Option<BlockState> }
     Capabilities {
         request_versions: BTreeMap<i16, (i16, i16)>, looks_like_apache_kafka: bool, tried_at_ms: Option<i64>,
         support: BTreeMap<Capability, Support>, abandoned_trial: Option<String>
@@ -72,13 +83,18 @@ pin! {
         from: i64, to: Option<i64>, leader: i32, leader_from: i64, since_ms: i64, cleaned_at_ms: Option<i64>,
         obstacle: Option<Arc<str>>
     }
+    Hold { topic: Arc<str>, producer: Option<ProducerIdentity>, partitions: u32, staging_topic: Arc<str> }
     JoinToken { secret: Arc<[u8]>, expires_ms: i64, used_by: Option<NodeId> }
     LagSamples { key: PartitionKey, assignment_epoch: u64, samples: Arc<[WatermarkSample]> }
     LinkName { name: Arc<str>, destination: Arc<str> }
     LinkReport { state: LinkState, error: Arc<str>, message: Arc<str> }
+    MembershipUpdate {
+        topic: Arc<str>, producer: Option<ProducerIdentity>, replaced_revision: u64, membership: Membership
+    }
     MirrorKey { link: LinkId, topic: Arc<str> }
     MissedDeletions { offset: i64, behind_ms: i64, delete_retention_ms: i64, at_ms: i64 }
     Move { mirror: MirrorKey, partition: u32, node: NodeId, expected_epoch: Option<u64> }
+    Names { first: Vec<Arc<str>>, count: u64 }
     NewLink {
         id: LinkId, name: Arc<str>, destination: Arc<str>, source: Option<Arc<str>>,
         source_cluster_id: Arc<str>, configs: BTreeMap<String, String>
@@ -89,6 +105,7 @@ pin! {
     }
     NodeDescription { name: Arc<str>, address: Option<Arc<str>>, level: u32, version: Arc<str> }
     ObservedEnd { key: PartitionKey, assignment_epoch: u64, seen: Option<SourceObservation> }
+    ObservedRisk { detail: Arc<str>, topics: Names, groups: Names, is_chosen: bool }
     PartitionKey { mirror: MirrorKey, partition: u32 }
     PositionUpdate {
         topic: Arc<str>, producer: ProducerIdentity, assignment_epoch: Option<u64>, group: Arc<str>,
@@ -100,9 +117,36 @@ pin! {
     RelayKeys { relay_public_key: Arc<[u8]>, node_key: Arc<[u8]> }
     ReleasedPartition { key: PartitionKey, assignment_epoch: u64, in_doubt: bool }
     ReplacedConfig { original: String, is_set_on_topic: bool, temporary: BTreeSet<String> }
+    RestoredOffset { offset: i64, metadata: String, former_offset: i64 }
+    RiskChange {
+        mirror: Option<(Arc<str>, Option<ProducerIdentity>)>, kind: RiskKind, observed: Option<ObservedRisk>
+    }
+    SchemaConflict {
+        kind: ConflictKind, subject: String, version: Option<i32>, id: Option<i32>, detail: String
+    }
+    SchemaReport {
+        subjects: u64, versions: u64, conflict_count: u64, conflicts: Vec<SchemaConflict>,
+        remarks: Vec<String>
+    }
+    Seal { round: u64, as_of_ms: i64, uncovered: Uncovered, changed: BTreeMap<Arc<str>, Arc<SealedTopic>> }
+    SealedOffset { offset: i64, metadata: Arc<str> }
+    SealedPartition {
+        end: i64, left_out: Vec<Range<i64>>, leader_epoch: i32, terms: BTreeMap<i64, u64>, staging_end: i64
+    }
+    SealedTopic { partitions: Vec<SealedPartition>, offsets: BTreeMap<Arc<str>, BTreeMap<u32, SealedOffset>> }
     SourceObservation { high_watermark: i64, at_ms: i64, mirror_end: i64, in_transaction: Option<bool> }
     StopAcknowledgement { mirror: MirrorKey, producer: ProducerIdentity, in_doubt: bool }
     StoppedPartition { records_end: i64, log_end: i64, source_end: Option<i64> }
+    TopicCheck {
+        topic: Arc<str>, producer: Option<ProducerIdentity>, facts: TopicFacts, risks: Vec<RiskChange>
+    }
+    TopicFacts {
+        revision: u64, source: Option<TopicLayout>, destination: Option<TopicLayout>,
+        config_floors: BTreeMap<String, String>, is_foreign_retention_only: bool,
+        lacks_partitions_since_ms: Option<i64>
+    }
+    TopicLayout { partitions: u32, replicas: u32, min_in_sync: Option<u32> }
+    Uncovered { topics: BTreeSet<Arc<str>>, groups: BTreeSet<Arc<str>> }
     WatermarkSample { end: i64, at_ms: i64 }
 }
 
@@ -122,14 +166,29 @@ pin! {
     ExistingTopicState { topic_id: TopicId, ends: Vec<i64>, round: u64 }
     Fill { producer_id: i64, next_epoch: i16, earlier: Vec<i64> }
     KeylessRecords { count: u64, last: i64 }
+    LinkCuts {
+        term: u64, round: u64, as_of_ms: i64, uncovered: Uncovered, has_outdated_scope: bool,
+        staging_topics: BTreeSet<Arc<str>>, obstacle: Option<Arc<str>>
+    }
     LostOffsets { count: u64, last: i64, at_ms: i64 }
+    MirrorCut {
+        staging_topic: Option<Arc<str>>, sealed: Option<Arc<SealedTopic>>, has_records: bool,
+        verdict: Option<Verdict>
+    }
+    MirrorOrdering { membership: Membership, revision: u64 }
     Prefix { log_start: i64, settled: bool }
+    RecordedRisk { observed: ObservedRisk, at_ms: i64 }
     Relay { keys: RelayKeys, created_ms: i64 }
     Relays { by_name: BTreeMap<Arc<str>, Relay>, node_addresses: BTreeMap<NodeId, Arc<str>> }
     SavedPosition { fingerprint: Fingerprint, saved_at_ms: i64 }
+    SchemaSync {
+        phase: SchemaPhase, term: u64, takes_over: bool, source_id_max: i32, wanted_pass: u64,
+        finished_pass: u64, report: Option<SchemaReport>, report_ms: i64, error: Option<Arc<str>>
+    }
     SecretKey { id: u64, generation: u64, since_ms: i64 }
     StatusChange { from: Option<MirrorStatus>, to: Option<MirrorStatus>, cause: TransitionCause }
     Transition { number: u64, at_ms: i64, initiator: Initiator, change: StatusChange }
+    WriteBlock { state: BlockState, link: LinkId, mirrors: BTreeSet<MirrorKey> }
     Writer { was_replaced: bool }
     Writers { nodes: BTreeMap<NodeId, Writer>, acknowledged: BTreeSet<NodeId>, fence: FenceDecision }
 }

@@ -26,9 +26,11 @@ proptest! {
     ) {
         let mut catalog = decode_catalog(&match version {
             16 => encode_as(16, &arbitrary::<released::format_16::Catalog>(seed, len_max)),
+            17 => encode_as(17, &arbitrary::<released::format_17::Catalog>(seed, len_max)),
             _ => arbitrary::<Snapshot>(seed, len_max).encode(version),
         })?;
-        catalog.nodes.insert(NodeId(0), Node { level: released::LEVEL, ..Node::default() });
+        let level = if version == 17 { released::LEVEL } else { released::LEVEL_OF_FORMAT_16 };
+        catalog.nodes.insert(NodeId(0), Node { level, ..Node::default() });
         let bytes = encode_catalog(&catalog);
         prop_assert!(bytes[0] <= version, "format {} was rewritten as format {}", version, bytes[0]);
         prop_assert_eq!(decode_catalog(&bytes)?, catalog);
@@ -70,8 +72,8 @@ fn the_current_layout_changes_only_on_purpose() {
     let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
-        (17, 5_721_305_698_523_588_860),
-        "The layout of the catalog has changed. Version 0.2.0 writes format 17, so start a new format \
-         as the documentation of `codec` describes, and record its fingerprint."
+        (18, 5_721_305_698_523_588_860),
+        "The layout of the catalog has changed. If no release writes this format, record the new \
+         fingerprint. Otherwise start a new format, as the documentation of `codec` describes."
     );
 }

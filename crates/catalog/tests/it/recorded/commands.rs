@@ -14,8 +14,9 @@ use catalog::*;
 
 /// One encoded command of each kind, in the order of the variants.
 const RECORDED: &str = include_str!("commands.txt");
-/// The number of kinds that commit e6761b88 has. It wrote that many lines of [`RECORDED`].
-const RELEASED_KINDS: usize = 65;
+/// The command level and the number of kinds of commit e6761b88 and of version 0.2.0. Each wrote that many lines of
+/// [`RECORDED`].
+const RELEASED_KINDS: [(u32, usize); 2] = [(18, 65), (19, 81)];
 
 fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }
@@ -347,6 +348,8 @@ fn no_kind_is_left_out() {
 #[test]
 fn only_the_released_kinds_have_a_released_level() {
     for (index, action) in one_of_each_kind().iter().enumerate() {
-        assert_eq!(action.level() <= 18, index < RELEASED_KINDS, "{action:?}");
+        for (level, kinds) in RELEASED_KINDS {
+            assert_eq!(action.level() <= level, index < kinds, "level {level}: {action:?}");
+        }
     }
 }

@@ -5,6 +5,7 @@ mod commands;
 mod snapshots;
 mod values;
 mod values_16;
+mod values_17;
 
 use catalog::{CommandError, Outcome, codec};
 

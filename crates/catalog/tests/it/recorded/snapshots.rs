@@ -1,5 +1,5 @@
-//! Checks the snapshots that the released commits wrote and read back: formats 4 to 15 by b033b91, and format 16
-//! by e6761b88.
+//! Checks the snapshots that the released commits wrote and read back: formats 4 to 15 by b033b91, format 16 by
+//! e6761b88, and format 17 by 45663d1b (0.2.0).
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::writers::Writers;
 use catalog::{Catalog, EarlyDeletion, KeylessRecords, MirrorTopic};
 
-use super::{parse_hex, values, values_16};
+use super::{parse_hex, values, values_16, values_17};
 
 fn recorded() -> Vec<Vec<u8>> {
     let snapshots: Vec<_> = include_str!("snapshots.txt").lines().map(parse_hex).collect();
@@ -18,7 +18,11 @@ fn recorded() -> Vec<Vec<u8>> {
 }
 
 fn value_of(format: u8) -> Catalog {
-    if format == 16 { values_16::catalog() } else { values::catalog(format) }
+    match format {
+        17 => values_17::catalog(),
+        16 => values_16::catalog(),
+        _ => values::catalog(format),
+    }
 }
 
 #[test]
@@ -66,7 +70,7 @@ fn a_single_field_of_format_16_selects_that_format() {
 }
 
 #[test]
-fn a_single_newer_field_selects_the_current_format() {
+fn a_single_field_of_format_17_selects_that_format() {
     for is_of_link in [true, false] {
         let mut catalog = value_of(16);
         let link = Arc::make_mut(catalog.links.values_mut().next().expect("a link"));
@@ -77,7 +81,7 @@ fn a_single_newer_field_selects_the_current_format() {
         };
         assert!(link.record_risks([change], 1));
         let bytes = encode_catalog(&catalog);
-        assert_eq!(bytes[0], CATALOG_VERSION);
+        assert_eq!(bytes[0], 17);
         assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
     }
 }
@@ -85,7 +89,7 @@ fn a_single_newer_field_selects_the_current_format() {
 /// An upgraded fleet may store new enum variants, which a released build would take for damage.
 #[test]
 fn the_upgrade_of_the_last_member_selects_the_current_format() {
-    for format in [15, 16] {
+    for format in [15, 16, 17] {
         let mut catalog = value_of(format);
         for id in catalog.nodes.clone().keys() {
             assert_eq!(encode_catalog(&catalog)[0], format);

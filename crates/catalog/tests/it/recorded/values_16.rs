@@ -120,7 +120,7 @@ fn audit_trail() -> AuditTrail {
     }
 }
 
-fn events(kinds: impl IntoIterator<Item = EventKind>) -> VecDeque<Arc<Event>> {
+pub fn events(kinds: impl IntoIterator<Item = EventKind>) -> VecDeque<Arc<Event>> {
     let event = |(number, kind)| {
         let initiator = Initiator::Key { name: "key".into(), via_node: Some("n".into()) };
         Arc::new(Event { number, at_ms: 80, initiator, kind })
