@@ -4,6 +4,8 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::topics;
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::topic_configs;
+use crate::config::topic;
 use crate::partition::context::ResumeContext;
 use crate::partition::prefix::CleanupPolicy;
 use crate::partition::resume_error::{ResumeError, on_error};
@@ -13,6 +15,18 @@ pub async fn policy(clusters: &LinkClusters, mirror: &TopicPartition) -> Result<
     let configs = configs(clusters, mirror).await?;
     let deletes = configs.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
     Ok(CleanupPolicy { is_compacted: compacts(&configs), deletes })
+}
+
+/// Returns true if the mirror topic or its source is compacted. Their policies can differ after a reversal.
+pub async fn is_either_compacted(
+    clusters: &LinkClusters,
+    context: &ResumeContext,
+) -> Result<bool, ResumeError> {
+    if policy(clusters, &context.mirror).await?.is_compacted {
+        return Ok(true);
+    }
+    let source = topic_configs::source::read(clusters.source(), &context.source.topic).await;
+    Ok(compacts(&topic::values(&source.map_err(|e| on_error(&e, "source"))?)))
 }
 
 /// Returns true if the mirror topic may delete records that its source keeps.

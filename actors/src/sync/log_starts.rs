@@ -7,6 +7,7 @@
 //! - records that a consumer group at the destination has not consumed yet;
 //! - a partition whose source deleted records before they were mirrored;
 //! - a partition that has failed or is not being mirrored at the moment;
+//! - a former source that has kept its log start at a reversal;
 //! - a partition whose offsets could not be read.
 //!
 //! The owner of a mirror's partition 0 runs the task, as it runs the topic config sync.
@@ -284,12 +285,14 @@ fn to_task_error(error: &Error) -> TaskError {
     }
 }
 
-/// Returns true if the partition may be trimmed: it is being mirrored, it has not failed, and its prefix is
-/// settled.
+/// Returns true if the partition may be trimmed: it is being mirrored, it is not exempt, it has not failed, and its
+/// prefix is settled.
 fn may_trim(mirror: &MirrorTopic, partition: u32) -> bool {
     let is_mirrored = matches!(mirror.status, MirrorStatus::Active | MirrorStatus::Failed);
     let found = mirror.partitions.get(partition as usize);
-    is_mirrored && found.is_some_and(|p| p.failure.is_none() && p.prefix.is_none_or(|prefix| prefix.settled))
+    is_mirrored
+        && !topic::overrides::keeps_log_start(&mirror.configs)
+        && found.is_some_and(|p| p.failure.is_none() && p.prefix.is_none_or(|prefix| prefix.settled))
 }
 
 /// The offsets of one mirror partition, and the log start of its source.

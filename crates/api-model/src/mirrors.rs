@@ -182,7 +182,7 @@ pub struct MirrorRow {
     #[serde(default)]
     #[schema(required = true)]
     pub configs_left_out: Option<Vec<LeftOutConfig>>,
-    /// Retention limits that were set for this mirror and do not follow the source.
+    /// The values that do not follow the source, because they were set for this mirror or a reversal has kept them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub config_overrides: Vec<ConfigEntry>,
     /// The replication factor that was requested for the mirror topic, if any.

@@ -204,6 +204,7 @@ open_enums! {
         GroupOffsetsReset = "GROUP_OFFSETS_RESET",
         TopicDeletionAsked = "TOPIC_DELETION_ASKED",
         ForeignConfigDismissed = "FOREIGN_CONFIG_DISMISSED",
+        OverridesCleared = "OVERRIDES_CLEARED",
         LinkOperationRequested = "LINK_OPERATION_REQUESTED",
         JoinTokenCreated = "JOIN_TOKEN_CREATED",
         AuthorityAdded = "AUTHORITY_ADDED",

@@ -102,6 +102,12 @@ pub enum Change {
         link: LinkName,
         description: Arc<str>,
     },
+    /// An operator has cleared one config override of a mirror topic, or all of them.
+    OverridesCleared {
+        link: LinkName,
+        topic: Arc<str>,
+        key: Option<String>,
+    },
 }
 
 impl Change {

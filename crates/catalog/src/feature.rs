@@ -85,6 +85,8 @@ pub enum Feature {
     Risks,
     /// A link can copy schemas, and every node knows the keys of a schema registry.
     Schemas,
+    /// An operator can clear a mirror's config overrides.
+    OverridesCleared,
 }
 
 impl Feature {
@@ -127,6 +129,7 @@ impl Feature {
             | Self::RestoredOffsets
             | Self::Risks
             | Self::Schemas => 19,
+            Self::OverridesCleared => 20,
         }
     }
 }

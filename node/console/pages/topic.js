@@ -44,6 +44,7 @@ function remarks(mirror) {
       mirror.timestamp_lookups && `Lookups by timestamp are ${mirror.timestamp_lookups}`,
       ...mirror.weaker_guarantees,
       ...(mirror.configs_left_out ?? []).map(config => config.message),
+      ...(mirror.config_overrides ?? []).map(({ name, value }) => `The mirror has ${name}=${value} as its own value.`),
       ...(mirror.first_copy ?? []).map(text => `First copy of ${text}`),
       ...mirror.uncleaned_fillers.map(row => `Partition ${row.partition} may hold fillers: ${row.message}`),
       ...mirror.keyless_records_skipped.map(row => `Partition ${row.partition} lacks ${count(row.count, 'record')} without a key.`),

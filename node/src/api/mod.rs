@@ -258,6 +258,7 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::mirror_actions::promote))
         .routes(routes!(routes::mirror_actions::failover))
         .routes(routes!(routes::foreign_configs::dismiss))
+        .routes(routes!(routes::overrides::clear))
         .routes(routes!(routes::fail_back::reverse_and_start))
         .routes(routes!(routes::fail_back::reverse_and_pause))
         .routes(routes!(routes::restore::truncate_and_restore))

@@ -106,13 +106,15 @@ pub(super) struct PlanWarnings(BTreeMap<LinkId, Vec<String>>);
 
 impl PlanWarnings {
     pub fn of(&mut self, catalog: &Catalog, link: &Link, plan: &ApiResult<FailbackPlan>) -> Vec<String> {
-        let Ok(FailbackPlan { command, offsets, .. }) = plan else { return Vec::new() };
+        let Ok(FailbackPlan { command, offsets, config_warnings, .. }) = plan else { return Vec::new() };
         let Some(back) = catalog.links.get(&command.mirror.mirror.link) else { return Vec::new() };
         let of_link = self.0.entry(back.id.clone()).or_insert_with(|| {
             let schemas = back.syncs_schemas().then(|| super::schema_sync::start_warning(back));
             reverse_syncs::warnings(link, back).into_iter().chain(schemas).collect()
         });
-        of_link.iter().chain(&offsets.warning).cloned().collect()
+        let topic = &command.mirror.mirror.topic;
+        let of_configs = config_warnings.iter().map(|warning| format!("topic '{topic}': {warning}"));
+        of_link.iter().chain(&offsets.warning).cloned().chain(of_configs).collect()
     }
 }
 

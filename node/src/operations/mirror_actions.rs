@@ -1,5 +1,6 @@
-//! Pauses, resumes, promotes and fails over several mirror topics at once.
+//! Applies one action, such as a pause or a promotion, to several mirror topics at once.
 
+use actors::config::topic::overrides;
 use api_model::AlterMirrors;
 use catalog::stop::StopKind;
 use catalog::{Action, Link, MirrorKey};
@@ -15,16 +16,17 @@ const CONCURRENT_PROPOSALS_MAX: usize = 1_024;
 
 /// A change to a mirror that takes one catalog command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MirrorAction {
+pub enum MirrorAction<'a> {
     Pause,
     Resume,
     Promote,
     CancelPromotion,
     FailOver,
     DismissForeignConfig,
+    ClearOverrides { key: Option<&'a str> },
 }
 
-impl MirrorAction {
+impl MirrorAction<'_> {
     fn command(self, mirror: MirrorKey) -> Action {
         match self {
             Self::Pause => Action::PauseMirror { mirror },
@@ -33,6 +35,7 @@ impl MirrorAction {
             Self::CancelPromotion => Action::CancelPromotion { mirror },
             Self::FailOver => Action::FailOverMirror { mirror },
             Self::DismissForeignConfig => Action::DismissForeignConfig { mirror },
+            Self::ClearOverrides { key } => Action::ClearOverrides { mirror, key: key.map(str::to_owned) },
         }
     }
 
@@ -40,7 +43,11 @@ impl MirrorAction {
         match self {
             Self::Promote => Some(StopKind::Promote),
             Self::FailOver => Some(StopKind::FailOver),
-            Self::Pause | Self::Resume | Self::CancelPromotion | Self::DismissForeignConfig => None,
+            Self::Pause
+            | Self::Resume
+            | Self::CancelPromotion
+            | Self::DismissForeignConfig
+            | Self::ClearOverrides { .. } => None,
         }
     }
 }
@@ -57,7 +64,7 @@ pub async fn apply(
     cluster: &str,
     link: &str,
     selection: &AlterMirrors,
-    action: MirrorAction,
+    action: MirrorAction<'_>,
     validate_only: bool,
 ) -> ApiResult<TopicOutcomes> {
     let applied = api.catalog();
@@ -81,8 +88,27 @@ pub async fn apply(
         let together = actions.by_ref().take(count).collect();
         rows.submit_together(together).await?;
     }
+    if let MirrorAction::ClearOverrides { key } = action {
+        for row in rows.data.iter_mut().filter(|row| row.body.error_code.is_none()) {
+            row.body.warnings.extend(describe_cleared(link, &row.body.mirror_topic_name, key));
+        }
+    }
     Ok(match action.stop_kind() {
         Some(kind) => rows.finish_stop(kind).await,
         None => rows.finish(),
+    })
+}
+
+/// Names the overrides that a mirror loses, if there are any.
+fn describe_cleared(link: &Link, topic: &str, only_key: Option<&str>) -> Option<String> {
+    let mut cleared = overrides::shown(&link.mirrors.get(topic)?.configs);
+    cleared.retain(|key, _| only_key.is_none_or(|only_key| only_key == key));
+    let pairs: Vec<String> = cleared.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    (!pairs.is_empty()).then(|| {
+        format!(
+            "topic '{topic}' on '{}' gives up {} and follows its source, which can delete records",
+            link.destination,
+            pairs.join(" and ")
+        )
     })
 }

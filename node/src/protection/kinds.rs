@@ -159,7 +159,10 @@ pub fn fix(kind: RiskKind) -> &'static str {
             "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' shows the \
              sync as RELEASED."
         }
-        LateStart => "To keep all records, create the mirror without this setting.",
+        LateStart => {
+            "To keep all records, create the mirror without this setting. 'lockstep mirror clear-overrides' \
+             gives a mirror its source's retention, even if that is shorter."
+        }
         RepartitionPurged => "Nothing is lost once the application's other topics have caught up.",
         NotChecked => "Run 'lockstep doctor --link LINK' if this lasts.",
         ActiveAtSource => {

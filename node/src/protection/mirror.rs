@@ -1,6 +1,6 @@
 //! Finds the risks of one mirror topic.
 
-use actors::config::topic::overrides;
+use actors::config::topic::{is_compacted, overrides};
 use actors::status::fillers::CURE;
 use actors::sync::group_offsets::share_groups;
 use api_model::LeftOutConfig;
@@ -54,7 +54,9 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
         found.push(Finding::new(FillersReadable, detail));
     }
     let own_limits = overrides::values(&mirror.configs);
-    if own_limits.iter().any(|(key, value)| key.starts_with("retention.") && value != "-1") {
+    if is_compacted(&own_limits)
+        || own_limits.iter().any(|(key, value)| key.starts_with("retention.") && value != "-1")
+    {
         found.push(Finding::new(
             LateStart,
             "the mirror's own retention may delete records that the source keeps",

@@ -140,6 +140,7 @@ def call_every_operation():
     wait_for_status("PAUSED", topic="payments")
     call("resumeMirrors", payments)
     call("dismissForeignConfigs", payments)
+    call("clearOverrides", payments)
     call("promoteMirrors", payments, {"validate_only": "true"})
     call("failOverMirrors", payments)
     wait_for_status("STOPPED", topic="payments")

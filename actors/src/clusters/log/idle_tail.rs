@@ -75,7 +75,7 @@ pub async fn matches_source(
             .ok()?;
     }
     // Replicas of a compacted source differ in what they have removed, and its mirror leaves out keyless records.
-    let is_compacted = crate::config::topic::is_compacted(&mirror.configs);
+    let is_compacted = crate::config::topic::may_be_compacted(&mirror.configs);
     let offsets = (source.ends, source.ends.start_offset.max(start_offset));
     for batch in tail.iter().chain(&records) {
         let leader = (clusters.source(), &source.connection);

@@ -3,7 +3,8 @@
 //! - [`cleaning`] decides which configs a topic has while its fillers wait for the log cleaner.
 //! - [`left_out`] describes a config that a destination has refused or ignored.
 //! - [`retention`] decides whether one set of configs deletes records that another set keeps.
-//! - [`overrides`] holds the retention that a user has set for one mirror.
+//! - [`overrides`] holds the values that one mirror has in place of its source's.
+//! - [`reversal`] decides which values a former source keeps.
 //! - [`foreign`], [`durability`] and [`unwritable`] find the values that put a mirror at risk.
 
 pub mod cleaning;
@@ -12,6 +13,7 @@ pub mod foreign;
 pub mod left_out;
 pub mod overrides;
 pub mod retention;
+pub mod reversal;
 pub mod unwritable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -160,4 +162,9 @@ pub fn can_trim(configs: &BTreeMap<String, String>) -> bool {
 /// Returns true if the cleanup policy includes `compact`.
 pub fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
     configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+}
+
+/// Returns true if a mirror with these configs, or its source, may be compacted.
+pub fn may_be_compacted(configs: &Values) -> bool {
+    is_compacted(configs) || overrides::has(configs, POLICY)
 }

@@ -8,6 +8,9 @@ use super::{Changes, POLICY, Values, changed, is_unlimited};
 pub const LIMITS: [&str; 4] =
     ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
 
+/// The config that forces the compaction of records above an age.
+pub const MAX_COMPACTION_LAG: &str = "max.compaction.lag.ms";
+
 /// Returns the item of `cleanup.policy` under which brokers apply the limit `key`.
 fn applies_under(key: &str) -> &'static str {
     if key.starts_with("retention.") { "delete" } else { "compact" }
@@ -21,7 +24,7 @@ fn applies(key: &str, configs: &Values) -> bool {
 /// Returns true if `key` is known to have no effect under the cleanup policy in `configs`.
 pub fn is_unused(key: &str, configs: &Values) -> bool {
     let depends_on_policy =
-        LIMITS.contains(&key) || ["max.compaction.lag.ms", "min.cleanable.dirty.ratio"].contains(&key);
+        LIMITS.contains(&key) || [MAX_COMPACTION_LAG, "min.cleanable.dirty.ratio"].contains(&key);
     depends_on_policy && configs.contains_key(POLICY) && !applies(key, configs)
 }
 
@@ -43,6 +46,14 @@ pub fn shortfalls(wanted: &Values, actual: &Values) -> BTreeSet<&'static str> {
         is_short.then(|| if applies(key, wanted) { key } else { POLICY })
     };
     LIMITS.into_iter().filter_map(shortfall).collect()
+}
+
+/// Returns the limits that are known to remove records sooner under `after` than under `before`.
+pub fn lowered(before: &Values, after: &Values) -> impl Iterator<Item = &'static str> {
+    LIMITS
+        .into_iter()
+        .chain([MAX_COMPACTION_LAG])
+        .filter(|key| limit(key, after).is_some_and(|after| Some(after) < limit(key, before)))
 }
 
 /// Returns the keys among `accepted` that must not be set while the rest of `changes` is refused.

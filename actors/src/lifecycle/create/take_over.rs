@@ -215,7 +215,7 @@ async fn check_tail(
         tail_check::verify((clusters.source(), &connection), &at, source.topic_id, compared, tail.as_ref())
             .await;
     if let (Err(failure), Some(tail)) = (&checked, &tail)
-        && crate::config::topic::is_compacted(&mirror.configs)
+        && crate::config::topic::may_be_compacted(&mirror.configs)
         && keyless::explains(failure, &connection, (&at, source.topic_id), tail).await?
     {
         return Ok(());

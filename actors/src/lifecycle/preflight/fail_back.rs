@@ -10,21 +10,22 @@ use catalog::command::NewMirror;
 use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic, TopicId};
 use kafka::api::offsets::LogEnds;
-use kafka::api::topics::ConfigSource;
+use kafka::api::topics::{ConfigSource, ConfigValue};
 use kafka::client::{Client, Dial};
 use kafka::{ConfigError, TopicMetadata};
-use settings::link_keys::START_OFFSET;
+use settings::link_keys::{LOG_START_SYNC_ENABLE, START_OFFSET};
 use settings::topic::ALWAYS;
 use tokio::sync::OnceCell;
 
 use super::capabilities::Destination;
 use super::deleted_offsets::{self, OffsetsPlan};
 use super::divergence_point::{ComparedPartition, PartitionPair, copied_end, has_left_out};
+use super::kept_configs::{FailbackTopics, earlier_offsets};
 use super::{
     MirrorPlan, MirrorRequest, PreflightError, describe_configs, source_topic, topic_configs, unreachable,
 };
 use crate::clusters::log::topic_partition;
-use crate::clusters::partition_leaders;
+use crate::clusters::{partition_leaders, temporary_cleanup_policy};
 use crate::config::client::client_configs;
 use crate::config::link;
 use crate::config::topic::{self, held_keys};
@@ -88,6 +89,7 @@ pub struct FailbackClients {
     pub(crate) destination: Client,
     destination_capabilities: Capabilities,
     can_save_offsets: bool,
+    fleet_level: u32,
     /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
     groups: OnceCell<Result<Groups, TaskError>>,
 }
@@ -103,7 +105,14 @@ impl FailbackClients {
         let destination = Client::for_cluster(destination, dial, back.destination_cluster_id.clone());
         let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
         let can_save_offsets = catalog.supports(Feature::RestoredOffsets);
-        Ok(Self { source, destination, destination_capabilities, can_save_offsets, groups: OnceCell::new() })
+        Ok(Self {
+            source,
+            destination,
+            destination_capabilities,
+            can_save_offsets,
+            fleet_level: catalog.level(),
+            groups: OnceCell::new(),
+        })
     }
 
     /// Returns the groups with offsets in the source topics of `link`, which must be the same in all calls.
@@ -135,6 +144,8 @@ pub struct FailbackPlan {
     /// The overlap of each partition, indexed by partition. It is empty unless the failback is a restore.
     pub overlaps: Vec<Overlap>,
     pub offsets: OffsetsPlan,
+    /// The configs that the former source keeps, and the changes that can delete its records.
+    pub config_warnings: Vec<String>,
 }
 
 impl FailbackPlan {
@@ -200,11 +211,11 @@ pub async fn plan(
         true => logs.iter().map(|log| log.end_offset).collect(),
         false => known_ends(&logs, &destination_name, &stopped.source_topic)?,
     };
+    let old_configs = describe_configs(destination, &destination_name, &stopped.source_topic).await?;
+    let new_configs = topic::portable(describe_configs(source, &source_name, &stopped.name).await?);
     let configs = match mode {
         FailbackMode::Reverse => BTreeMap::new(),
-        FailbackMode::Restore => {
-            own_configs(destination, &destination_name, &stopped.source_topic, back).await?
-        }
+        FailbackMode::Restore => own_configs(old_configs.clone(), back),
     };
     let request = MirrorRequest {
         source_topic: stopped.name.to_string(),
@@ -215,12 +226,25 @@ pub async fn plan(
         estimates_gaps: false,
     };
     let include = settings::topic::synced_topic_configs(&back.configs);
-    // A mirror that has not stopped may still have a temporary cleanup policy. It ends with its source's
-    // configs, so those are read instead.
-    let found = match stopped.status {
-        MirrorStatus::Stopped => describe_configs(source, &source_name, &stopped.name).await?,
-        _ => describe_configs(destination, &destination_name, &stopped.source_topic).await?,
+    let old_configs = topic::portable(old_configs);
+    let mut new_values = topic::values(&new_configs);
+    if is_running {
+        new_values =
+            topic::changed(&new_values, &temporary_cleanup_policy::original_configs(stopped, &new_configs));
+    }
+    let topics = FailbackTopics { route, own: &topic::values(&old_configs), source: &new_values };
+    // A running mirror ends with its source's configs, except for those that it overrides or its cluster refuses.
+    let mut configs =
+        topic_configs(if is_running { &old_configs } else { &new_configs }, &request, &include)?;
+    let config_warnings = match mode {
+        FailbackMode::Reverse if LOG_START_SYNC_ENABLE.is_enabled(&back.configs) => {
+            let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
+            topics.reverse(&mut configs, Some(earlier_offsets(stopped, &logs, &new_logs)))
+        }
+        FailbackMode::Reverse => topics.reverse(&mut configs, None),
+        FailbackMode::Restore => topics.restore(&mut configs),
     };
+    super::configs::check_level(&configs, clusters.fleet_level)?;
     let mirror = NewMirror {
         mirror: back.key(&stopped.source_topic),
         source_topic: stopped.name.clone(),
@@ -237,7 +261,7 @@ pub async fn plan(
                 super::replicas::factor_of_restore(back, request.replication_factor, new, old).await?
             }
         },
-        configs: topic_configs(&topic::portable(found), &request, &include)?,
+        configs,
     };
     if mode == FailbackMode::Reverse {
         at_destination.check_reversal()?;
@@ -256,8 +280,7 @@ pub async fn plan(
             let has_prefix = new_logs.iter().any(|log| log.start_offset > 0);
             at_destination.check_restore(has_prefix, link::GapFill::from_configs(&back.configs))?;
             let found = [(&old, &logs[..]), (&new, &new_logs[..])];
-            let compared =
-                overlaps(clusters, route, found, topic::is_compacted(&mirror.configs), compare_logs);
+            let compared = overlaps(clusters, route, found, topic::is_compacted(&new_values), compare_logs);
             let (overlaps, groups) = tokio::join!(biased; compared, clusters.groups(link));
             let overlaps = overlaps?;
             let range = |((overlap, end), new): ((&Overlap, &i64), &LogEnds)| ResumeRange {
@@ -279,7 +302,7 @@ pub async fn plan(
         mirror,
         is_paused: false,
     };
-    Ok(FailbackPlan { command, overlaps, offsets })
+    Ok(FailbackPlan { command, overlaps, offsets, config_warnings })
 }
 
 /// Returns true if the former source ends where mirroring ended, with the same records, and the new source still has
@@ -303,7 +326,12 @@ pub(crate) async fn can_reverse(
         return Ok(false);
     }
     let found = [(&old, &old_logs[..]), (&new, &new_logs[..])];
-    let overlaps = overlaps(clusters, route, found, topic::is_compacted(&stopped.configs), true).await?;
+    // Compaction that began after the stop is no reason to delete the topic that still has all records.
+    let new_configs =
+        describe_configs(&clusters.source, &format!("cluster '{}'", link.destination), &stopped.name).await?;
+    let is_compacted =
+        topic::is_compacted(&stopped.configs) || topic::is_compacted(&topic::values(&new_configs));
+    let overlaps = overlaps(clusters, route, found, is_compacted, true).await?;
     Ok(overlaps.iter().zip(&ends).all(|(overlap, end)| overlap.mirrored.end >= *end))
 }
 
@@ -422,14 +450,8 @@ fn known_ends(logs: &[LogEnds], cluster: &str, topic: &str) -> Result<Vec<i64>, 
 }
 
 /// Returns the topic-level configs that are neither synced nor held. The restored topic is created with them.
-async fn own_configs(
-    client: &Client,
-    cluster: &str,
-    topic: &str,
-    back: &Link,
-) -> Result<BTreeMap<String, String>, PreflightError> {
+fn own_configs(found: BTreeMap<String, ConfigValue>, back: &Link) -> BTreeMap<String, String> {
     let include = settings::topic::synced_topic_configs(&back.configs);
-    let found = describe_configs(client, cluster, topic).await?;
     let is_kept = |key: &str| {
         !include.contains(key)
             && !ALWAYS.contains(&key)
@@ -437,5 +459,5 @@ async fn own_configs(
             && !key.ends_with(".replication.throttled.replicas")
     };
     let kept = found.into_iter().filter(|(key, found)| found.source == ConfigSource::Topic && is_kept(key));
-    Ok(kept.map(|(key, found)| (key, found.value)).collect())
+    kept.map(|(key, found)| (key, found.value)).collect()
 }

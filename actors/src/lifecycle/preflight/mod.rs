@@ -13,6 +13,7 @@ pub mod divergent;
 mod existing;
 pub mod fail_back;
 mod gap_fill;
+mod kept_configs;
 mod plan;
 mod planner;
 mod readers;
@@ -196,6 +197,11 @@ pub async fn plan_mirror_with_clients(
         plan.set_existing(
             existing::inspect(destination, (&destination_name, &next_step), request, &plan).await?,
         );
+        if let Some(adoption) = plan.adoption() {
+            let own = values(&describe_configs(destination, &destination_name, &plan.mirror_topic).await?);
+            let warnings = kept_configs::adoption_warnings(link, adoption, &own, &plan.topic_configs);
+            plan.warnings.extend(warnings);
+        }
         plan.layout =
             Some(replicas::existing_layout(destination, &destination_name, &plan.mirror_topic).await?);
         configs::left_out_of_existing_topic(

@@ -288,7 +288,7 @@ async fn compare(
                 // previous leader had already removed.
                 Err(failure)
                     if tail_check::lacks_a_record(batch, &failure)
-                        && mirror_configs::policy(clusters, &context.mirror).await?.is_compacted => {}
+                        && mirror_configs::is_either_compacted(clusters, context).await? => {}
                 Err(why) if is_keyless_gap(clusters, logs, batch, &why).await? => {}
                 checked => checked?,
             }
@@ -312,8 +312,7 @@ async fn is_keyless_gap(
 ) -> Result<bool, ResumeError> {
     let last = tail.header.last_offset();
     let may_be_left_out = last < context.keyless.counted_to
-        || (last < context.adopted_end
-            && mirror_configs::policy(clusters, &context.mirror).await?.is_compacted);
+        || (last < context.adopted_end && mirror_configs::is_either_compacted(clusters, context).await?);
     if !may_be_left_out {
         return Ok(false);
     }

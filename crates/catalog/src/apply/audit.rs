@@ -38,6 +38,11 @@ impl Catalog {
             }
             Action::CreateRelay { name, .. } => Change::RelayCreated { relay: name.clone() },
             Action::DeleteRelay { name } => Change::RelayDeleted { relay: name.clone() },
+            Action::ClearOverrides { mirror, key } => Change::OverridesCleared {
+                link: LinkName::of(self.links.get(&mirror.link)?),
+                topic: mirror.topic.clone(),
+                key: key.clone(),
+            },
             Action::DismissForeignConfig { mirror } => Change::ForeignConfigDismissed {
                 link: LinkName::of(self.links.get(&mirror.link)?),
                 topic: mirror.topic.clone(),

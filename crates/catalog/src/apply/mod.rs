@@ -14,6 +14,7 @@ mod first_copy;
 mod fleet;
 mod lifecycle;
 mod link_operation;
+mod overrides;
 mod ownership;
 mod risks;
 mod schemas;
@@ -192,6 +193,7 @@ impl Catalog {
             }
             Action::RecordRisks { link, changes } => self.record_risks(&link, changes, at_ms),
             Action::RecordTopicChecks { link, checks } => self.record_topic_checks(&link, checks, at_ms),
+            Action::ClearOverrides { mirror, key } => self.clear_overrides(&mirror, key.as_deref()),
             Action::DismissForeignConfig { mirror } => self.dismiss_foreign_config(&mirror),
             Action::RequestOperation { link, request } => self.request_operation(&link, request, cause),
             Action::AdvanceOperation { link, number, step } => {

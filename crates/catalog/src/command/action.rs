@@ -485,6 +485,11 @@ pub enum Action {
         from: crate::FirstCopy,
         to: Option<crate::FirstCopy>,
     },
+    /// Lets a mirror follow its source in one overridden config, or in all of them.
+    ClearOverrides {
+        mirror: MirrorKey,
+        key: Option<String>,
+    },
 }
 
 impl Action {

@@ -113,6 +113,7 @@ impl Action {
             | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
             Self::AdvanceSchemas { .. } => Feature::Schemas.level(),
             Self::AdvanceFirstCopy { .. } => Feature::FirstCopy.level(),
+            Self::ClearOverrides { .. } => Feature::OverridesCleared.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

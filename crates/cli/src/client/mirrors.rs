@@ -27,6 +27,7 @@ pub enum MirrorAction<'a> {
     Failover,
     Reverse { is_paused: bool, back_link: Option<&'a str> },
     DismissForeignConfig,
+    ClearOverrides { key: Option<&'a str> },
 }
 
 impl MirrorAction<'_> {
@@ -43,6 +44,7 @@ impl MirrorAction<'_> {
                 query.optional("back_link", back_link),
             ),
             Self::DismissForeignConfig => ("dismiss-foreign-config", query),
+            Self::ClearOverrides { key } => ("clear-overrides", query.optional("key", key)),
         };
         format!("{}/mirrors:{verb}{query}", link.path())
     }

@@ -59,11 +59,14 @@ impl Create {
         };
         let explain = |failure| input.explain(failure);
         let (mut adoption, mut partitions) = (None, Vec::new());
+        let mut shown = Vec::new();
         if self.dry_run || self.adopt || !self.yes || self.wait.is_some() {
             let Received { body: plan, json } = client.plan_mirror(&link, &body).map_err(explain)?;
             if self.dry_run {
                 return output::show(remote.output, &json, || show_plan(&plan));
             }
+            output::warn(&plan.warnings);
+            shown.clone_from(&plan.warnings);
             if plan.offsets_to_fill > CONFIRM_FILL_ABOVE {
                 output::confirm(
                     &format!(
@@ -88,7 +91,9 @@ impl Create {
         let name = &created.mirror_topic_name;
         print_message(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
         output::warn(&created.weaker_guarantees);
-        output::warn(&created.warnings);
+        let mut warnings = created.warnings.clone();
+        warnings.retain(|warning| !shown.contains(warning));
+        output::warn(&warnings);
         if let Some(advice) = created.estimated_gaps.as_ref().and_then(|gaps| gaps.advice.as_ref()) {
             print_message(advice);
         }

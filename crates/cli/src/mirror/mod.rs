@@ -8,6 +8,7 @@ mod fillers;
 mod first_copy;
 mod layout;
 mod omissions;
+mod overrides;
 pub mod restore;
 mod shared_lines;
 pub mod stop;
@@ -122,6 +123,11 @@ enum Verb {
     /// Remove the risk FOREIGN_CONFIG from mirror topics, after you have compared their records or accepted the loss
     #[command(after_help = "Example:\n  lockstep mirror dismiss-foreign-config orders --link east-west")]
     DismissForeignConfig(TopicSelection),
+    /// Let mirror topics follow their sources in the configs that they keep as their own. This can delete records
+    #[command(
+        after_help = "Example:\n  lockstep mirror clear-overrides orders --link east-west --key retention.ms"
+    )]
+    ClearOverrides(overrides::ClearOverrides),
     /// Show the error history of a mirror topic
     #[command(after_help = "Example:\n  lockstep mirror state-transition-error list orders --link east-west")]
     StateTransitionError {
@@ -237,6 +243,7 @@ impl MirrorCommand {
                 let did = ["Would dismiss any foreign config of", "Dismissed any foreign config of"];
                 several.run(&remote, &client, MirrorAction::DismissForeignConfig, did)
             }
+            Verb::ClearOverrides(clear) => clear.run(&remote, &client),
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
                 let (link, deletion) = (of.find(&client)?, MirrorDeletion { delete_topic, abandon });

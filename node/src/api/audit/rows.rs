@@ -18,6 +18,7 @@ pub(crate) fn change_kind(change: &Change) -> EventKind {
         Change::GroupReset { .. } => EventKind::GroupOffsetsReset,
         Change::TopicDeletionRequested { .. } => EventKind::TopicDeletionAsked,
         Change::ForeignConfigDismissed { .. } => EventKind::ForeignConfigDismissed,
+        Change::OverridesCleared { .. } => EventKind::OverridesCleared,
         Change::OperationRequested { .. } => EventKind::LinkOperationRequested,
         Change::JoinTokenCreated { .. } => EventKind::JoinTokenCreated,
         Change::AuthorityAdded { .. } => EventKind::AuthorityAdded,
@@ -44,6 +45,10 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         }
         Change::TopicDeletionRequested { link, topic } | Change::ForeignConfigDismissed { link, topic } => {
             EventRow { topic: Some(topic.to_string()), ..with_link(row, link) }
+        }
+        Change::OverridesCleared { link, topic, key } => {
+            let row = EventRow { topic: Some(topic.to_string()), ..with_link(row, link) };
+            with_message(row, key.as_deref().unwrap_or("all overrides").to_owned())
         }
         Change::JoinTokenCreated { id, expires_ms } => {
             let since_epoch = Duration::from_millis(u64::try_from(*expires_ms).unwrap_or_default());

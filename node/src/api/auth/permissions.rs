@@ -103,6 +103,7 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:promote", Key(Operator, Cluster)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:failover", Key(Operator, Cluster)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:dismiss-foreign-config", Key(Operator, Cluster)),
+    ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:clear-overrides", Key(Operator, Cluster)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:reverse-and-start-mirror", Key(Operator, Cluster)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:reverse-and-pause-mirror", Key(Operator, Cluster)),
     ("POST", "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:truncate-and-restore", Key(Operator, Cluster)),

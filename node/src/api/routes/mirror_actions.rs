@@ -32,7 +32,7 @@ pub struct PromoteQuery {
 }
 
 impl PromoteQuery {
-    pub fn action(&self) -> MirrorAction {
+    pub fn action(&self) -> MirrorAction<'static> {
         if self.cancel { MirrorAction::CancelPromotion } else { MirrorAction::Promote }
     }
 }

@@ -20,6 +20,7 @@ pub(crate) mod mirror_actions;
 pub(crate) mod mirror_deletion;
 pub(crate) mod mirrors;
 pub(crate) mod nodes;
+pub(crate) mod overrides;
 pub(crate) mod relays;
 pub(crate) mod restore;
 pub(crate) mod secret_keys;

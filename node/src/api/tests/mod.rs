@@ -296,7 +296,7 @@ fn fail_back_plan(
     let overlaps = vec![Overlap { log_start: 2, mirrored: 5..7 }; ends.len()];
     let requested =
         FailBack { stopped, producer, mode, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
-    FailbackPlan { command: requested, overlaps, offsets: Default::default() }
+    FailbackPlan { command: requested, overlaps, offsets: Default::default(), config_warnings: Vec::new() }
 }
 
 struct TestNode {

@@ -50,6 +50,7 @@ const ROUTES: [&str; 63] = [
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:failover",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:dismiss-foreign-config",
+    "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:clear-overrides",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:pause",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:promote",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:resume",

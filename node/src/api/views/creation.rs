@@ -1,6 +1,6 @@
 //! The configs with which a mirror could be created again.
 
-use actors::config::topic::{self, overrides};
+use actors::config::topic::{self, overrides, retention};
 use api_model::ConfigEntry;
 use catalog::{Link, MirrorTopic};
 use settings::topic::synced_topic_configs;
@@ -15,6 +15,9 @@ pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {
             || topic::is_held(key)
             || key == overrides::KEY)
     });
-    configs.extend(overrides::values(&mirror.configs));
+    // Only a reversal can override other keys.
+    let mut limits = overrides::values(&mirror.configs);
+    limits.retain(|key, _| retention::LIMITS.contains(&key.as_str()));
+    configs.extend(limits);
     super::redacted_configs(&configs)
 }

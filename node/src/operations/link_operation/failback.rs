@@ -1,6 +1,6 @@
 //! Plans and starts the failback of a whole link.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,7 +102,14 @@ pub(super) async fn plan_topics(
     if !link.mirrors.is_empty() {
         planner.check_clusters().await?;
     }
-    let mut draft = Draft { catalog: &catalog, link, back: &back, plan, methods: Methods::new() };
+    let mut draft = Draft {
+        catalog: &catalog,
+        link,
+        back: &back,
+        plan,
+        methods: Methods::new(),
+        config_warnings: BTreeMap::new(),
+    };
     let all = async {
         let mut choices = Vec::new();
         for mirror in link.mirrors.values() {
@@ -124,6 +131,9 @@ pub(super) async fn plan_topics(
     };
     tokio::time::timeout(PLANS_TIMEOUT, all).await.map_err(timed_out)??;
     draft.plan.deletions.sort_by(|a, b| a.mirror_topic_name.cmp(&b.mirror_topic_name));
+    for (warning, topics) in &draft.config_warnings {
+        draft.plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), NAMED_MAX)));
+    }
     Ok(draft.methods)
 }
 
@@ -134,6 +144,8 @@ struct Draft<'a> {
     back: &'a Link,
     plan: &'a mut Plan,
     methods: Methods,
+    /// The former source topics to which each warning applies.
+    config_warnings: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Draft<'_> {
@@ -160,6 +172,9 @@ impl Draft<'_> {
             });
         }
         self.plan.warnings.extend(chosen.offsets.warning);
+        for warning in chosen.config_warnings {
+            self.config_warnings.entry(warning).or_default().insert(mirror.source_topic.to_string());
+        }
         self.accept(&mirror.name, method);
     }
 

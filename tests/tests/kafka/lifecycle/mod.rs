@@ -6,6 +6,7 @@ pub(crate) mod apply_changes;
 pub(crate) mod auto_create;
 pub(crate) mod fail_back;
 pub(crate) mod health;
+mod kept_configs;
 pub(crate) mod links_as_code;
 pub(crate) mod node_alone;
 pub(crate) mod operations;

@@ -11,7 +11,7 @@ use kafka::api::groups::GroupOffsets;
 use tokio::time::Instant;
 
 use crate::clusters::high_watermarks::TopicEnds;
-use crate::config::topic::is_compacted;
+use crate::config::topic::may_be_compacted;
 
 /// The maximum number of readings that wait. A further one replaces the newest, so that the oldest are released.
 pub const PENDING_MAX: usize = 8;
@@ -178,7 +178,7 @@ impl Readings {
                 return reading.has_beaten_compaction;
             }
             reading.has_beaten_compaction |=
-                !seen.behind(&reading.ends).any(|mirror| is_compacted(&mirror.configs));
+                !seen.behind(&reading.ends).any(|mirror| may_be_compacted(&mirror.configs));
             true
         });
         let passed = self.pending.iter().rposition(|reading| seen.behind(&reading.ends).next().is_none());

@@ -314,6 +314,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::MirrorReachedCut { mirror: mirror(), producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 } },
         Action::AdvanceSchemas { link: LinkId("l".into()), term: 2, step: schemas::SchemaStep::SawId(7) },
         Action::AdvanceFirstCopy { mirror: mirror(), partition: 1, assignment_epoch: 2, from: FirstCopy::Fillers, to: Some(FirstCopy::Markers("m".into())) },
+        Action::ClearOverrides { mirror: mirror(), key: Some("k".into()) },
     ]
 }
 

@@ -192,6 +192,18 @@ impl AuditedNode {
         self.keyed.node.api.consensus.submit(record).await.unwrap();
         let dismiss = format!("POST {MIRRORS}:dismiss-foreign-config");
         self.change(&dismiss, json!({"mirror_topic_names": ["orders"]}), &["FOREIGN_CONFIG_DISMISSED"]).await;
+        let archive = catalog::command::NewMirror {
+            mirror: link.key(&"archive".into()),
+            source_topic: "archive".into(),
+            source_topic_id: catalog::TopicId::NONE,
+            partitions: 1,
+            replication_factor: None,
+            configs: [(catalog::MirrorTopic::OVERRIDES_KEY.into(), "retention.ms".into())].into(),
+        };
+        self.keyed.node.api.consensus.submit(Action::CreateMirror(archive)).await.unwrap();
+        let clear = format!("POST {MIRRORS}:clear-overrides");
+        self.change(&clear, json!({"mirror_topic_names": ["archive"]}), &["OVERRIDES_CLEARED"]).await;
+        self.change(&format!("DELETE {MIRRORS}/archive"), Value::Null, &["MIRROR_DELETED"]).await;
         for (action, topic) in [
             ("pause", "orders"),
             ("resume", "orders"),

@@ -16,7 +16,7 @@ async fn every_route_refuses_the_callers_that_the_root_refuses() {
     for (path, item) in description["paths"].as_object().unwrap() {
         let Some(rest) = path.strip_prefix("/kafka/v3/clusters/{cluster}") else { continue };
         // Confluent's API has no such action.
-        if rest.ends_with(":dismiss-foreign-config") {
+        if rest.ends_with(":dismiss-foreign-config") || rest.ends_with(":clear-overrides") {
             continue;
         }
         let rest = rest.replace("{name}", "acl.sync.ms").replace(['{', '}'], "");
