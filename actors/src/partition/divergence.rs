@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use api_model::text::KEEP_OR_RECREATE;
 use catalog::{Divergence, MirrorError};
 use kafka::api::offsets::LogEnds;
 use kafka::record::batch::{self, RawBatch};
@@ -78,7 +79,7 @@ impl LogPair<'_> {
             let message = format!(
                 "an earlier check found that the mirror differs from the source at offsets {offset} to {}, \
                  and the source has since deleted its records below offset {source_start}, so a repair \
-                 cannot be verified; delete the mirror with its topic and create it again",
+                 cannot be verified; {KEEP_OR_RECREATE}",
                 end - 1
             );
             return Err(fail(error, offset, message));
@@ -95,7 +96,7 @@ impl LogPair<'_> {
                 LogComparison::Differs { first } => {
                     let message = format!(
                         "the mirror still differs from the source at offsets {first} to {}, and resuming \
-                         does not repair it; delete the mirror with its topic and create it again",
+                         does not repair it; {KEEP_OR_RECREATE}",
                         end - 1
                     );
                     return Err(fail(error, first, message));
@@ -106,8 +107,7 @@ impl LogPair<'_> {
         if at >= end {
             let message = format!(
                 "an earlier check found that the mirror differs from the source at offsets {offset} to {}, \
-                 and the two logs have no record left there to compare; delete the mirror with its topic \
-                 and create it again",
+                 and the two logs have no record left there to compare; {KEEP_OR_RECREATE}",
                 end - 1
             );
             return Err(fail(error, offset, message));

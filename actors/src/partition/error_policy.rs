@@ -1,6 +1,7 @@
 //! The error policy of a partition. It maps every broker error code and every unmirrorable batch that stops a
 //! run to the next action. The functions here do no I/O.
 
+use api_model::text::KEEP_OR_RECREATE;
 use catalog::MirrorError;
 use kafka::ErrorCode;
 use kafka::record::split::{Gap, UnmirrorableBatch};
@@ -72,7 +73,7 @@ pub fn on_queue_end(end: &QueueEnd) -> Option<ErrorAction> {
             offset: *offset,
             message: format!(
                 "{end} instead of the source's timestamps, because message.timestamp.type=LogAppendTime \
-                 was set on the mirror topic; delete the mirror with its topic and create it again"
+                 was set on the mirror topic; {KEEP_OR_RECREATE}"
             ),
         },
         QueueStopReason::Rejected { offset, code, .. } => on_produce_error(*code, *offset, end.to_string()),

@@ -21,7 +21,8 @@ const BATCHES_BACK_MAX: usize = 2 * sequences::IN_FLIGHT_MAX + 2;
 
 const CAUSE: &str = "The destination executed a request of Lockstep's own after Lockstep had stopped waiting for it. \
                      Look for a stalled broker, proxy or node, or for a quota (docs/time-limits.md). The partition \
-                     cannot be repaired in place. Delete the mirror with its topic and create it again.";
+                     cannot be repaired in place. To keep its records, fail the mirror over. For an exact copy, \
+                     save the records that the source lacks, and then recreate the mirror with its topic.";
 
 /// Returns the failure if the batch at `offset`, the first one that is out of place, is a late copy.
 pub(super) async fn copy_at(

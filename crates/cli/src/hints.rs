@@ -24,8 +24,8 @@ pub fn recovery_hint(error: &MirrorTopicError) -> Option<&'static str> {
         | MirrorTopicError::ForeignWrite
         | MirrorTopicError::DestinationLogDiverged => FAIL_OVER_OR_RECREATE,
         MirrorTopicError::DestinationTopicChanged => {
-            "the destination topic was deleted or recreated. Delete it if it exists, then run 'lockstep \
-             mirror delete' and 'lockstep mirror create' to mirror the source again."
+            "the destination topic was deleted or recreated. Run 'lockstep mirror delete', which keeps any new \
+             topic, and then 'lockstep mirror create'. If the new topic has records, give the mirror another name."
         }
         MirrorTopicError::RetentionGap | MirrorTopicError::GapFillRefused => {
             "run 'lockstep link update --config gap.fill=auto', then 'lockstep mirror resume'. A mirror that \

@@ -61,8 +61,8 @@ pub fn fix(kind: RiskKind) -> &'static str {
         Paused => "Run 'lockstep link resume LINK' or 'lockstep mirror resume TOPIC --link LINK'.",
         Behind => "Run 'lockstep doctor --link LINK' to see what slows the mirror.",
         LogsDiverged => {
-            "Find the difference with 'lockstep verify'. For an exact copy, delete the mirror with its topic and \
-             create it again."
+            "Find the difference with 'lockstep verify'. To keep the mirror's records, fail it over. For an exact \
+             copy, save the records that the source lacks, and then recreate the mirror with its topic."
         }
         RecordsMissing => {
             "'lockstep mirror describe TOPIC --link LINK' names the partitions and the cause. A new mirror copies \
@@ -70,14 +70,18 @@ pub fn fix(kind: RiskKind) -> &'static str {
         }
         ForeignConfig => {
             "Stop whatever changes the mirror topic's configs, and run 'lockstep verify TOPIC --link LINK --all'. If \
-             records are missing, delete the mirror with its topic and create it again. Otherwise run 'lockstep \
+             records are missing, mirror the source under another name, or recreate the mirror. Otherwise run 'lockstep \
              mirror dismiss-foreign-config TOPIC --link LINK' before the mirror stops."
         }
         RefusedConfig => "Allow the config at the destination.",
-        MissedDeletions => "For an exact copy, delete the mirror with its topic and create it again.",
+        MissedDeletions => {
+            "For an exact copy, mirror the source under another name. If the source still has every record that you \
+             need, you can recreate the mirror with its topic instead."
+        }
         ExtraPartitions => {
-            "Kafka cannot remove partitions, and keys would move after a failover. Delete the mirror with its topic \
-             and create it again."
+            "Kafka cannot remove partitions, and keys would move after a failover. Mirror the source under \
+             another name. If the source still has every record that you need, you can recreate the mirror with its \
+             topic instead."
         }
         MissingPartitions => {
             "A running mirror adds them if it has ALTER on its topic. Resume it, or see 'lockstep link task list LINK'."

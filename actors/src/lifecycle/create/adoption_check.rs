@@ -198,7 +198,7 @@ impl<'a> AdoptionCheck<'a> {
         };
         let message = format!(
             "topic '{}' was not adopted, and was left as it is: partition {index} {why}{compacted}; delete \
-             the mirror and then the topic, and mirror it again, or choose another name",
+             the mirror, which keeps the topic, and mirror the source under another name",
             self.mirror.name
         );
         SetupError::Fatal(MirrorError::DestinationLogDiverged, message)

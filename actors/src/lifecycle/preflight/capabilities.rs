@@ -93,10 +93,7 @@ impl<'a> Destination<'a> {
             self.require(&[Capability::CleanerFill], "Choose another value of gap.fill.")?;
         }
         if plan.adoption().is_some() {
-            self.require(
-                &[Capability::AnyFirstSequence],
-                "Delete the existing topic or choose another name.",
-            )?;
+            self.require(&[Capability::AnyFirstSequence], "Choose another name for the mirror.")?;
         }
         let longest = plan.offsets_to_fill().enumerate().max_by_key(|(_, offsets)| *offsets);
         if let Some((partition, offsets @ 1..)) = longest {

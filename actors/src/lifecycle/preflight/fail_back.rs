@@ -420,10 +420,9 @@ fn check_id(found: &TopicMetadata, id: TopicId, topic: &str, cluster: &str) -> R
     Err(PreflightError::TopicExists {
         topic: topic.to_owned(),
         cluster: cluster.to_owned(),
-        message:
-            "its topic id differs from that of the topic that was mirrored; delete the topic that you do \
-             not need, and create a mirror"
-                .into(),
+        message: "its topic id differs from that of the topic that was mirrored; to keep both topics, \
+             create a mirror under another name"
+            .into(),
     })
 }
 

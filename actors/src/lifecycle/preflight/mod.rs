@@ -189,11 +189,11 @@ pub async fn plan_mirror_with_clients(
     {
         left_out
     } else {
-        let next_step = fail_back::failback_hint(catalog, link, &plan).unwrap_or_else(|| match request.adopt {
-            true => "delete it or choose another name".to_owned(),
-            false => "delete it or choose another name; if it holds the source's records, adopt it with 'mirror \
-                 create --adopt'".to_owned(),
-        });
+        let mut advice = "choose another name for the mirror, or leave the topic out".to_owned();
+        if !request.adopt {
+            advice.push_str("; if it holds the source's records, adopt it with 'mirror create --adopt'");
+        }
+        let next_step = fail_back::failback_hint(catalog, link, &plan).unwrap_or(advice);
         plan.set_existing(
             existing::inspect(destination, (&destination_name, &next_step), request, &plan).await?,
         );

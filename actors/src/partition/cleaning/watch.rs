@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api_model::text::KEEP_OR_RECREATE;
 use catalog::{Fillers, MirrorError, MirrorKey, MirrorStatus};
 use kafka::ErrorCode;
 use kafka::api::fetch::TopicPartition;
@@ -270,8 +271,7 @@ impl CleaningWatch {
         if let Ok(offset) = result {
             let message = format!(
                 "the destination appended a batch with an invalid producer epoch at offset {offset}, which Apache Kafka \
-                 refuses; gap.fill=cleaner does not work on this cluster, so delete the mirror with its topic and \
-                 create it again with another gap.fill"
+                 refuses; gap.fill=cleaner does not work on this cluster; {KEEP_OR_RECREATE} with another gap.fill"
             );
             let action = ErrorAction::Fail { error: MirrorError::DestinationLogDiverged, offset, message };
             self.report(PartitionEvent::FetchStopped { run: self.run, action });

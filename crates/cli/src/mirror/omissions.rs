@@ -11,7 +11,7 @@ pub fn deleted_early(rows: &[DeletedEarlyRow]) -> Option<(&'static str, String)>
     })?;
     let text = format!(
         "The mirror deleted {ranges} while the source still had them, and its retention does not explain that. To copy \
-         them again, delete the mirror with its topic and create it again."
+         them again, mirror the source under another name."
     );
     Some(("Deleted early", text))
 }

@@ -394,8 +394,8 @@ fn missed_deletions(mirror: &MirrorTopic) -> Option<String> {
     let (first, MissedDeletions { offset, behind_ms, delete_retention_ms: kept_ms, at_ms }) = each.next()?;
     Some(format!(
         "{all} may contain keys that were deleted at the source: partition {first} was {} s behind at \
-         offset {offset} ({}), and the source keeps tombstones for {} s (delete.retention.ms); recreate the \
-         mirror to get an exact copy",
+         offset {offset} ({}), and the source keeps tombstones for {} s (delete.retention.ms); for an exact \
+         copy, mirror the source under another name, or recreate the mirror",
         behind_ms / 1_000,
         rfc3339(at_ms).unwrap_or_default(),
         kept_ms / 1_000

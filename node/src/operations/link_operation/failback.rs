@@ -191,14 +191,22 @@ impl Draft<'_> {
         let mut checks = Vec::new();
         for (topic, found) in planner.new_topics().await? {
             match found {
-                NewTopic::Mirror => checks.push(async move { (Box::pin(planner.new_mirror(&topic)).await, topic) }),
-                NewTopic::LeftOut(why) => self.plan.topics.set(&topic, TopicOutcome::Unchanged, format!("the topic {why}")),
+                NewTopic::Mirror => {
+                    checks.push(async move { (Box::pin(planner.new_mirror(&topic)).await, topic) })
+                }
+                NewTopic::LeftOut(why) => {
+                    self.plan.topics.set(&topic, TopicOutcome::Unchanged, format!("the topic {why}"))
+                }
                 NewTopic::Unclear(why) => self.plan.topics.set(&topic, TopicOutcome::Failed, why),
-                NewTopic::Conflict => self.plan.topics.set(&topic, TopicOutcome::Conflict, format!(
-                    "'{}' has an unrelated topic of the same name; delete one of the two, or leave the name out with \
+                NewTopic::Conflict => self.plan.topics.set(
+                    &topic,
+                    TopicOutcome::Conflict,
+                    format!(
+                        "'{}' has an unrelated topic of the same name; to keep both, leave the name out with \
                      'lockstep link update {} --exclude-topics'",
-                    back.destination, link.name
-                )),
+                        back.destination, link.name
+                    ),
+                ),
             }
         }
         let mut checks = stream::iter(checks).buffer_unordered(PLANS_AT_ONCE);
