@@ -11,6 +11,7 @@
 //! - `temporary_cleanup_policy` lets a compacted mirror be trimmed.
 //! - `chained_source` handles a source topic that is itself a mirror.
 //! - `readers` finds the groups that subscribe to a topic.
+//! - `registry_topic` recognises the storage of a schema registry.
 //! - `source_reads` limits the reads of mirrors that stop at the same time.
 //! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
 
@@ -24,6 +25,7 @@ pub(crate) mod log;
 pub(crate) mod partition_leaders;
 pub(crate) mod preflight_error;
 pub(crate) mod readers;
+pub mod registry_topic;
 pub(crate) mod sequences;
 mod source_reads;
 pub mod temporary_cleanup_policy;

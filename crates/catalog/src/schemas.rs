@@ -185,6 +185,27 @@ impl Catalog {
         other.filter(|_| !link.has_schema_task()).unwrap_or(link)
     }
 
+    /// Returns true if a link between the same two clusters syncs schemas in either direction, or has imported some.
+    /// Each cluster then has its own registry, and no failback may change that registry's topic.
+    pub fn keeps_registry_topics(&self, link: &Link) -> bool {
+        let has_synced = |link: &Link| {
+            link.has_schema_task()
+                || matches!(link.schemas.phase, SchemaPhase::Released { reserved_id: Some(_) })
+        };
+        has_synced(link)
+            || self.parallel_links(link).any(has_synced)
+            || self.links.values().any(|other| other.is_reverse_of(link) && has_synced(other))
+    }
+
+    /// Returns true if the link's filters can select a registry's topic. A link that has had its sync set to false from
+    /// the start does so even beside a link that syncs.
+    pub fn selects_registry_topics(&self, link: &Link) -> bool {
+        let declines_sync = link.configs.contains_key(SYNC_ENABLE_KEY)
+            && !link.syncs_schemas()
+            && link.schemas.phase == SchemaPhase::Idle;
+        declines_sync || !self.keeps_registry_topics(link)
+    }
+
     /// A link has nothing to copy while another link imports in the opposite direction.
     pub fn should_import_schemas(&self, link: &Link) -> bool {
         link.syncs_schemas() && !link.schemas.phase.has_ended() && self.opposite_schema_sync(link).is_none()

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::loop_check::{COMPARED_AT_ONCE, LoopCheck};
 use super::plan::select_topics;
 use super::topic_list::{CandidateList, TopicList};
-use super::unmirrored::{NOT_CREATED_YET, Obstacle, risk_of};
+use super::unmirrored::{NOT_CREATED_YET, Obstacle, REGISTRY_STORAGE, risk_of};
 use crate::support::concurrency::join_unordered;
 
 /// The maximum number of topics that are checked for a loop.
@@ -55,8 +55,11 @@ pub async fn unseen_topics(
     for (number, topic) in others.iter().enumerate() {
         if number < CHECKED_MAX {
             checks.push(async move {
-                let checked = timeout_at(deadline, check.check(topic, false)).await;
-                matches!(checked, Ok(Ok(()) | Err(Obstacle::Error(_)))).then_some(topic)
+                let lacks_mirror = match timeout_at(deadline, check.check(topic, false)).await {
+                    Ok(checked) => matches!(checked, Ok(()) | Err(Obstacle::Error(_))),
+                    Err(_) => check.candidates(topic).is_empty(),
+                };
+                lacks_mirror.then_some(topic)
             });
         } else if check.candidates(topic).is_empty() {
             unseen.push(topic);
@@ -118,6 +121,7 @@ pub(crate) async fn new_topics(
     let classify = |topic: String| async move {
         let found = match check.check(&topic, false).await {
             Err(Obstacle::Loop(remark)) => NewTopic::LeftOut(remark),
+            Err(Obstacle::RegistryStorage) => NewTopic::LeftOut(REGISTRY_STORAGE.into()),
             _ if matches!(candidates.topics.get(&topic), Some(Ok(_))) => NewTopic::Conflict,
             Err(Obstacle::AwaitsRecords(remark)) => NewTopic::LeftOut(remark),
             Err(Obstacle::Error(error)) => NewTopic::Unclear(error.message),

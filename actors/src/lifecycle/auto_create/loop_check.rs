@@ -1,4 +1,5 @@
-//! Keeps auto-create from mirroring a topic back to the cluster that its records came from.
+//! Keeps auto-create from mirroring a topic back to the cluster that its records came from, and from mirroring
+//! the storage of a schema registry.
 
 use catalog::{Catalog, Link, MirrorStatus};
 use kafka::api::topics::{self, ConfigSource};
@@ -9,6 +10,7 @@ use tokio::sync::Semaphore;
 use super::origin::{Comparison, Origin, Signs, has_circled, is_mirror_maker_prefix, names_cluster, splits};
 use super::sample;
 use super::unmirrored::Obstacle;
+use crate::clusters::registry_topic::{self, Content};
 use crate::config::topic::{BOUND_BEFORE_3_6, held_keys};
 use crate::status::registry::TaskError;
 
@@ -43,11 +45,14 @@ impl LoopCheck<'_> {
         self.filters.literal_names().any(|name| name == topic)
     }
 
-    /// Checks that the topic does not come from the destination.
+    /// Checks that the topic does not come from the destination, and does not belong to a schema registry.
     ///
     /// # Errors
     /// Returns the reason why the topic gets no mirror for now.
     pub async fn check(&self, topic: &str, is_new: bool) -> Result<(), Obstacle> {
+        if self.is_registry_storage(topic).await.map_err(TaskError::internal)? {
+            return Err(Obstacle::RegistryStorage);
+        }
         self.check_stopped_mirror(topic)?;
         let mut undecided = Ok(());
         for (prefix, candidate) in self.candidates(topic) {
@@ -77,6 +82,22 @@ impl LoopCheck<'_> {
             }
         }
         undecided
+    }
+
+    async fn is_registry_storage(&self, topic: &str) -> Result<bool, String> {
+        if self.catalog.selects_registry_topics(self.link) {
+            return Ok(false);
+        }
+        if registry_topic::has_default_name(topic) {
+            return Ok(true);
+        }
+        let _permit = self.comparisons.acquire().await;
+        let mut content = registry_topic::read(self.source.0, topic).await?;
+        // A registry that has written nothing yet is recognised by its counterpart at the destination.
+        if content == Content::Empty {
+            content = registry_topic::read(self.destination.0, &self.link.mirror_name(topic)).await?;
+        }
+        Ok(content == Content::Registry)
     }
 
     /// Checks that the topic is not a stopped mirror of this fleet whose original is still at the destination.

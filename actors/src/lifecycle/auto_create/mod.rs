@@ -189,7 +189,9 @@ impl AutoCreate {
             let Err(mut obstacle) = outcome else { continue };
             match (before.as_ref().map(|before| &before.obstacle), &obstacle) {
                 // A failed check does not turn a known copy into a topic at risk.
-                (Some(known @ Obstacle::Loop(_)), Obstacle::Error(_)) if self.clusters.has_outage() => {
+                (Some(known @ (Obstacle::Loop(_) | Obstacle::RegistryStorage)), Obstacle::Error(_))
+                    if self.clusters.has_outage() =>
+                {
                     obstacle = known.clone()
                 }
                 (known, Obstacle::Error(error))
@@ -207,6 +209,9 @@ impl AutoCreate {
         for (topic, attempt) in &state.attempts {
             match attempt.obstacle.clone() {
                 Obstacle::Error(error) => drop(report.errors.insert(topic.as_str().into(), error)),
+                Obstacle::RegistryStorage => {
+                    report.remarks.insert(topic.as_str().into(), unmirrored::REGISTRY_STORAGE.into());
+                }
                 Obstacle::Loop(remark) | Obstacle::AwaitsRecords(remark) => {
                     report.remarks.insert(topic.as_str().into(), remark);
                 }

@@ -20,6 +20,8 @@ const LOOP_RECHECK: Duration = Duration::from_secs(300);
 pub const TOPICS_PER_ROUND: usize = 2_000;
 
 pub const NOT_CREATED_YET: &str = "auto-create has not created the mirror yet";
+pub const REGISTRY_STORAGE: &str =
+    "is not mirrored: it is a schema registry's storage, and the schema sync copies schemas instead";
 
 /// The reason why a selected topic got no mirror. Only an error is a risk to the link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +31,8 @@ pub enum Obstacle {
     Loop(String),
     /// The topic may come from the destination, and has no record that could be lost.
     AwaitsRecords(String),
+    /// The topic is the storage of a schema registry, whose schemas the schema sync copies.
+    RegistryStorage,
 }
 
 impl From<TaskError> for Obstacle {
@@ -77,7 +81,7 @@ pub fn due(topics: Vec<String>, attempts: &Attempts, now: Instant) -> (Vec<Strin
 pub fn risk(attempts: &Attempts, later: &[String]) -> RiskChange {
     let failed = attempts.iter().filter_map(|(topic, attempt)| match &attempt.obstacle {
         Obstacle::Error(error) => Some((topic, cause(error))),
-        Obstacle::Loop(_) | Obstacle::AwaitsRecords(_) => None,
+        Obstacle::Loop(_) | Obstacle::AwaitsRecords(_) | Obstacle::RegistryStorage => None,
     });
     let untried = later.iter().filter(|topic| !attempts.contains_key(*topic));
     risk_of(failed.chain(untried.map(|topic| (topic, NOT_CREATED_YET))))

@@ -238,7 +238,10 @@ async fn prepare(
         (Some(kept), _) => take_over::take_over(clusters, mirror, kept).await?,
         (None, Some(restored)) => {
             take_over::check_source_available(clusters.source(), mirror).await?;
-            take_over::remove(destination, mirror, &restored.topic, &gate).await?;
+            let current = &catalog.applied().catalog;
+            let keeps_registry_topics =
+                current.links.get(&key.link).is_some_and(|link| current.keeps_registry_topics(link));
+            take_over::remove(destination, mirror, &restored.topic, keeps_registry_topics, &gate).await?;
             create_empty_topic(destination, mirror, &include, policy_mode).await?
         }
         (None, None) => {

@@ -23,6 +23,7 @@ use super::SetupError;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::tail_check;
 use crate::clusters::partition_leaders;
+use crate::clusters::registry_topic::{self, Content};
 use crate::partition::keyless;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
@@ -108,6 +109,7 @@ pub(super) async fn remove(
     destination: &Client,
     mirror: &MirrorTopic,
     former: &ExistingTopicState,
+    keeps_registry_topics: bool,
     gate: &Gate,
 ) -> Result<(), SetupError> {
     let metadata = destination.metadata(Some(&[&mirror.name])).await?;
@@ -118,6 +120,9 @@ pub(super) async fn remove(
                 if !is_former_topic(mirror, former, found, &logs) {
                     return Ok(());
                 }
+            }
+            if keeps_registry_topics {
+                check_is_no_registry_topic(destination, &mirror.name).await?;
             }
             check_ends(destination, mirror, found, former).await?;
         }
@@ -135,6 +140,15 @@ pub(super) async fn remove(
         Ok(()) | Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => Ok(()),
         Err(error) => Err(refused("be deleted", &error, "DELETE")),
     }
+}
+
+/// A node of an earlier release may have planned the restore without this check.
+async fn check_is_no_registry_topic(destination: &Client, topic: &str) -> Result<(), SetupError> {
+    if registry_topic::read(destination, topic).await.map_err(SetupError::Retriable)? != Content::Registry {
+        return Ok(());
+    }
+    let message = format!("topic '{topic}' is a schema registry's storage, and was left as it is");
+    Err(SetupError::Fatal(MirrorError::IllegalState, message))
 }
 
 /// Returns true if `found` is the topic that a restore must delete. Without topic ids, an empty topic with the

@@ -5,10 +5,12 @@
 //!
 //! - `readiness` decides when the mirrors of a promotion may stop.
 //! - [`failback`] plans the mirrors of the reverse link.
+//! - `registry_mirrors` removes the failed mirror of a schema registry's topic.
 //! - `source_activity` reports the clients that still use the source after a stop.
 
 pub mod failback;
 mod readiness;
+pub(crate) mod registry_mirrors;
 pub(crate) mod source_activity;
 
 use std::collections::BTreeMap;

@@ -90,6 +90,7 @@ pub struct FailbackClients {
     destination_capabilities: Capabilities,
     can_save_offsets: bool,
     fleet_level: u32,
+    keeps_registry_topics: bool,
     /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
     groups: OnceCell<Result<Groups, TaskError>>,
 }
@@ -111,6 +112,7 @@ impl FailbackClients {
             destination_capabilities,
             can_save_offsets,
             fleet_level: catalog.level(),
+            keeps_registry_topics: catalog.keeps_registry_topics(back),
             groups: OnceCell::new(),
         })
     }
@@ -185,6 +187,9 @@ pub async fn plan(
     let source_name = format!("cluster '{}'", link.destination);
     let destination_name = format!("cluster '{}'", back.destination);
 
+    if clusters.keeps_registry_topics {
+        super::schemas::check_failback(destination, route).await?;
+    }
     if mode == FailbackMode::Reverse && has_left_out(stopped) {
         return Err(PreflightError::TopicExists {
             topic: stopped.source_topic.to_string(),

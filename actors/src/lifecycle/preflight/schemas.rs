@@ -1,4 +1,10 @@
-//! Warns that a schema registry must not run on the mirror of its topic.
+//! Keeps a mirror and a schema registry from writing to the same topic.
+
+use kafka::Client;
+
+use super::PreflightError;
+use super::fail_back::FailbackRoute;
+use crate::clusters::registry_topic::{self, Content};
 
 /// The default topic of Confluent's Schema Registry and of Karapace.
 const TOPIC: &str = "_schemas";
@@ -13,6 +19,28 @@ pub(super) fn warning(source_topic: &str) -> Option<String> {
              schema.sync.enable instead"
         )
     })
+}
+
+/// Refuses to reverse or restore a registry's storage at the former source.
+pub(super) async fn check_failback(
+    former_source: &Client,
+    route: FailbackRoute<'_>,
+) -> Result<(), PreflightError> {
+    let FailbackRoute { link, stopped, back } = route;
+    let cluster = format!("cluster '{}'", back.destination);
+    match registry_topic::read(former_source, &stopped.source_topic).await {
+        Ok(Content::Registry) => Err(PreflightError::TopicExists {
+            topic: stopped.source_topic.to_string(),
+            cluster,
+            message: format!(
+                "it is a schema registry's storage, so it stays as it is, and the schema sync copies schemas instead; \
+                 'lockstep link failback {}' leaves it out",
+                link.name
+            ),
+        }),
+        Ok(Content::Empty | Content::Other) => Ok(()),
+        Err(message) => Err(PreflightError::Unreachable { cluster, message }),
+    }
 }
 
 #[cfg(test)]

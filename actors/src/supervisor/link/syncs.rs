@@ -10,7 +10,7 @@ use super::NodeContext;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::cuts::{self, CutTask};
 use crate::lifecycle::auto_create::{self, AutoCreate};
-use crate::lifecycle::link_operation::{self, OperationRunner, source_activity};
+use crate::lifecycle::link_operation::{self, OperationRunner, registry_mirrors, source_activity};
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::pipeline::Pipeline;
 use crate::schemas::{self, SchemaTask};
@@ -52,7 +52,7 @@ impl LinkTaskContext {
     }
 
     /// Returns the tasks that keep the destination in step with the source.
-    pub fn syncs(&self) -> [TaskSpec; 12] {
+    pub fn syncs(&self) -> [TaskSpec; 13] {
         [
             self.listed(
                 topic_configs::TASK,
@@ -106,6 +106,9 @@ impl LinkTaskContext {
             }),
             self.internal(link_operation::TASK, |context| context.operation_runner().run()),
             self.internal(link_operation::BLOCK_TASK, |context| context.operation_runner().write_blocks()),
+            self.internal(registry_mirrors::TASK, |context| {
+                context.operation_runner().remove_failed_registry_mirrors()
+            }),
             self.internal(source_activity::TASK, |context| context.operation_runner().watch_source()),
         ]
     }

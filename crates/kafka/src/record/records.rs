@@ -64,6 +64,11 @@ pub fn has_value(body: &[u8]) -> bool {
     bytes.nullable_bytes().is_ok() && bytes.nullable_bytes().is_ok_and(|value| value.is_some())
 }
 
+/// Returns the key in the body of a record, if it has one.
+pub fn key_of(body: &[u8]) -> Option<&[u8]> {
+    Reader(body).nullable_bytes().ok().flatten()
+}
+
 /// Returns true if the body `tombstone` has a null value and the key of the body `record`.
 pub(super) fn is_tombstone_of(tombstone: &[u8], record: &[u8]) -> bool {
     let (mut tombstone, key) = (Reader(tombstone), Reader(record).nullable_bytes());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::clusters::registry_topic;
 use actors::lifecycle::auto_create::forecast::NewTopic;
 use actors::lifecycle::link_operation::failback::{FailbackPlanner, PLANS_AT_ONCE, method};
 use actors::lifecycle::preflight::PreflightError;
@@ -14,7 +15,8 @@ use catalog::{Action, Catalog, Link, MirrorStatus, MirrorTopic};
 use futures_util::{StreamExt, stream};
 use settings::link_keys::AUTO_CREATE_ENABLE;
 
-use super::{describe, find_supported_link, start};
+use super::registry_mirrors::WithoutRegistryMirrors;
+use super::{describe, find_supported_link};
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::views::link_operation::{NAMED_MAX, Plan, describe_failback, source_name};
@@ -42,6 +44,8 @@ pub async fn fail_back(
     }
     catalog.check_operation_start(link, OperationKind::Failback)?;
     let back = reverse_link::choose(api, catalog, link, body.back_link.as_deref())?;
+    let rest = WithoutRegistryMirrors::find(api, catalog, link, |_| true).await?;
+    let link = &rest.link;
     let mut plan = Plan::new(OperationKind::Failback);
     for mirror in link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped) {
         plan.topics.set(
@@ -57,7 +61,7 @@ pub async fn fail_back(
     if !validate_only && plan.refusal().is_none() {
         check_consent(&plan.deletions, &body, &source_name(catalog, link))?;
     }
-    start(api, link, plan, OperationRequest::FailBack { back, topics }, validate_only).await
+    rest.start(api, plan, OperationRequest::FailBack { back, topics }, validate_only).await
 }
 
 /// Checks that the request allows every deletion of records that only the former source holds.
@@ -161,6 +165,12 @@ impl Draft<'_> {
             && let Err(error) = crate::api::dry_run(self.catalog, 0, Action::FailBack(chosen.command.clone()))
         {
             return self.plan.topics.set(&mirror.name, TopicOutcome::Conflict, error.message);
+        }
+        if registry_topic::has_default_name(&mirror.source_topic) {
+            self.plan.warnings.push(format!(
+                "topic '{}' becomes a mirror on '{}', so stop the schema registry that uses it there first",
+                mirror.source_topic, self.back.destination
+            ));
         }
         let method = method(&chosen);
         if method.lost() > 0 {

@@ -4,6 +4,7 @@
 
 pub mod failback;
 pub mod promotion;
+mod registry_mirrors;
 
 use std::sync::Arc;
 

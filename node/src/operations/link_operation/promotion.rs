@@ -9,9 +9,10 @@ use actors::sync::acls::write_block;
 use api_model::{LinkOperationRow, PromoteLink, TopicOutcome};
 use catalog::link_operation::{OperationKind, OperationRequest, TopicFailback};
 use catalog::stop::StopKind;
-use catalog::{Action, Link};
+use catalog::{Action, Link, MirrorTopic};
 use kafka::Client;
 
+use super::registry_mirrors::WithoutRegistryMirrors;
 use super::{check_each, describe, failback, find_supported_link, start};
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
@@ -51,6 +52,15 @@ pub async fn promote(
     }
     catalog.check_operation_start(link, kind)?;
     let back = reverse.then(|| reverse_link::choose(api, catalog, link, back_link.as_deref())).transpose()?;
+    // A promotion alone does no harm to a registry's topic, unless the mirror cannot catch up.
+    let is_affected = |mirror: &MirrorTopic| {
+        let is_stuck =
+            mirror.producer.is_none() || mirror.first_failure().is_some() || !link.is_mirroring(mirror);
+        reverse || (!is_stop_final(mirror) && (blocks_writes || is_stuck))
+    };
+    let rest = WithoutRegistryMirrors::find(api, catalog, link, is_affected).await?;
+    let catalog = &rest.catalog;
+    let link = &rest.link;
     let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
     let (observed, snapshot) = stop_forecast::gather(api, catalog, link, &mirrors, StopKind::Promote).await;
     let facts = Facts { catalog, link: &observed, snapshot: &snapshot };
@@ -69,7 +79,7 @@ pub async fn promote(
         }
         plan.deletions.clear();
     }
-    start(api, link, plan, OperationRequest::Promote { blocks_writes, back }, validate_only).await
+    rest.start(api, plan, OperationRequest::Promote { blocks_writes, back }, validate_only).await
 }
 
 async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOperationRow> {

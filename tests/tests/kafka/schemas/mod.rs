@@ -9,4 +9,5 @@ mod schema_faults;
 mod schema_kills;
 mod schema_setup;
 mod schema_stops;
+mod schema_storage;
 mod serializers;
