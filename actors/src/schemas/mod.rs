@@ -60,12 +60,15 @@ impl SchemaTask {
             let (catalog, link) = (&applied.catalog, &self.link_in(&applied.catalog));
             let job = self.own_job(catalog, link);
             let work = async {
+                let copier = || registries::copier(catalog, link, &self.dial);
                 match job {
                     Job::Rest => std::future::pending().await,
-                    Job::Import => self.import(registries::copier(catalog, link, &self.dial)).await,
-                    Job::Compare => self.compare(registries::copier(catalog, link, &self.dial)).await,
+                    Job::Import => self.import(self.open(copier).await).await,
+                    Job::Compare => self.compare(self.open(copier).await).await,
                     Job::Release { reserved_id } => {
-                        self.release(registries::destination(catalog, link, &self.dial), reserved_id).await
+                        let destination =
+                            self.open(|| registries::destination(catalog, link, &self.dial)).await;
+                        self.release(&destination, reserved_id).await
                     }
                 }
             };

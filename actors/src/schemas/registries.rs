@@ -45,8 +45,23 @@ impl Transport for Http {
     }
 }
 
-fn http(config: RegistryConfig, dial: Arc<dyn Dial>) -> Arc<dyn Transport> {
-    Arc::new(Http(RegistryHttp::new(config, dial)))
+/// Opens the link's named context, or else the context of the address. The address can be a secret or a reference.
+async fn in_context(
+    config: RegistryConfig,
+    dial: Arc<dyn Dial>,
+    role: &'static str,
+    link_context: &str,
+    requests_per_second: u32,
+) -> Result<Registry, String> {
+    let http = RegistryHttp::new(config, dial);
+    let context = match link_context {
+        "" => http
+            .context()
+            .await
+            .map_err(|error| format!("the {role}'s schema registry: {}", error.message))?,
+        named => Some(named.to_owned()),
+    };
+    Ok(Registry::new(Arc::new(Http(http)), role, &context.unwrap_or_default(), requests_per_second))
 }
 
 /// Returns the number of subjects in a source's context.
@@ -55,7 +70,7 @@ pub async fn check_source(
     dial: Arc<dyn Dial>,
     context: &str,
 ) -> Result<usize, String> {
-    let source = Registry::new(http(config, dial), SOURCE, context, CHECK_REQUESTS_PER_SECOND);
+    let source = in_context(config, dial, SOURCE, context, CHECK_REQUESTS_PER_SECOND).await?;
     source.subjects().await.map(|subjects| subjects.len()).map_err(|error| error.to_string())
 }
 
@@ -66,11 +81,11 @@ pub async fn check_destination(
     context: &str,
     takes_over: bool,
 ) -> Result<bool, String> {
-    let destination = Registry::new(http(config, dial), DESTINATION, context, CHECK_REQUESTS_PER_SECOND);
+    let destination = in_context(config, dial, DESTINATION, context, CHECK_REQUESTS_PER_SECOND).await?;
     mode::check(&destination, takes_over).await.map_err(|error| error.to_string())
 }
 
-fn open(
+async fn open(
     link: &Link,
     configs: &BTreeMap<String, String>,
     role: &'static str,
@@ -81,24 +96,23 @@ fn open(
         RegistryConfig::from_configs(configs).map_err(|error| format!("the {role} cluster: {error}"))?;
     let config =
         config.ok_or_else(|| format!("the {role} cluster has no schema registry; set its {URL_KEY}"))?;
-    Ok(Registry::new(
-        http(config, dial.clone()),
-        role,
-        context,
-        SCHEMA_REQUEST_RATE.number(&link.configs) as u32,
-    ))
+    in_context(config, dial.clone(), role, context, SCHEMA_REQUEST_RATE.number(&link.configs) as u32).await
 }
 
-pub(super) fn destination(catalog: &Catalog, link: &Link, dial: &Arc<dyn Dial>) -> Result<Registry, String> {
+pub(super) async fn destination(
+    catalog: &Catalog,
+    link: &Link,
+    dial: &Arc<dyn Dial>,
+) -> Result<Registry, String> {
     let (_, configs) = cluster_configs(catalog, link).map_err(|error| error.to_string())?;
-    open(link, configs, DESTINATION, link.schema_context(), dial)
+    open(link, configs, DESTINATION, link.schema_context(), dial).await
 }
 
-pub(super) fn copier(catalog: &Catalog, link: &Link, dial: &Arc<dyn Dial>) -> Result<Copier, String> {
+pub(super) async fn copier(catalog: &Catalog, link: &Link, dial: &Arc<dyn Dial>) -> Result<Copier, String> {
     let (configs, _) = cluster_configs(catalog, link).map_err(|error| error.to_string())?;
-    let source = open(link, configs, SOURCE, link.source_schema_context(), dial)?;
+    let source = open(link, configs, SOURCE, link.source_schema_context(), dial).await?;
     let filters = settings::filters::subject_filters(&link.configs)?;
-    let filter =
-        filters.map(|filters| Box::new(move |subject: &str| filters.includes(subject)) as SubjectFilter);
-    Ok(Copier::new(source, destination(catalog, link, dial)?, filter, !link.schemas.phase.has_ended()))
+    let filter = filters
+        .map(|filters| Box::new(move |subject: &str| filters.includes_subject(subject)) as SubjectFilter);
+    Ok(Copier::new(source, destination(catalog, link, dial).await?, filter, !link.schemas.phase.has_ended()))
 }

@@ -8,7 +8,7 @@ use catalog::schemas::{
     REPORT_REFRESH_MS, SYNC_ENABLE_KEY, SchemaPhase, SchemaReport, SchemaStep, SchemaSync,
 };
 use runtime::backoff::ExponentialBackoff;
-use settings::link_keys::SCHEMA_SYNC_MS;
+use settings::link_keys::{SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_MS};
 use tokio::time::{Instant, sleep};
 
 use super::{POLL_INTERVAL, SchemaTask, TASK};
@@ -20,20 +20,47 @@ const RETRY: ExponentialBackoff =
 const COMPARE_SLOWDOWN: u32 = 5;
 
 impl SchemaTask {
-    pub(super) async fn import(&self, mut copier: Result<Copier, String>) {
+    /// Repeats `attempt` until it succeeds, because a file that holds a registry's address may appear later.
+    pub(super) async fn open<T, F: Future<Output = Result<T, String>>>(&self, attempt: impl Fn() -> F) -> T {
+        let mut failures = 0;
+        loop {
+            let why = match attempt().await {
+                Ok(opened) => return opened,
+                Err(why) => why,
+            };
+            let link = self.link();
+            if matches!(link.schemas.phase, SchemaPhase::Released { .. }) {
+                tracing::debug!(link = %link.name, "{TASK}: the registries were not compared: {why}");
+            } else {
+                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
+                self.record_failure(&link.schemas, Error::Invalid(why)).await;
+            }
+            sleep(RETRY.delay(failures)).await;
+            failures += 1;
+        }
+    }
+
+    /// Lists the source. A context is not omitted if a person has left it out, or if another link syncs it.
+    async fn survey(&self, copier: &mut Copier) -> Result<Survey, Error> {
+        let mut survey = copier.survey().await?;
+        let catalog = &self.catalog.applied().catalog;
+        let link = self.link_in(catalog);
+        if SCHEMA_SOURCE_CONTEXT.configured(&link.configs).is_some() {
+            survey.omitted_contexts.clear();
+        }
+        survey.omitted_contexts.retain(|context| !catalog.syncs_context_elsewhere(&link, context));
+        Ok(survey)
+    }
+
+    pub(super) async fn import(&self, mut copier: Copier) {
         let (mut failures, mut number) = (0, 0);
         loop {
             let (link, began) = (self.link(), Instant::now());
             let mut sync = link.schemas.clone();
-            let result = match &mut copier {
-                Ok(copier) => {
-                    if std::mem::replace(&mut number, sync.wanted_pass) != sync.wanted_pass {
-                        copier.forget();
-                    }
-                    self.import_once(copier, &mut sync).await
-                }
-                Err(error) => Err(Error::Invalid(error.clone())),
-            };
+            if std::mem::replace(&mut number, sync.wanted_pass) != sync.wanted_pass {
+                copier.forget();
+            }
+            let result = self.import_once(&mut copier, &mut sync).await;
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
             if let Err(error) = result {
                 self.record_failure(&sync, error).await;
@@ -53,7 +80,7 @@ impl SchemaTask {
     /// Runs one pass. `sync` follows the changes of phase that the pass makes.
     async fn import_once(&self, copier: &mut Copier, sync: &mut SchemaSync) -> Result<(), Error> {
         let began_ms = self.clusters.now_ms();
-        let survey = copier.survey().await?;
+        let survey = self.survey(copier).await?;
         self.record_id_max(copier, sync).await?;
         self.check_other_links(&survey)?;
         let is_fenced = mode::check(copier.destination(), sync.takes_over).await?;
@@ -98,11 +125,10 @@ impl SchemaTask {
         }
     }
 
-    pub(super) async fn release(&self, destination: Result<Registry, String>, reserved_id: i32) {
+    pub(super) async fn release(&self, destination: &Registry, reserved_id: i32) {
         for failures in 0.. {
             let sync = self.link().schemas.clone();
             let attempt = async {
-                let destination = destination.as_ref().map_err(|error| Error::Invalid(error.clone()))?;
                 // A former leader must not make a registry writable that another link has taken over since.
                 let current = self.catalog.read().await.map_err(catalog_error)?;
                 if self.link_in(&current.catalog).schemas.phase != (SchemaPhase::Releasing { reserved_id }) {
@@ -119,7 +145,7 @@ impl SchemaTask {
     }
 
     /// A lost source is normal after a stop, so a failure only lets the report age.
-    pub(super) async fn compare(&self, mut copier: Result<Copier, String>) {
+    pub(super) async fn compare(&self, mut copier: Copier) {
         let mut has_reported = false;
         loop {
             let (link, began_ms) = (self.link(), self.clusters.now_ms());
@@ -127,8 +153,7 @@ impl SchemaTask {
             let report_ms = if has_reported { link.schemas.report_ms } else { 0 };
             let sync = SchemaSync { report_ms, ..link.schemas.clone() };
             let attempt = async {
-                let copier = copier.as_mut().map_err(|error| Error::Invalid(error.clone()))?;
-                let survey = copier.survey().await?;
+                let survey = self.survey(&mut copier).await?;
                 self.record_report(&sync, began_ms, copier.pass(&survey).await?).await
             };
             match attempt.await {

@@ -17,6 +17,9 @@ pub const FAILOVER_ID_MARGIN: i32 = 100_000;
 pub const NAMED_CONFLICTS_MAX: usize = 50;
 /// A report that has not changed is recorded again after this time, which shows that it is current.
 pub const REPORT_REFRESH_MS: i64 = 30_000;
+/// The start of the remark that names the contexts which are left out unasked. Stored reports have this text, so it
+/// must not change.
+pub const OMITTED_CONTEXTS: &str = "the source has contexts that this link does not copy: ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaSync {
@@ -126,6 +129,13 @@ pub enum SchemaStep {
     Abandon,
 }
 
+impl SchemaReport {
+    /// Returns the list of the source's contexts that are not copied, although nobody has left them out.
+    pub fn omitted_contexts(&self) -> Option<&str> {
+        self.remarks.iter().find_map(|remark| remark.strip_prefix(OMITTED_CONTEXTS))
+    }
+}
+
 impl SchemaPhase {
     /// Returns true if the destination's context may be in the mode IMPORT because of this link.
     pub fn holds_registry(self) -> bool {
@@ -209,6 +219,14 @@ impl Catalog {
     /// A link has nothing to copy while another link imports in the opposite direction.
     pub fn should_import_schemas(&self, link: &Link) -> bool {
         link.syncs_schemas() && !link.schemas.phase.has_ended() && self.opposite_schema_sync(link).is_none()
+    }
+
+    /// Returns true if another link copies this context of the source to the destination, or fills it from there.
+    pub fn syncs_context_elsewhere(&self, link: &Link, context: &str) -> bool {
+        let copies = |other: &Link| other.syncs_schemas() && other.source_schema_context() == context;
+        let fills = |other: &Link| other.syncs_schemas() && other.schema_context() == context;
+        self.parallel_links(link).any(|other| copies(other) && other.schemas.report.is_some())
+            || self.links.values().any(|other| other.is_reverse_of(link) && fills(other))
     }
 
     /// Returns another link that imports into the same context as `link`.

@@ -11,9 +11,11 @@ use serde::de::DeserializeOwned;
 
 use crate::Result;
 use crate::client::{Error, optional};
-use crate::registry::Registry;
+use crate::registry::{Registry, split_context};
 use crate::version::Version;
 
+/// The prefix `:*:` selects the subjects of all contexts.
+const EVERY_CONTEXT: &str = "&subjectPrefix=%3A%2A%3A";
 const SUBJECTS_PER_PAGE: usize = 5_000;
 const SCHEMAS_PER_PAGE: usize = 250;
 /// These limits bound the memory and the time that one list takes.
@@ -79,8 +81,27 @@ impl Registry {
 
     /// Returns the context's subjects, including the soft-deleted ones.
     pub async fn subjects(&self) -> Result<BTreeSet<String>> {
-        let (mut listed, mut bytes) = (BTreeSet::new(), 0);
-        let path = format!("/subjects?deleted=true{}", self.context_parameter("subjectPrefix"));
+        let listed = self.list_subjects(&self.context_parameter("subjectPrefix")).await?;
+        Ok(listed.iter().filter_map(|name| self.own_name(name)).map(Into::into).collect())
+    }
+
+    /// Returns the subjects outside the default context, each as `:.CONTEXT:SUBJECT`.
+    pub(crate) async fn subjects_of_named_contexts(&self) -> Result<BTreeSet<String>> {
+        match optional(self.contexts().await, is_answer)? {
+            Some(None) => return Ok(BTreeSet::new()),
+            Some(Some(contexts)) if contexts.iter().all(|name| name == ".") => return Ok(BTreeSet::new()),
+            // A user who may not list the contexts can still see their subjects.
+            Some(Some(_)) | None => {}
+        }
+        let mut listed = self.list_subjects(EVERY_CONTEXT).await?;
+        listed.retain(|subject| !split_context(subject).0.is_empty());
+        Ok(listed)
+    }
+
+    async fn list_subjects(&self, parameter: &str) -> Result<BTreeSet<String>> {
+        let mut listed = BTreeSet::new();
+        let mut bytes = 0;
+        let path = format!("/subjects?deleted=true{parameter}");
         let take = |page: Vec<String>| {
             let before = listed.len();
             bytes += page.iter().map(String::len).sum::<usize>();
@@ -92,7 +113,7 @@ impl Registry {
         if bytes > NAME_BYTES_MAX {
             return Err(self.too_large());
         }
-        Ok(listed.iter().filter_map(|name| self.own_name(name)).map(Into::into).collect())
+        Ok(listed)
     }
 
     /// Returns the names of all contexts, or `None` if the registry has no contexts.

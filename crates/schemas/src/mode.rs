@@ -37,7 +37,7 @@ pub async fn check(destination: &Registry, takes_over: bool) -> Result<bool> {
     }
     if !destination.context.is_empty() && destination.contexts().await?.is_none() {
         return Err(Error::Unsuitable(
-            "the destination's schema registry has no contexts; unset schema.sync.context".into(),
+            "the destination's schema registry has no contexts; unset schema.sync.context, and name no context in its address".into(),
         ));
     }
     match destination.subjects().await?.len() {

@@ -1,15 +1,15 @@
 //! A pass finds the subjects that may have changed, checks them, and sums up what is known of all subjects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use catalog::schemas::{NAMED_CONFLICTS_MAX, SchemaConflict, SchemaReport};
+use catalog::schemas::{NAMED_CONFLICTS_MAX, OMITTED_CONTEXTS, SchemaConflict, SchemaReport};
 use futures_util::{StreamExt, TryStreamExt, stream};
 
-use crate::client::{Error, optional, quote};
+use crate::client::{Error, quote};
 use crate::import::Importer;
 use crate::listing::{Latest, is_answer};
-use crate::registry::{Registry, WHOLE_CONTEXT};
+use crate::registry::{Registry, WHOLE_CONTEXT, split_context};
 use crate::subject::Findings;
 use crate::{KEPT_IDS_SUBJECT, RESERVED_IDS_SUBJECT, Result};
 
@@ -18,12 +18,14 @@ const CONCURRENT_SUBJECTS: usize = 8;
 const RECHECKS_PER_PASS: usize = 10;
 const RECHECK_AFTER_PASSES: u64 = 5;
 
+/// A subject of a context that is not copied is passed as `:.CONTEXT:SUBJECT`.
 pub type SubjectFilter = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// The selected subjects of the source, with their latest live versions.
 pub struct Survey {
     subjects: BTreeMap<String, Option<Latest>>,
-    other_contexts: Vec<String>,
+    /// The other contexts that have selected subjects, without their dots.
+    pub omitted_contexts: BTreeSet<String>,
 }
 
 impl Survey {
@@ -102,13 +104,26 @@ impl Copier {
         if let Some(known_id) = latest.values().map(|latest| latest.id).max() {
             self.source_id_max = self.source_id_max.max(source.id_max(known_id).await?);
         }
-        let mut other_contexts = optional(source.contexts().await, is_answer)?.flatten().unwrap_or_default();
-        other_contexts.retain(|name| source.context.is_empty() && name != ".");
+        let omitted_contexts = self.omitted_contexts().await?;
         let selected = names.iter().filter(|name| self.selects(name));
         Ok(Survey {
             subjects: selected.map(|name| (name.clone(), latest.get(name).copied())).collect(),
-            other_contexts,
+            omitted_contexts,
         })
+    }
+
+    /// A person who has chosen a named context has left the others out.
+    async fn omitted_contexts(&self) -> Result<BTreeSet<String>> {
+        let mut omitted = BTreeSet::new();
+        if self.source().context.is_empty() {
+            for subject in self.source().subjects_of_named_contexts().await? {
+                let (context, name) = split_context(&subject);
+                if name != RESERVED_IDS_SUBJECT && self.selects(&subject) {
+                    omitted.insert(context.to_owned());
+                }
+            }
+        }
+        Ok(omitted)
     }
 
     /// Checks the subjects that are due.
@@ -184,11 +199,9 @@ impl Copier {
             findings().flat_map(|found| &found.conflicts).chain(&context_conflict).collect();
         conflicts.sort();
         let mut remarks = Vec::new();
-        if !survey.other_contexts.is_empty() {
-            remarks.push(format!(
-                "the source has contexts that this link does not copy: {}",
-                quote(&survey.other_contexts.join(", "))
-            ));
+        if !survey.omitted_contexts.is_empty() {
+            let names: Vec<_> = survey.omitted_contexts.iter().map(|name| format!(".{name}")).collect();
+            remarks.push(format!("{OMITTED_CONTEXTS}{}", quote(&names.join(", "))));
         }
         if self.importer.lacks_guids.load(Ordering::Relaxed) {
             remarks.push("the destination returns no GUIDs, so records that name their schema in a header do not decode there".into());

@@ -19,6 +19,11 @@ pub(crate) const WHOLE_CONTEXT: &str = "";
 
 pub(crate) type Config = Map<String, Value>;
 
+/// Returns the context and the name of a listed subject.
+pub(crate) fn split_context(listed: &str) -> (&str, &str) {
+    listed.strip_prefix(CONTEXT_START).and_then(|rest| rest.split_once(':')).unwrap_or(("", listed))
+}
+
 /// One context of a registry.
 pub struct Registry {
     pub(crate) client: Client,
@@ -51,8 +56,7 @@ impl Registry {
 
     /// Returns a listed subject without its context, or `None` if it belongs to another context.
     pub(crate) fn own_name<'a>(&self, listed: &'a str) -> Option<&'a str> {
-        let qualified = listed.strip_prefix(CONTEXT_START).and_then(|rest| rest.split_once(':'));
-        let (context, name) = qualified.unwrap_or(("", listed));
+        let (context, name) = split_context(listed);
         (context == self.context && !name.is_empty()).then_some(name)
     }
 

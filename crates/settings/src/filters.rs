@@ -168,6 +168,19 @@ impl Filters {
         matching(FilterType::Include) && !matching(FilterType::Exclude)
     }
 
+    /// Works like [`Self::includes`] for a subject that may be written `:.CONTEXT:SUBJECT`. A filter can match it with or
+    /// without its context.
+    pub fn includes_subject(&self, subject: &str) -> bool {
+        let qualified = subject.strip_prefix(":.").and_then(|rest| rest.split_once(':'));
+        let name = qualified.map_or(subject, |(_, name)| name);
+        let matching = |wanted| {
+            self.0.iter().any(|filter| {
+                filter.filter_type == wanted && (filter.matches(subject) || filter.matches(name))
+            })
+        };
+        matching(FilterType::Include) && !matching(FilterType::Exclude)
+    }
+
     /// Returns true if the filters include nothing but their [`literal_names`](Self::literal_names).
     pub fn has_only_literal_names(&self) -> bool {
         let mut including = self.0.iter().filter(|filter| filter.filter_type == FilterType::Include);

@@ -182,9 +182,9 @@ declare_keys! {
         SCHEMA_SUBJECT_FILTERS = Key::new("schema.sync.subject.filters", ValueType::SubjectFilters).live();
         /// The interval between two passes of the schema sync.
         SCHEMA_SYNC_MS = Key::integer("schema.sync.ms", 2_000, (100, 24 * HOUR_MS)).live();
-        /// The context of the destination's registry that receives the schemas, instead of the default context.
+        /// The context of the destination's registry that receives the schemas, instead of the context of its address.
         SCHEMA_CONTEXT = Key::new(schemas::CONTEXT_KEY, ValueType::SchemaContext).live();
-        /// The context of the source's registry that is copied, instead of the default context.
+        /// The context of the source's registry that is copied, instead of the context of its address.
         SCHEMA_SOURCE_CONTEXT = Key::new(schemas::SOURCE_CONTEXT_KEY, ValueType::SchemaContext).live();
         /// The most requests that the sync sends to each registry in a second.
         SCHEMA_REQUEST_RATE = Key::integer("schema.sync.requests.per.second", 100, (1, 10_000)).live();

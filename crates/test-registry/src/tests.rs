@@ -163,6 +163,8 @@ fn a_context_has_its_own_ids_and_mode() {
     assert_eq!(registry.get("/contexts"), json!([".", ".x"]));
     assert_eq!(registry.get("/subjects"), json!(["a", ":.x:b/c"]));
     assert_eq!(registry.get("/subjects?subjectPrefix=:.:"), json!(["a"]));
+    assert_eq!(registry.get("/contexts/.x/subjects"), json!([":.x:b/c"]));
+    assert_eq!(registry.get("/contexts/.x/subjects/:.x:b%2Fc/versions/1")["subject"], ":.x:b/c");
     assert_eq!(registry.get("/contexts/.x/schemas/ids/7")["schema"], LONG);
     assert_eq!(registry.get("/schemas/ids/7")["schema"], INT);
 }

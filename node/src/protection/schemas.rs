@@ -11,7 +11,7 @@ use catalog::risks::RiskKind::{SchemaConflict, SchemaRegistryNotWritable, Schema
 use catalog::schemas::{ConflictKind, REPORT_REFRESH_MS, SchemaPhase};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
-use settings::link_keys::{SCHEMA_SYNC_ENABLE, SCHEMA_SYNC_MS};
+use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENABLE, SCHEMA_SYNC_MS};
 
 use super::finding::{Finding, NAMED_MAX};
 use super::kinds::Effect;
@@ -50,11 +50,16 @@ pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
 /// Returns the risks of a running mirror. They lower only the link's health.
 pub(super) fn of_running(facts: Facts<'_>) -> impl Iterator<Item = Finding> {
     let provider = facts.catalog.schema_provider(facts.link);
-    let found = conflicts(provider)
-        .filter(|_| provider.syncs_schemas())
+    let mut found = Vec::new();
+    if provider.syncs_schemas() {
+        found.extend(conflicts(provider));
+        found.extend(omitted_contexts(provider));
+    }
+    found.extend(not_current(facts, provider));
+    found
         .into_iter()
-        .chain(not_current(facts, provider));
-    found.filter(|finding| finding.severity > Notice).map(|finding| finding.with_severity(Warning))
+        .filter(|finding| finding.severity > Notice)
+        .map(|finding| finding.with_severity(Warning))
 }
 
 /// Returns the conflicts, and the risks that follow from the completed stops among these mirrors.
@@ -88,6 +93,7 @@ pub(super) fn of_stopped<'a>(
         "no id was reserved, so the destination's registry can give an id of the source to another schema";
     let found = [
         conflicts(provider),
+        omitted_contexts(provider),
         unchecked.map(|detail| Finding::new(SchemasNotSynced, detail)),
         lacks_margin.then(|| Finding::new(SchemasNotSynced, reuse)),
         releasing(provider),
@@ -161,6 +167,17 @@ fn not_current(Facts { catalog, link, snapshot }: Facts<'_>, provider: &Link) ->
     };
     let detail = format!("the schema sync of link '{}' {state}", provider.name);
     Some(Finding::new(SchemasNotSynced, detail).with_severity(severity))
+}
+
+fn omitted_contexts(link: &Link) -> Option<Finding> {
+    let contexts = link.schemas.report.as_ref()?.omitted_contexts()?;
+    let detail = format!(
+        "link '{}' does not copy the source's contexts {contexts}, so their records can decode with a wrong schema; copy \
+         each with another link that names it in {SCHEMA_SOURCE_CONTEXT} and {SCHEMA_CONTEXT}, or leave them out by \
+         setting this link's {SCHEMA_SOURCE_CONTEXT} to '.'",
+        link.name
+    );
+    Some(Finding::new(SchemasNotSynced, detail))
 }
 
 fn conflicts(link: &Link) -> Option<Finding> {

@@ -71,6 +71,19 @@ impl RegistryHttp {
         }
     }
 
+    /// Returns the context that the URLs name. The default context is empty.
+    ///
+    /// # Errors
+    /// Fails if the URLs cannot be read, or name different contexts.
+    pub async fn context(&self) -> Result<Option<String>, HttpError> {
+        let servers = self.resolve().await?.servers;
+        let context = servers[0].context();
+        if servers.iter().any(|server| server.context() != context) {
+            return Err(unusable(ConfigError::new(URL_KEY, "all URLs must name the same context")));
+        }
+        Ok(context)
+    }
+
     /// Sends a request at most once. The path starts with a slash, and is appended to the path of the URL.
     ///
     /// # Errors

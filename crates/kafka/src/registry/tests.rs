@@ -263,3 +263,18 @@ async fn mutual_tls_works_with_a_stored_url_and_a_stored_key() {
         assert_eq!(result.is_ok(), works, "{result:?}");
     }
 }
+
+#[tokio::test]
+async fn the_end_of_the_urls_names_the_context() {
+    for (urls, wanted) in [
+        ("https://a", Ok(None)),
+        ("https://contexts/team", Ok(None)),
+        ("https://a/contexts/.Team/,https://b/api/contexts/Team", Ok(Some("Team"))),
+        ("https://user:secret@a/contexts/%3A.team%3A", Ok(Some("team"))),
+        ("https://a/contexts/:.:", Ok(Some(""))),
+        ("https://a/contexts/.team,https://b", Err(())),
+    ] {
+        let (_, registry) = Servers::default().client(urls);
+        assert_eq!(registry.context().await.as_ref().map(Option::as_deref).map_err(drop), wanted, "{urls}");
+    }
+}

@@ -5,6 +5,7 @@ mod fixture;
 pub(crate) mod registry;
 mod schema_access;
 mod schema_console;
+mod schema_contexts;
 mod schema_faults;
 mod schema_kills;
 mod schema_setup;

@@ -76,6 +76,15 @@ pub(crate) struct RegistryServer {
     pub authorization: Option<Secret>,
 }
 
+impl RegistryServer {
+    /// Returns the context without its dot, if the URL ends in `/contexts/NAME`.
+    pub fn context(&self) -> Option<String> {
+        let (parent, last) = self.endpoint.path_and_query.trim_end_matches('/').rsplit_once('/')?;
+        let name = percent_decode_str(last).decode_utf8_lossy();
+        parent.ends_with("/contexts").then(|| name.trim_matches(':').trim_start_matches('.').to_owned())
+    }
+}
+
 impl RegistryConfig {
     /// Parses the registry keys among a cluster's configs. Returns `None` if the cluster has no registry.
     ///
