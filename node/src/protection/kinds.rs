@@ -75,13 +75,13 @@ pub fn fix(kind: RiskKind) -> &'static str {
         }
         RefusedConfig => "Allow the config at the destination.",
         MissedDeletions => {
-            "For an exact copy, mirror the source under another name. If the source still has every record that you \
-             need, you can recreate the mirror with its topic instead."
+            "For an exact copy, delete only the mirror, and mirror the source under another name. If the source has \
+             every record that you need, you can recreate the mirror with its topic instead."
         }
         ExtraPartitions => {
-            "Kafka cannot remove partitions, and keys would move after a failover. Mirror the source under \
-             another name. If the source still has every record that you need, you can recreate the mirror with its \
-             topic instead."
+            "Kafka cannot remove partitions, and keys would move after a failover. Delete only the mirror, and \
+             mirror the source under another name. If the source has every record that you need, you can recreate \
+             the mirror with its topic instead."
         }
         MissingPartitions => {
             "A running mirror adds them if it has ALTER on its topic. Resume it, or see 'lockstep link task list LINK'."

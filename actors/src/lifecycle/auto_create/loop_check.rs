@@ -92,10 +92,12 @@ impl LoopCheck<'_> {
             return Ok(true);
         }
         let _permit = self.comparisons.acquire().await;
-        let mut content = registry_topic::read(self.source.0, topic).await?;
+        let content = registry_topic::read(self.source.0, topic).await?;
         // A registry that has written nothing yet is recognised by its counterpart at the destination.
         if content == Content::Empty {
-            content = registry_topic::read(self.destination.0, &self.link.mirror_name(topic)).await?;
+            // The mirror's plan reports an unreadable destination, and takes no topic that has records.
+            let counterpart = registry_topic::read(self.destination.0, &self.link.mirror_name(topic)).await;
+            return Ok(counterpart == Ok(Content::Registry));
         }
         Ok(content == Content::Registry)
     }

@@ -1,7 +1,7 @@
 //! Tests that a link with a schema sync leaves the topics of both registries alone.
 
 use anyhow::{Context, Result, ensure};
-use broker::{TcpCluster, TopicConfigs};
+use broker::{Acl, TcpCluster, TopicConfigs};
 use serde_json::Value;
 use tests::kafka::client::{topic_names, write_key};
 use tests::lockstep::link_fixture::{LINK, WEST};
@@ -123,5 +123,38 @@ fn a_mirror_that_a_registry_has_failed_is_removed_and_its_topic_stays() {
         })?;
         ensure!(topic_names(&west.bootstrap)?.contains(&"renamed".to_owned()));
         Ok(())
+    });
+}
+
+#[test]
+fn a_failback_lifts_an_earlier_block_of_a_registry_topic() {
+    Scenario::share("schema-storage-block", |scenario| {
+        let fixture = Fixture::start(scenario)?;
+        let east = &fixture.clusters.east;
+        let allow_all_on_every_topic = Acl {
+            resource_type: 2,
+            pattern_type: 3,
+            resource_name: "*".into(),
+            principal: "User:*".into(),
+            host: "*".into(),
+            operation: 2,
+            permission: 3,
+        };
+        east.cluster.with(|state| state.acls = Some([allow_all_on_every_topic].into()));
+        let is_blocked = || {
+            east.cluster.with(|state| state.acls.iter().flatten().any(|acl| acl.resource_name == "_schemas"))
+        };
+        create_storage(east, "_schemas")?;
+        mirror(&fixture.node, "_schemas", &[])?;
+        fixture.run("link promote east-west --block-writes --yes --wait")?;
+        ensure!(is_blocked());
+
+        fixture.turn_on()?;
+        fixture.run("link failback east-west --yes --wait")?;
+        check_mirrors(&fixture, "east", BACK, &[])?;
+        wait_until("the registry can write", LIMIT, || {
+            ensure!(!is_blocked());
+            Ok(())
+        })
     });
 }
