@@ -115,10 +115,10 @@ fn a_mirror_that_a_registry_has_failed_is_removed_and_its_topic_stays() {
         mirror(&fixture.node, "renamed", &[])?;
         write_key(&west.bootstrap, "orders", 0, "foreign", Some("write"))?;
         write_key(&east.bootstrap, "orders", 0, "next", Some("record"))?;
-        fixture.link().wait_risk("MIRROR_FAILED", true)?;
+        fixture.link().wait_risk("LOGS_DIVERGED", true)?;
         start_registry(west, "renamed")?;
         start_registry(east, "renamed")?;
-        wait_until("only the ordinary mirror is left", LIMIT / 3, || {
+        wait_until("only the ordinary mirror is left", LIMIT / 4, || {
             check_mirrors(&fixture, WEST, LINK, &["orders"])
         })?;
         ensure!(topic_names(&west.bootstrap)?.contains(&"renamed".to_owned()));
