@@ -18,6 +18,8 @@ use crate::support::process::log_tail;
 pub const SEED_VARIABLE: &str = "LOCKSTEP_TEST_SEED";
 /// If this variable is 1, tests that normally choose one variant at random run all variants.
 pub const ALL_VARIANTS_VARIABLE: &str = "LOCKSTEP_TEST_ALL_CELLS";
+/// If this variable is 1, tests that normally choose one Kafka version run on both.
+pub const BOTH_VERSIONS_VARIABLE: &str = "LOCKSTEP_TEST_BOTH_VERSIONS";
 /// Overrides the number of node kills in tests that kill repeatedly.
 pub const KILLS_VARIABLE: &str = "LOCKSTEP_TEST_KILLS";
 /// Overrides [`SOAK_MINUTES`].
@@ -92,16 +94,16 @@ impl Scenario {
         self.seed
     }
 
-    /// Runs `body` with one of [`OLDEST_AND_NEWEST`], or with both in a long run. Each version gets its own
-    /// directory.
+    /// Runs `body` with one of [`OLDEST_AND_NEWEST`], or with both in the full check and the nightly run. Each
+    /// version gets its own directory.
     ///
     /// # Errors
     /// Returns the error of `body`, with the version as context.
     pub fn sampled_versions(&self, body: impl Fn(&str, &Path) -> Result<()>) -> Result<()> {
-        if all_variants() {
+        if all_variants() || is_on(BOTH_VERSIONS_VARIABLE) {
             return self.every_version(body);
         }
-        self.with_version(OLDEST_AND_NEWEST[self.rng().random_range(0..OLDEST_AND_NEWEST.len())], body)
+        self.with_version(sample_version(&self.name, self.seed), body)
     }
 
     /// Runs `body` with both of [`OLDEST_AND_NEWEST`]. Each version gets its own directory.
@@ -150,7 +152,18 @@ impl Drop for Scenario {
 
 /// Returns whether all variants of a test should run.
 pub fn all_variants() -> bool {
-    std::env::var(ALL_VARIANTS_VARIABLE).is_ok_and(|text| text == "1")
+    is_on(ALL_VARIANTS_VARIABLE)
+}
+
+fn is_on(variable: &str) -> bool {
+    std::env::var(variable).is_ok_and(|text| text == "1")
+}
+
+/// Chooses a test's Kafka version. All tests of a run have the same seed, so the name must enter the choice.
+fn sample_version(name: &str, seed: u64) -> &'static str {
+    let mixed =
+        name.bytes().fold(seed, |state, byte| StdRng::seed_from_u64(state ^ u64::from(byte)).random());
+    OLDEST_AND_NEWEST[StdRng::seed_from_u64(mixed).random_range(0..OLDEST_AND_NEWEST.len())]
 }
 
 /// Returns the number of kills from [`KILLS_VARIABLE`], or `normal` if it is not set.
@@ -189,5 +202,27 @@ fn collect_logs(directory: &Path, logs: &mut Vec<PathBuf>) {
         } else if path.extension().is_some_and(|extension| extension == "log") {
             logs.push(path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_tests_of_one_run_share_both_versions() {
+        for seed in 1..=10 {
+            let versions = (0..40).map(|number| sample_version(&format!("test-{number}"), seed));
+            let on_oldest = versions.filter(|version| *version == OLDEST_AND_NEWEST[0]).count();
+            assert!((10..=30).contains(&on_oldest), "seed {seed} runs {on_oldest} of 40 tests on the oldest");
+        }
+    }
+
+    #[test]
+    fn the_seed_changes_the_version_of_a_test() {
+        let versions: BTreeSet<_> = (1..=10).map(|seed| sample_version("adoption", seed)).collect();
+        assert_eq!(versions, OLDEST_AND_NEWEST.into());
     }
 }

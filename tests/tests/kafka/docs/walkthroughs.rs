@@ -7,14 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::Rng;
 use rand::seq::IndexedRandom;
 use tests::kafka::artifacts::{Artifacts, KAFKA_DEFAULT};
 use tests::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster, KafkaConfig};
 use tests::lockstep::node::{Node, find_binary};
 use tests::support::ports::PortLease;
 use tests::support::process::Process;
-use tests::support::scenario::{self, OLDEST_AND_NEWEST, Scenario};
+use tests::support::scenario::{self, Scenario};
 
 /// The names of Kafka's scripts, with the Java class of each.
 const TOOLS: [(&str, &str); 7] = [
@@ -40,16 +39,17 @@ fn walkthroughs_work_as_written() {
         let mut rng = scenario.rng();
         let all = documents()?;
         let count = if scenario::all_variants() { all.len() } else { SAMPLE_SIZE };
-        let version = OLDEST_AND_NEWEST[rng.random_range(0..OLDEST_AND_NEWEST.len())];
         let chosen = match std::env::var(NAME_VARIABLE) {
             Ok(name) => vec![name],
             Err(_) => all.choose_multiple(&mut rng, count).cloned().collect(),
         };
-        for name in &chosen {
-            run_walkthrough(scenario, name, version).with_context(|| name.clone())?;
-            scenario.note(name);
-        }
-        Ok(())
+        scenario.sampled_versions(|version, parent| {
+            for name in &chosen {
+                run_walkthrough(parent, name, version).with_context(|| name.clone())?;
+                scenario.note(name);
+            }
+            Ok(())
+        })
     });
 }
 
@@ -86,9 +86,9 @@ enum Step {
     Kill,
 }
 
-fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()> {
+fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
     eprintln!("{name}, Kafka {version}");
-    let parent = scenario.directory().join(name);
+    let parent = parent.join(name);
     fs::create_dir(&parent).context("make a directory")?;
     let document = directory().join(format!("{name}.md"));
     let text = fs::read_to_string(&document).with_context(|| document.display().to_string())?;
