@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::build::{self, TestBinary};
+use crate::build::{self, Features, TestBinary};
 use crate::exec::{self, cargo};
 
 /// The slowest test binary takes about two minutes. After 60 seconds, a binary names each test that is still running.
@@ -14,8 +14,8 @@ const TEST_BINARY_LIMIT: Duration = Duration::from_secs(600);
 /// Runs `cargo xtask check`.
 pub fn run() -> Result<()> {
     format()?;
-    lints(&[])?;
-    run_tests(&build::unit_tests()?)
+    lints(Features::Plain)?;
+    run_tests(&build::unit_tests(Features::Plain)?)
 }
 
 pub fn format() -> Result<()> {
@@ -23,9 +23,9 @@ pub fn format() -> Result<()> {
 }
 
 /// Runs clippy on all code. A newer toolchain has new lints, so warnings are errors only if `CI` is set.
-pub fn lints(features: &[&str]) -> Result<()> {
+pub fn lints(features: Features) -> Result<()> {
     let mut clippy = cargo(&["clippy", "--workspace", "--all-targets"]);
-    clippy.args(features);
+    clippy.args(features.flags());
     if std::env::var_os("CI").is_some() {
         clippy.args(["--", "-D", "warnings"]);
     }
@@ -35,7 +35,7 @@ pub fn lints(features: &[&str]) -> Result<()> {
 /// Fails on a broken link in the API documentation.
 pub fn docs() -> Result<()> {
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--keep-going"]);
-    exec::run(doc.args(build::LIBRDKAFKA).env("RUSTDOCFLAGS", "-D warnings"))
+    exec::run(doc.args(Features::Librdkafka.flags()).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// Runs one test binary at a time, because some tests have deadlines.

@@ -4,16 +4,21 @@ mod bench;
 mod check;
 mod deploy;
 mod dist;
+mod full;
+mod inputs;
 mod kafka;
 mod linters;
 mod mutants;
 mod nextest;
 mod nightly;
+mod parts;
 mod progress;
 mod released;
+mod runner;
 mod setup;
 mod sim;
 mod sources;
+mod step;
 mod suite;
 
 use std::ffi::OsString;
@@ -49,6 +54,8 @@ enum Command {
     Setup(setup::Arguments),
     /// Run the lints, the unit tests, a short simulation and the demo. Flags add real Kafka
     Test(suite::Arguments),
+    /// List the parts of the full check that the current sources still need
+    Parts,
     /// Run modules of the tests on real Kafka, and nothing else
     TestKafka {
         /// The modules, such as fleet_gaps [default: all but the upgrade and the soak]
@@ -56,8 +63,11 @@ enum Command {
         /// The seed of the tests [default: 1]
         #[arg(long)]
         seed: Option<u64>,
-        /// Use the build of `cargo xtask test --kafka`. It is too slow for the tests of throughput
+        /// Use the build of the full check. The tests of throughput need it
         #[arg(long)]
+        optimised: bool,
+        /// Use the build of `cargo xtask test --kafka`. This is the default
+        #[arg(long, conflicts_with = "optimised")]
         unoptimised: bool,
     },
     /// Run the product on simulated hosts, networks, disks and clocks. A seed decides every event
@@ -95,10 +105,11 @@ fn main() -> ExitCode {
         Command::Check => check::run(),
         Command::Setup(arguments) => setup::run(&arguments),
         Command::Test(arguments) => suite::run(&arguments),
-        Command::TestKafka { modules, seed, unoptimised } => suite::run_kafka_modules(
+        Command::Parts => full::list_needed(),
+        Command::TestKafka { modules, seed, optimised, unoptimised: _ } => suite::run_kafka_modules(
             &modules,
             seed,
-            if unoptimised { Profile::Dev } else { Profile::Optimised },
+            if optimised { Profile::Optimised } else { Profile::Dev },
         ),
         Command::Sim { arguments } => sim::run(&arguments),
         Command::Deploy(command) => deploy::run(command),

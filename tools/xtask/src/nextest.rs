@@ -2,16 +2,15 @@
 //! holds the limits, and the tests of each nextest profile.
 
 use std::ffi::OsString;
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use harness::support::namespace::Namespace;
 use harness::support::scenario::SEED_VARIABLE;
-use harness::workspace_root;
 
-use crate::build::{LIBRDKAFKA, Profile};
+use crate::build::{Features, Profile};
+use crate::inputs::Snapshot;
 use crate::{exec, released, setup};
 
 /// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
@@ -24,11 +23,11 @@ pub const SOAK_MODULE: &str = "soak";
 /// A set of tests.
 #[derive(Debug, Clone, Copy)]
 pub enum Tests<'a> {
-    /// The crates' own tests that need librdkafka or a broker.
+    /// The crates' own tests that need a real broker. They are marked as ignored, so no other step runs them.
     Crates,
     /// One short end-to-end test of every feature.
     Features,
-    /// These modules of the end-to-end tests. An empty list stands for all that can run here.
+    /// These modules of the end-to-end tests, with or without their folders. An empty list stands for all that can run here.
     Modules(&'a [String]),
     /// The same modules, with time limits that allow for all variants of each test.
     AllVariants(&'a [String]),
@@ -55,17 +54,10 @@ impl Run<'_> {
         };
         let mut command = exec::in_workspace(setup::tool("cargo-nextest")?);
         command
-            .args([
-                "nextest",
-                "run",
-                "--workspace",
-                "--color=never",
-                "--run-ignored=all",
-                "--profile",
-                profile,
-            ])
+            .args(["nextest", "run", "--workspace", "--color=never", "--profile", profile])
+            .args(["--run-ignored", if matches!(self.tests, Tests::Crates) { "only" } else { "all" }])
             .args(["--cargo-profile", self.profile.name()])
-            .args(LIBRDKAFKA)
+            .args(Features::Librdkafka.flags())
             .args(targets)
             .args(["-E", &self.filter(passed)])
             .arg(if passed.is_empty() { "--no-tests=fail" } else { "--no-tests=pass" })
@@ -96,8 +88,20 @@ impl Run<'_> {
     }
 }
 
-fn in_modules(names: &[impl std::borrow::Borrow<str>]) -> String {
-    format!(r"test(/^\w+::({})::/)", names.join("|"))
+fn in_modules(names: &[impl AsRef<str>]) -> String {
+    let with_folder =
+        |name: &str| if name.contains("::") { name.to_owned() } else { format!(r"\w+::{name}") };
+    let patterns: Vec<_> = names.iter().map(|name| with_folder(name.as_ref())).collect();
+    format!("test(/^({})::/)", patterns.join("|"))
+}
+
+/// Returns the name of a module without its folder.
+pub fn short_name(module: &str) -> &str {
+    module.rsplit("::").next().unwrap_or(module)
+}
+
+pub fn needs_namespace(module: &str) -> bool {
+    NAMESPACE_MODULES.contains(&short_name(module))
 }
 
 /// Names the modules that cannot run on this machine, with the reason.
@@ -108,17 +112,12 @@ pub fn unavailable() -> Option<String> {
 
 /// Refuses a name that is no module. nextest would ignore it if another name matched.
 pub fn check_modules(names: &[impl AsRef<str>]) -> Result<()> {
-    let mut known = Vec::new();
-    for folder in fs::read_dir(workspace_root().join("tests/tests/kafka"))? {
-        for module in fs::read_dir(folder?.path()).into_iter().flatten() {
-            known.push(module?.file_name().to_string_lossy().trim_end_matches(".rs").to_owned());
-        }
-    }
-    known.retain(|name| name != "mod");
+    let sources = Snapshot::read()?;
+    let mut known: Vec<_> = sources.modules().into_iter().map(short_name).collect();
     known.sort();
     for name in names.iter().map(AsRef::as_ref) {
         ensure!(
-            known.iter().any(|known| known == name),
+            known.contains(&name),
             "no test module is named {name}. The modules are {}",
             known.join(", ")
         );
@@ -135,7 +134,19 @@ pub fn passed_test(line: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
+    use harness::workspace_root;
+
     use super::*;
+
+    #[test]
+    fn a_folder_separates_modules_of_the_same_name() {
+        assert_eq!(
+            in_modules(&["core", "operations::whole_link"]),
+            r"test(/^(\w+::core|operations::whole_link)::/)"
+        );
+    }
 
     #[test]
     fn the_named_modules_exist() {

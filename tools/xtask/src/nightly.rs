@@ -27,7 +27,7 @@ pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Re
     setup::download_kafka()?;
     let profile = Profile::Optimised;
     let lockstep = &if is_whole { build::release_lockstep() } else { build::for_kafka(profile) }?;
-    let upgrades = is_whole || modules.iter().any(|module| module == released::UPGRADE_MODULE);
+    let upgrades = is_whole || released::are_needed_by(modules);
     let released = upgrades.then(|| released::binaries(older)).transpose()?;
     let path = reports::folder()?.join(format!("nightly-{}.log", utc("%Y%m%dT%H%MZ")?));
     let log = File::create(&path).with_context(|| format!("create {}", path.display()))?;

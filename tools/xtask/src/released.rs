@@ -5,8 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use harness::workspace_root;
 
-use crate::{checkouts, exec};
+use crate::{checkouts, exec, nextest};
 
 /// The commits of all releases, oldest first.
 pub const COMMITS: [&str; 3] = ["b033b91", "e6761b88", "45663d1b"];
@@ -14,6 +15,15 @@ pub const COMMITS: [&str; 3] = ["b033b91", "e6761b88", "45663d1b"];
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
 /// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
+
+pub fn are_needed_by(modules: &[String]) -> bool {
+    modules.iter().any(|module| nextest::short_name(module) == UPGRADE_MODULE)
+}
+
+/// Names the builds from which the full check upgrades.
+pub fn describe() -> String {
+    std::env::var_os(BINARY_VARIABLE).map_or_else(|| COMMITS.join(" "), |paths| paths.display().to_string())
+}
 
 /// Returns the value of [`BINARY_VARIABLE`] for these revisions.
 pub fn binaries(revisions: &[impl AsRef<str>]) -> Result<OsString> {
@@ -25,22 +35,36 @@ pub fn binaries(revisions: &[impl AsRef<str>]) -> Result<OsString> {
     std::env::join_paths(binaries).with_context(|| format!("cannot list the binaries in {BINARY_VARIABLE}"))
 }
 
+/// Returns the folder that keeps the binaries. It is outside the checkout, so it outlives `cargo clean` and serves
+/// every clone.
+fn cache_folder() -> Result<PathBuf> {
+    let chosen = std::env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = chosen.or_else(|| std::env::home_dir().map(|home| home.join(".cache")));
+    let folder = cache.context("set HOME or XDG_CACHE_HOME")?.join("lockstep/released");
+    fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+    Ok(folder)
+}
+
 /// Returns the `lockstep` binary of `revision`. All revisions share one target folder, so that they share the
 /// builds of their dependencies. Each binary is kept under the hash of its commit.
 fn binary(revision: &str) -> Result<PathBuf> {
-    let folder = checkouts::folder("released");
-    let checkout = checkouts::check_out(revision, &folder).with_context(|| {
-        format!("cannot check out {revision}. A shallow clone needs `git fetch --unshallow`")
-    })?;
-    let binary = folder.join(format!("lockstep-{}", checkouts::git(&checkout, &["rev-parse", "HEAD"])?));
+    let commit =
+        checkouts::git(&workspace_root(), &["rev-parse", "--verify", &format!("{revision}^{{commit}}")])
+            .with_context(|| {
+                format!("cannot find {revision}. A shallow clone needs `git fetch --unshallow`")
+            })?;
+    let binary = cache_folder()?.join(format!("lockstep-{commit}"));
     if binary.is_file() {
         return Ok(binary);
     }
+    let folder = checkouts::folder("released");
+    let checkout = checkouts::check_out(&commit, &folder)?;
     let mut build = exec::cargo(&["build", "--config", "profile.dev.debug=false", "-p", "lockstep"]);
     exec::run(build.current_dir(&checkout).env("CARGO_TARGET_DIR", &folder))
         .with_context(|| format!("cannot build {revision}"))?;
     // The rename keeps an interrupted copy from passing for the binary.
-    let (built, unfinished) = (folder.join("debug").join("lockstep"), binary.with_extension("new"));
+    let unfinished = binary.with_extension(format!("new-{}", std::process::id()));
+    let built = folder.join("debug").join("lockstep");
     fs::copy(&built, &unfinished)
         .and_then(|_| fs::rename(&unfinished, &binary))
         .with_context(|| format!("cannot copy {} to {}", built.display(), binary.display()))?;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use clap::Parser;
 
-use crate::{build, exec, fresh_seed, mutants};
+use crate::build::{self, Features};
+use crate::{exec, fresh_seed, mutants};
 
 /// The runs of the first tier. They are few, because its build is not optimised. The two profiles are the source
 /// and the destination that lack the most.
@@ -29,26 +30,29 @@ pub const BESIDE_KAFKA: [&str; 5] = [
 const LEADER_RESTARTS: &str = "replay 12000000000";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
-/// The longest run of the suite takes minutes, but its low priority can make it wait until the tests on Kafka have
-/// ended. They keep two cores busy for over an hour.
-const RUN_LIMIT: Duration = Duration::from_secs(3 * 3_600);
+/// The longest run of the suite takes minutes, but in the second tier its low priority can make it wait until the tests
+/// on Kafka have ended.
+const RUN_LIMIT: Duration = Duration::from_secs(90 * 60);
 
-/// Returns the runs of `--full`. The first three runs of a profile are its scripts and a run with random faults.
-pub fn full(seed: u64) -> Vec<String> {
-    vec![
-        "replay".into(),
-        "meta --seed=9".into(),
-        "seeds --seed=14 --count=25".into(),
-        "profiles --count=3".into(),
-        "relays --count=12".into(),
-        "relays --first=12 --count=1 --twice".into(),
-        "round-trips --count=4".into(),
-        "round-trips --first=4 --count=1 --twice".into(),
-        "ordered --count=6".into(),
-        "ordered --first=6 --count=1 --twice".into(),
-        "cuts --count=17".into(),
-        "cuts --first=48 --count=1 --twice".into(),
-        LEADER_RESTARTS.into(),
+/// The full check's runs with fixed seeds.
+pub const FULL_SEEDS: [&str; 4] = ["replay", "meta --seed=9", "seeds --seed=14 --count=25", LEADER_RESTARTS];
+/// The full check's runs of single features. The first three runs of a profile are its scripts and a run with random
+/// faults.
+pub const FULL_FEATURES: [&str; 9] = [
+    "profiles --count=3",
+    "relays --count=12",
+    "relays --first=12 --count=1 --twice",
+    "round-trips --count=4",
+    "round-trips --first=4 --count=1 --twice",
+    "ordered --count=6",
+    "ordered --first=6 --count=1 --twice",
+    "cuts --count=17",
+    "cuts --first=48 --count=1 --twice",
+];
+
+/// Returns the full check's runs that depend on its seed.
+pub fn full_search(seed: u64) -> [String; 3] {
+    [
         format!("replay {seed}"),
         format!("scenes --seed={seed}"),
         format!("transitions --seed={seed} --sample=30"),
@@ -60,7 +64,7 @@ pub fn run(arguments: &[String]) -> Result<()> {
     if arguments.first().is_some_and(|mode| mode == "mutants" || mode == "planted") {
         return mutants::run(&mutants::Arguments::parse_from(arguments));
     }
-    exec::run(Command::new(build::simulation(&[])?).args(with_defaults(arguments, fresh_seed())))
+    exec::run(Command::new(build::simulation(Features::Plain)?).args(with_defaults(arguments, fresh_seed())))
 }
 
 pub fn run_limited(binary: &Path, run: &str) -> Result<()> {
@@ -70,7 +74,8 @@ pub fn run_limited(binary: &Path, run: &str) -> Result<()> {
 /// Runs new seeds for `minutes`, every transition with every fault, and new runs of the reserved ranges with random
 /// faults.
 pub fn run_nightly(minutes: u64) -> Result<()> {
-    let (binary, seed) = (build::simulation(&build::LIBRDKAFKA)?, fresh_seed());
+    let binary = build::simulation(Features::Librdkafka)?;
+    let seed = fresh_seed();
     let mut runs = vec![
         format!("swarm --seed={seed} --minutes={minutes} --require-marks"),
         format!("transitions --seed={seed}"),

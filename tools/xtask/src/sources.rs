@@ -34,11 +34,3 @@ pub fn list() -> Result<Vec<PathBuf>> {
     files.sort();
     Ok(files)
 }
-
-/// Returns a checksum of the names and contents of all files.
-pub fn checksum() -> Result<u32> {
-    list()?.iter().try_fold(0, |sum, path| {
-        let content = fs::read(workspace_root().join(path)).with_context(|| format!("read {path:?}"))?;
-        Ok(crc32c::crc32c_append(crc32c::crc32c_append(sum, path.as_os_str().as_encoded_bytes()), &content))
-    })
-}

@@ -1,0 +1,148 @@
+//! The steps of which the tiers and the parts of the full check consist: their names, their builds and their inputs.
+
+use std::collections::BTreeMap;
+
+use harness::support::scenario::SEED_VARIABLE;
+
+use crate::build::Features;
+use crate::inputs::{Inputs, Snapshot};
+use crate::released;
+
+/// The files that the checks of the packaging read, including the code of those checks.
+const PACKAGING: [&str; 4] = ["LICENSE", "deploy", "tools/xtask/src/deploy", "tools/xtask/src/dist"];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Build {
+    /// All programs and tests, without optimisation.
+    Dev(Features),
+    /// The product, the simulation and the end-to-end tests.
+    Optimised,
+}
+
+impl Build {
+    pub fn name(self) -> String {
+        match self {
+            Build::Dev(features) => format!("build {features}"),
+            Build::Optimised => "optimised build".to_owned(),
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    Format,
+    Clippy(Features),
+    ApiDocumentation,
+    OtherLinters,
+    LinterSamples,
+    /// The own tests of xtask and of the harness. Some of them read the sources of the end-to-end tests.
+    ToolTests(Features),
+    CrateTests(Features),
+    /// The crates' tests that start a real broker.
+    BrokerTests,
+    Demo(Features),
+    DeployFiles,
+    ArchiveRehearsal,
+    ReleaseArchive,
+    OptimisedBinaries,
+    ReleasedBinaries,
+    Simulation {
+        build: Build,
+        arguments: String,
+    },
+    EveryFeature,
+    /// All tests of these modules, on both Kafka versions.
+    Modules {
+        part: &'static str,
+        modules: Vec<String>,
+    },
+}
+
+impl Step {
+    /// Returns the name under which a pass is recorded. It holds every setting that can change the result.
+    pub fn name(&self, seed: u64) -> String {
+        match self {
+            Step::Format => "format".into(),
+            Step::Clippy(features) => format!("clippy {features}"),
+            Step::ApiDocumentation => "API documentation".into(),
+            Step::OtherLinters => "other linters".into(),
+            Step::LinterSamples => "linters find mistakes".into(),
+            Step::ToolTests(features) => format!("tests of xtask and the harness {features}"),
+            Step::CrateTests(features) => format!("crate tests {features}"),
+            Step::BrokerTests => format!("crate tests on a real broker, seed {seed}"),
+            Step::Demo(features) => format!("demo {features}"),
+            Step::DeployFiles => "deploy files".into(),
+            Step::ArchiveRehearsal => "archive of the test build".into(),
+            Step::ReleaseArchive => "release archive".into(),
+            Step::OptimisedBinaries => "optimised binaries".into(),
+            Step::ReleasedBinaries => format!("binaries of {}", released::describe()),
+            Step::Simulation { arguments, .. } => format!("sim {arguments}"),
+            Step::EveryFeature => format!("every feature, {}", test_settings(seed)),
+            Step::Modules { part, modules } if released::are_needed_by(modules) => {
+                format!("{part} from {}, {}", released::describe(), test_settings(seed))
+            }
+            Step::Modules { part, .. } => format!("{part}, {}", test_settings(seed)),
+        }
+    }
+
+    /// Returns the build whose binaries the step runs.
+    pub fn build(&self) -> Option<Build> {
+        match self {
+            Step::Format
+            | Step::Clippy(_)
+            | Step::ApiDocumentation
+            | Step::OtherLinters
+            | Step::LinterSamples
+            | Step::ReleaseArchive
+            | Step::ReleasedBinaries => None,
+            Step::ToolTests(features) | Step::CrateTests(features) | Step::Demo(features) => {
+                Some(Build::Dev(*features))
+            }
+            Step::BrokerTests | Step::DeployFiles | Step::ArchiveRehearsal | Step::EveryFeature => {
+                Some(Build::Dev(Features::Librdkafka))
+            }
+            Step::OptimisedBinaries | Step::Modules { .. } => Some(Build::Optimised),
+            Step::Simulation { build, .. } => Some(*build),
+        }
+    }
+
+    /// Returns the checksum of the files that can change the step's result.
+    pub fn checksum(&self, sources: &Snapshot) -> u32 {
+        let inputs = match self {
+            Step::Format
+            | Step::Clippy(_)
+            | Step::ApiDocumentation
+            | Step::OtherLinters
+            | Step::LinterSamples
+            | Step::ToolTests(_)
+            | Step::EveryFeature => Inputs::Everything,
+            Step::CrateTests(_) | Step::BrokerTests => Inputs::Crates,
+            Step::Demo(_) | Step::OptimisedBinaries => Inputs::ProductAnd(&[]),
+            Step::DeployFiles | Step::ArchiveRehearsal | Step::ReleaseArchive => {
+                Inputs::ProductAnd(&PACKAGING)
+            }
+            Step::Simulation { .. } => Inputs::Simulation,
+            Step::Modules { modules, .. } => Inputs::Modules(modules),
+            // The commits in the step's name are its only input.
+            Step::ReleasedBinaries => return 0,
+        };
+        sources.checksum(inputs)
+    }
+}
+
+/// Returns a step for each of these runs of the simulation.
+pub fn simulations(build: Build, runs: &[impl AsRef<str>]) -> Vec<Step> {
+    runs.iter().map(|run| Step::Simulation { build, arguments: run.as_ref().to_owned() }).collect()
+}
+
+/// Names the seed and the variables that change the end-to-end tests, so that a narrowed run never counts as a normal
+/// one. A value can hold a password, so only its checksum appears.
+fn test_settings(seed: u64) -> String {
+    let mut settings = format!("seed {seed}");
+    for (name, value) in BTreeMap::from_iter(std::env::vars_os()) {
+        if name.as_encoded_bytes().starts_with(b"LOCKSTEP_TEST_") && name != SEED_VARIABLE {
+            settings += &format!(", {} ({:08x})", name.display(), crc32c::crc32c(value.as_encoded_bytes()));
+        }
+    }
+    settings
+}
