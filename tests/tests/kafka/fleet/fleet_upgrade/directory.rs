@@ -98,7 +98,7 @@ fn check_replay(node: &mut Node, stored: &Stored, parent: &Path) -> Result<()> {
 }
 
 /// Fills the Raft log with commands that change nothing.
-fn cause_snapshot(node: &Node) -> Result<()> {
+pub(super) fn cause_snapshot(node: &Node) -> Result<()> {
     let nodes = node.get_json("/lockstep/v1/nodes")?;
     let id = nodes["data"][0]["node_id"].as_str().with_context(|| format!("no node in {nodes:#}"))?;
     for _ in 0..SNAPSHOT_ENTRIES {

@@ -15,8 +15,14 @@ fn an_empty_node_creates_no_fleet_beside_released_peers() {
         start_waiting(&mut nodes[0], "cannot reach a node")?;
         nodes.iter_mut().for_each(|node| node.replace_binary(release.binary.clone()));
         nodes[1].restart()?;
-        wait_until("the release takes the response for a temporary rejection", LIMIT, || {
-            ensure!(nodes[1].log_text()?.contains("at the moment: the called node has no fleet yet"));
+        // A release below level 19 does not know the response, and takes it for a temporary rejection.
+        let expected = if release.level < 19 {
+            "at the moment: the called node has no fleet yet".to_owned()
+        } else {
+            format!("{} has no fleet yet", nodes[0].peer_address())
+        };
+        wait_until("the release logs the response of the waiting node", LIMIT, || {
+            ensure!(nodes[1].log_text()?.contains(&expected));
             Ok(())
         })?;
 

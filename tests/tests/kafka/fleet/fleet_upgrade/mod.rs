@@ -4,13 +4,14 @@
 mod directory;
 mod founding;
 mod level_18;
+mod level_19;
 mod rolling;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use tests::lockstep::link_fixture::LINK;
 use tests::lockstep::node::Node;
 use tests::support::scenario::Scenario;
@@ -19,17 +20,29 @@ use tests::wait_until;
 /// Lists the released binaries, separated as in `PATH`.
 const OLDER_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 /// The command level of the build under test.
-const LEVEL: u32 = 19;
+const LEVEL: u32 = 20;
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs `body` in a scenario of its own for each released binary.
 fn from_each_release(name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
+    from_releases_since(0, name, body);
+}
+
+/// Runs `body` for each released binary that has at least this command level.
+fn from_releases_since(level: u32, name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
     let binaries = std::env::var_os(OLDER_VARIABLE).unwrap_or_else(|| panic!("{OLDER_VARIABLE} is not set"));
     for binary in std::env::split_paths(&binaries) {
         Scenario::share(name, |scenario| {
             let context = format!("upgrade from {}", binary.display());
             eprintln!("{context}");
-            Release::new(binary).and_then(|release| body(scenario, &release)).context(context)
+            let release = Release::new(binary).context(context.clone())?;
+            if release.level < level {
+                eprintln!(
+                    "This release cannot create the state of command level {level}, so nothing is checked."
+                );
+                return Ok(());
+            }
+            body(scenario, &release).context(context)
         });
     }
 }
@@ -41,10 +54,18 @@ struct Release {
 }
 
 impl Release {
-    /// No command prints the level. The releases differ in the command `relay`, which came with level 18.
+    /// No command prints the level. The two releases of 0.1.0 differ in the command `relay`, which came with level 18.
     fn new(binary: PathBuf) -> Result<Release> {
-        let help = Command::new(&binary).args(["relay", "--help"]).output().context("run the binary")?;
-        Ok(Release { binary, level: if help.status.success() { 18 } else { 17 } })
+        let run =
+            |arguments: &[&str]| Command::new(&binary).args(arguments).output().context("run the binary");
+        let version = String::from_utf8(run(&["--version"])?.stdout)?;
+        let level = match version.split_whitespace().nth(1) {
+            Some("0.1.0") if run(&["relay", "--help"])?.status.success() => 18,
+            Some("0.1.0") => 17,
+            Some("0.2.0") => 19,
+            _ => bail!("the command level of {version:?} is unknown. Add it to `Release::new`"),
+        };
+        Ok(Release { binary, level })
     }
 
     /// Checks that the member's fleet has reached [`LEVEL`], and therefore refuses a new node of this release.

@@ -1,0 +1,189 @@
+//! Upgrades a link with `--all`, which releases have from command level 19 on. Its state includes copied ACLs, a
+//! schema sync, and ordered offsets or consistent cuts.
+
+use anyhow::{Context, Result, ensure};
+use test_registry::Flavor;
+use tests::kafka::acls::{self, Acls};
+use tests::kafka::client::write_keyed;
+use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
+use tests::kafka::groups::{commit_offsets, committed_offsets};
+use tests::load::create_topic;
+use tests::lockstep::fleet::Fleet;
+use tests::lockstep::link_fixture::{LINK, WEST};
+use tests::lockstep::node::find_binary;
+use tests::support::scenario::Scenario;
+use tests::verify::compare::{self, Side};
+use tests::wait_until;
+
+use super::directory::cause_snapshot;
+use super::{LIMIT, Release, from_releases_since};
+use crate::schemas::registry::TestRegistry;
+
+const GROUP: &str = "app";
+/// The link withholds this grant until its mirrors have stopped.
+const WRITE_GRANT: &str = "ALLOW User:writer WRITE TOPIC LITERAL topic-1 *";
+const SHORT_INTERVALS: &str =
+    "--config=acl.sync.ms=1000,consumer.offset.sync.ms=1000,metadata.max.age.ms=1000,schema.sync.ms=1000";
+
+#[test]
+#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+fn a_link_with_everything_stays_protected_through_a_rolling_upgrade() {
+    from_releases_since(19, "whole-link-upgrade", |scenario, release| {
+        let mut fixture = Fixture::start(scenario, release, 3, &[])?;
+        for name in fixture.fleet.names() {
+            fixture.upgrade(&name).with_context(|| format!("the upgrade of {name}"))?;
+            scenario.note(&format!("{name} was upgraded"));
+        }
+        release.check_fleet_level(fixture.fleet.any()?, scenario.directory())?;
+        fixture.fail_over_and_back()
+    });
+}
+
+#[test]
+#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+fn a_snapshot_with_consistent_cuts_opens() {
+    from_releases_since(19, "cuts-upgrade", |scenario, release| {
+        let mut fixture =
+            Fixture::start(scenario, release, 1, &["--config=failover.consistency=transactional"])?;
+        cause_snapshot(fixture.fleet.any()?)?;
+        fixture.upgrade("node-1")?;
+        release.check_fleet_level(fixture.fleet.any()?, scenario.directory())?;
+        wait_until("the link has a consistent cut", LIMIT, || {
+            let protection = fixture.protection()?;
+            ensure!(protection["cut"]["consistent"] == true, "{protection:#}");
+            Ok(())
+        })?;
+        fixture.fail_over_and_back()
+    });
+}
+
+struct Site {
+    name: &'static str,
+    kafka: KafkaCluster,
+    registry: TestRegistry,
+}
+
+impl Site {
+    fn start(name: &'static str, scenario: &Scenario, fleet: &Fleet) -> Result<Site> {
+        let config = KafkaConfig::single(name, scenario.directory())
+            .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+            .property("super.users", "User:ANONYMOUS");
+        let kafka = KafkaCluster::start(config)?;
+        let registry = TestRegistry::in_memory(Flavor::Confluent)?;
+        fleet.any()?.cli(&[
+            "cluster",
+            "create",
+            name,
+            "--bootstrap-server",
+            &kafka.bootstrap(),
+            &registry.flag(),
+        ])?;
+        Ok(Site { name, kafka, registry })
+    }
+
+    fn side(&self, topic: &str) -> Side {
+        Side { name: self.name, bootstrap: self.kafka.bootstrap(), topic: topic.to_owned() }
+    }
+}
+
+struct Fixture {
+    fleet: Fleet,
+    east: Site,
+    west: Site,
+    topics: Vec<String>,
+}
+
+impl Fixture {
+    /// Starts a fleet of the release, and waits until its link protects east.
+    fn start(scenario: &Scenario, release: &Release, nodes: usize, flags: &[&str]) -> Result<Fixture> {
+        let fleet = Fleet::bootstrap_binary(release.binary.clone(), scenario.directory(), nodes, false)?;
+        let east = Site::start("east", scenario, &fleet)?;
+        let west = Site::start(WEST, scenario, &fleet)?;
+        acls::create(&east.kafka.bootstrap(), &[WRITE_GRANT])?;
+        let create =
+            ["link", "create", LINK, "--source=east", "--destination", WEST, "--all", SHORT_INTERVALS];
+        fleet.any()?.cli(&[&create, flags].concat())?;
+        let mut fixture = Fixture { fleet, east, west, topics: Vec::new() };
+        fixture.change_source()?;
+        fixture.wait_protected().context("before the upgrade")?;
+        Ok(fixture)
+    }
+
+    /// The source changes while the node is down, so the new process must know from the catalog what the link copied.
+    fn upgrade(&mut self, name: &str) -> Result<()> {
+        self.fleet.stop(name)?;
+        self.change_source()?;
+        self.fleet.node(name)?.replace_binary(find_binary()?);
+        self.fleet.restart(name)?;
+        self.fleet.wait_settled(self.fleet.names().len())?;
+        self.wait_protected()
+    }
+
+    /// Adds a topic with a schema, moves the only read grant to it, and writes and commits a record in every topic.
+    fn change_source(&mut self) -> Result<()> {
+        let source = self.east.kafka.bootstrap();
+        if let Some(previous) = self.topics.last() {
+            acls::delete(&source, &[&read_grant(previous)])?;
+        }
+        let added = format!("topic-{}", self.topics.len() + 1);
+        create_topic(&source, &added, 1, &[])?;
+        acls::create(&source, &[&read_grant(&added)])?;
+        self.east.registry.register(&format!("{added}-value"), &added.replace('-', "_"))?;
+        self.topics.push(added);
+        for (end, topic) in (1..).zip(self.topics.iter().rev()) {
+            write_keyed(&source, topic, 0, 1)?;
+            commit_offsets(&source, GROUP, topic, &[(0, end)])?;
+        }
+        Ok(())
+    }
+
+    fn protection(&self) -> Result<serde_json::Value> {
+        Ok(self.fleet.any()?.get_json(&format!("/kafka/v3/clusters/{WEST}/links/{LINK}"))?["protection"]
+            .take())
+    }
+
+    fn wait_protected(&self) -> Result<()> {
+        wait_until("west has everything, and the link is PROTECTED", LIMIT, || {
+            let protection = self.protection()?;
+            ensure!(protection["level"] == "PROTECTED", "{protection:#}");
+            let found = acls::acls(&self.west.kafka.bootstrap())?;
+            let wanted = Acls::from_iter(self.topics.last().map(|topic| read_grant(topic)));
+            ensure!(found == wanted, "west has the ACLs {found:?}");
+            self.check_equal()
+        })
+    }
+
+    /// Checks that both sites have the same committed offsets, records and schemas.
+    fn check_equal(&self) -> Result<()> {
+        for topic in &self.topics {
+            let in_east = committed_offsets(&self.east.kafka.bootstrap(), GROUP, topic, 1)?;
+            let in_west = committed_offsets(&self.west.kafka.bootstrap(), GROUP, topic, 1)?;
+            ensure!(
+                in_east == in_west,
+                "{topic} has the offsets {in_east:?} in east and {in_west:?} in west"
+            );
+            compare::records(&self.east.side(topic), &self.west.side(topic))?;
+        }
+        self.west.registry.check_copy_of(&self.east.registry, "")
+    }
+
+    /// Checks that the upgraded fleet can stop and reverse what the release has created.
+    fn fail_over_and_back(mut self) -> Result<()> {
+        self.change_source()?;
+        self.wait_protected().context("at the new command level")?;
+        let west = self.west.kafka.bootstrap();
+        self.fleet.any()?.cli(&["link", "failover", LINK, "--yes", "--wait"])?;
+        wait_until("west has the withheld grant", LIMIT, || {
+            ensure!(acls::acls(&west)?.contains(WRITE_GRANT));
+            Ok(())
+        })?;
+        self.topics.iter().try_for_each(|topic| write_keyed(&west, topic, 0, 1))?;
+        self.fleet.any()?.cli(&["link", "failback", LINK, "--yes", "--wait"])?;
+        wait_until("east follows west", LIMIT, || self.check_equal())?;
+        self.fleet.shut_down()
+    }
+}
+
+fn read_grant(topic: &str) -> String {
+    format!("ALLOW User:reader READ TOPIC LITERAL {topic} *")
+}
