@@ -38,7 +38,7 @@ impl Members {
         let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced());
         if running.map(|mirror| mirror.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
             return Err(format!(
-                "a cut can have at most {PARTITIONS_MAX} partitions; give each application a link of its own"
+                "a cut can have at most {PARTITIONS_MAX} partitions; use separate links for applications that share no topic"
             ));
         }
         let (mut candidates, mut result) = (Vec::new(), Ok(()));

@@ -98,7 +98,7 @@ impl Scan<'_> {
         Ok(())
     }
 
-    /// Returns the batch's commits of synced groups in the partitions of the cut.
+    /// Returns the batch's commits of synced groups in the partitions of the cut, and reports a transaction's other commits.
     fn commits(
         &self,
         planner: &mut Planner,
@@ -122,16 +122,19 @@ impl Scan<'_> {
                 };
             };
             let partition = TopicPartition { topic: topic.into(), partition };
-            if !planner.covers(&partition) {
-                return Ok(());
-            }
-            if self.groups.includes(group) {
+            let is_covered = planner.covers(&partition);
+            if is_covered && self.groups.includes(group) {
                 let committed = committed.filter(|(offset, _)| *offset >= 0);
                 let committed =
                     committed.map(|(offset, metadata)| SealedOffset { offset, metadata: metadata.into() });
                 commits.push(Commit { group: group.into(), partition, position: record.offset, committed });
             } else if batch.header.is_transactional() {
-                planner.on_unsynced_commit(at, batch.header.producer_id, group);
+                if !is_covered {
+                    planner.on_uncovered_input(at, batch.header.producer_id, topic);
+                }
+                if !self.groups.includes(group) {
+                    planner.on_uncovered_group(at, batch.header.producer_id, group);
+                }
             }
             Ok(())
         })?;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::{Link, MirrorStatus, MirrorTopic, ProducerIdentity};
+use crate::Feature;
+use crate::model::{Catalog, Link, MirrorStatus, MirrorTopic, ProducerIdentity};
 use crate::stop::StopKind;
 
 /// The name of every staging topic starts with this, so that one ACL covers them all.
@@ -14,6 +15,9 @@ pub const STAGING_PREFIX: &str = "__lockstep-staging-";
 
 /// The reason why the failover of single mirrors is not consistent.
 pub const PARTIAL_FAILOVER: &str = "only a failover of all the link's mirrors lands on its cut";
+
+/// The number of topics outside the cut that a reason names. The others are only counted.
+const NAMED_TOPICS_MAX: usize = 3;
 
 /// What a link keeps of its cuts. Each mirror holds its own part of the sealed cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,24 +191,61 @@ impl Link {
         self.is_transactional() && self.held_mirrors().any(|mirror| mirror.cut.sealed.is_some())
     }
 
-    /// Returns the reason why a failover of all mirrors would not be consistent, as a clause that can follow "because".
-    pub fn cut_defect(&self) -> Option<String> {
+    /// Returns true if a failover of all mirrors would be consistent. Otherwise [`Catalog::cut_defect`] has the reason.
+    pub fn has_consistent_cut(&self) -> bool {
+        self.cuts.uncovered.topics.is_empty() && self.first_defect(None).is_none()
+    }
+
+    fn first_defect(&self, uncovered_topics: Option<String>) -> Option<String> {
         if !self.has_cut() {
             let cause = self.cuts.obstacle.as_deref().unwrap_or("its mirrors have not caught up yet");
             return Some(format!("the link has no cut: {cause}"));
         }
-        let Uncovered { topics, groups } = &self.cuts.uncovered;
-        let topic = topics.first().map(|topic| {
-            format!("transactions also write to topic '{topic}', which the link does not mirror in full")
-        });
-        let group = groups.first().map(|group| {
+        let group = self.cuts.uncovered.groups.first().map(|group| {
             format!("transactions also commit offsets of group '{group}', which the link does not sync")
         });
         let outdated = self
             .cuts
             .has_outdated_scope
             .then(|| "the link's mirrors or groups have changed since its cut".to_owned());
-        self.mirrors.values().find_map(|mirror| mirror_defect(mirror)).or(topic).or(group).or(outdated)
+        self.mirrors
+            .values()
+            .find_map(|mirror| mirror_defect(mirror))
+            .or(uncovered_topics)
+            .or(group)
+            .or(outdated)
+    }
+}
+
+impl Catalog {
+    /// Returns the reason why a failover of all the link's mirrors would not be consistent, as a clause that can follow
+    /// "because".
+    pub fn cut_defect(&self, link: &Link) -> Option<String> {
+        link.first_defect(self.describe_uncovered_topics(link))
+    }
+
+    fn describe_uncovered_topics(&self, link: &Link) -> Option<String> {
+        let topics = &link.cuts.uncovered.topics;
+        let first = topics.first()?;
+        // A failover stores the reason, so all members must derive the same text.
+        if !self.supports(Feature::OffsetsOutsideLink) {
+            return Some(format!(
+                "transactions also write to topic '{first}', which the link does not mirror in full"
+            ));
+        }
+        let describe = |topic: &Arc<str>| {
+            let has_topic =
+                |other: &&Link| other.mirrors.values().any(|mirror| mirror.source_topic == *topic);
+            match self.parallel_links(link).find(has_topic) {
+                Some(other) => format!("topic '{topic}', which link '{}' mirrors", other.name),
+                None => format!("topic '{topic}', which the link does not mirror in full"),
+            }
+        };
+        let mut named: Vec<String> = topics.iter().take(NAMED_TOPICS_MAX).map(describe).collect();
+        if topics.len() > named.len() {
+            named.push(format!("{} more", topics.len() - named.len()));
+        }
+        Some(format!("transactions also read or write {}", named.join(", and ")))
     }
 }
 

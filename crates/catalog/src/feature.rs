@@ -87,6 +87,8 @@ pub enum Feature {
     Schemas,
     /// An operator can clear a mirror's config overrides.
     OverridesCleared,
+    /// A failover's verdict names the link of a topic outside the cut, and a link records the offsets that no link syncs.
+    OffsetsOutsideLink,
 }
 
 impl Feature {
@@ -129,7 +131,7 @@ impl Feature {
             | Self::RestoredOffsets
             | Self::Risks
             | Self::Schemas => 19,
-            Self::OverridesCleared => 20,
+            Self::OffsetsOutsideLink | Self::OverridesCleared => 20,
         }
     }
 }

@@ -162,10 +162,34 @@ impl Filters {
     }
 
     pub fn includes(&self, name: &str) -> bool {
-        let matching = |wanted| {
-            self.0.iter().any(|filter: &Filter| filter.filter_type == wanted && filter.matches(name))
-        };
-        matching(FilterType::Include) && !matching(FilterType::Exclude)
+        self.of_type(FilterType::Include).any(|filter| filter.matches(name)) && !self.excludes(name)
+    }
+
+    /// Returns true if an EXCLUDE filter matches the name.
+    pub fn excludes(&self, name: &str) -> bool {
+        self.of_type(FilterType::Exclude).any(|filter| filter.matches(name))
+    }
+
+    /// Returns true if the name would be included even without a filter for all names.
+    pub fn includes_specifically(&self, name: &str) -> bool {
+        self.specific_includes().any(|filter| filter.matches(name)) && !self.excludes(name)
+    }
+
+    /// Returns true if any INCLUDE filter is narrower than the one for all names.
+    pub fn has_specific_includes(&self) -> bool {
+        self.specific_includes().next().is_some()
+    }
+
+    fn specific_includes(&self) -> impl Iterator<Item = &Filter> {
+        self.of_type(FilterType::Include).filter(|filter| match filter.pattern_type {
+            PatternType::Literal => filter.name != "*",
+            PatternType::Prefixed => true,
+            PatternType::Regex => filter.name != ".*",
+        })
+    }
+
+    fn of_type(&self, wanted: FilterType) -> impl Iterator<Item = &Filter> {
+        self.0.iter().filter(move |filter| filter.filter_type == wanted)
     }
 
     /// Works like [`Self::includes`] for a subject that may be written `:.CONTEXT:SUBJECT`. A filter can match it with or

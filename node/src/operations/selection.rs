@@ -17,7 +17,7 @@ pub fn add_to_creation(body: &mut CreateLinkRequest) -> ApiResult<SelectedConfig
     if selection.all && Link::is_transactional_by(&configs) {
         selected.warnings.push(format!(
             "{}: with {}, the slowest partition holds back every topic of the link, and one node stages them all; \
-             prefer one link for each application",
+             prefer separate links for applications that share no topic",
             Link::CONSISTENCY_KEY, Link::TRANSACTIONAL
         ));
     }

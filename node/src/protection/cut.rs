@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use api_model::Cut;
 use api_model::states::PartitionState;
+use api_model::{Cut, RiskSeverity};
 use catalog::cuts::{PARTIAL_FAILOVER, Verdict};
 use catalog::link_operation::{LinkOperation, OperationKind, TopicState};
 use catalog::risks::RiskKind::*;
@@ -52,9 +52,11 @@ pub(super) fn of_link(facts: Facts<'_>, findings: &[Finding], is_whole_link: boo
         if !is_whole_link {
             return inconsistent(PARTIAL_FAILOVER.to_owned());
         }
-        let reason = link
-            .cut_defect()
+        let reason = facts
+            .catalog
+            .cut_defect(link)
             .or_else(|| unmirrored(findings))
+            .or_else(|| unsynced_group(link))
             .or_else(|| any_difference(link))
             .or_else(|| parked(facts));
         row(reason, link.has_cut().then_some(link.cuts.as_of_ms), snapshot.taken_at_ms)
@@ -86,8 +88,10 @@ pub(super) fn of_stopped(mirror: &MirrorTopic, link: Option<&Link>) -> Option<Cu
     Some(match mirror.cut.verdict.as_ref()? {
         Verdict::Inconsistent(reason) => inconsistent(reason.to_string()),
         Verdict::Consistent { as_of_ms } => {
-            let reason =
-                difference(mirror, false).or_else(|| lost_topic(link?)).or_else(|| any_difference(link?));
+            let reason = difference(mirror, false)
+                .or_else(|| lost_topic(link?))
+                .or_else(|| unsynced_group(link?))
+                .or_else(|| any_difference(link?));
             row(reason, Some(*as_of_ms), mirror.stop.as_ref()?.requested_at_ms)
         }
     })
@@ -121,6 +125,14 @@ fn lost_topic(link: &Link) -> Option<String> {
         }
     };
     topic.is_some().then(|| without_mirror(topic))
+}
+
+/// Names selected groups that read another link's topics and get no offsets there. The cut can hold the results of
+/// their transactions, and its task sees none that ended before the first cut.
+fn unsynced_group(link: &Link) -> Option<String> {
+    let finding = link::unsynced_offsets(link).filter(|finding| finding.severity > RiskSeverity::Notice)?;
+    let group = finding.groups.first.first()?;
+    Some(format!("group '{group}' also reads outside the cut ({})", finding.message()))
 }
 
 /// Names a partition that cannot append, so that a failover would not get it to the cut.

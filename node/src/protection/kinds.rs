@@ -106,8 +106,8 @@ pub fn fix(kind: RiskKind) -> &'static str {
             "Stop these consumers before the mirror stops. Their later commits are not synced."
         }
         GroupWithoutOffset => {
-            "Select the group for the offset sync, stop its members at the destination, and run 'lockstep link \
-             sync-offsets LINK'. After a stop, set the offsets with kafka-consumer-groups.sh."
+            "Select the group on the link that mirrors the topic, stop its members at the destination, and run 'lockstep \
+             link sync-offsets' for that link. After a stop, set the offsets with kafka-consumer-groups.sh."
         }
         GroupMovedForward => {
             "If the group runs in both clusters, exclude it or set consumer.offset.sync.policy=keep-destination, and \
@@ -134,8 +134,9 @@ pub fn fix(kind: RiskKind) -> &'static str {
              or an open transaction at the source. A paused mirror holds no offsets back."
         }
         NotConsistent => {
-            "Remove the cause while the source responds, and use 'lockstep link failover LINK'. After such a failover, \
-             rebuild the applications' state from their input, or check their results."
+            "Remove the cause while the source responds, and use 'lockstep link failover LINK'. Applications that share \
+             a topic need one link together. After a failover that is not consistent, rebuild the applications' state \
+             from their input, or check their results."
         }
         CutOld => {
             "Fix the cause, pause the mirror that it names, or fail over. To mirror without a cut, run 'lockstep link \

@@ -27,13 +27,18 @@ type Configs = BTreeMap<String, String>;
 /// Returns the risks of the link's selection of topics and of its tasks.
 pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
     let link = facts.link;
-    let recorded = link.risks.iter().filter(|(kind, _)| **kind != TopicNotMirrored);
+    let recorded =
+        link.risks.iter().filter(|(kind, _)| !matches!(kind, TopicNotMirrored | GroupWithoutOffset));
     let mut found: Vec<Finding> = recorded.map(|(kind, risk)| Finding::recorded(*kind, risk)).collect();
     // A link has this risk if its source's topics could not be listed.
     for finding in found.iter_mut().filter(|finding| finding.kind == NotChecked) {
         finding.effect = Effect::HidesLoss;
     }
     found.extend(unmirrored(facts));
+    // Nothing updates this risk after the last stop, so only the stop's result shows it then.
+    if link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped) {
+        found.extend(unsynced_offsets(link));
+    }
     found.extend(link.held_mirrors().find_map(|mirror| super::cut::old(facts, mirror)));
     found.extend(super::schemas::of_link(facts));
     let without_filters = syncs_without_filters(&link.configs);
@@ -61,6 +66,13 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
         found.push(Finding::new(NotChecked, detail).with_effect(effect(task)));
     }
     found
+}
+
+/// Returns the offsets of the selected groups that no link syncs. A stop can be complete without those that an operator left out.
+pub(super) fn unsynced_offsets(link: &Link) -> Option<Finding> {
+    let risk = link.risks.get(&GroupWithoutOffset)?;
+    let finding = Finding::recorded(GroupWithoutOffset, risk);
+    Some(if risk.observed.is_chosen { finding.with_effect(Effect::None) } else { finding })
 }
 
 /// Returns the errors of each task, unless a pause or an outage keeps all tasks from working.

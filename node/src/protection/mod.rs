@@ -110,6 +110,7 @@ pub fn of_link_stop(
     let mut loss = if is_partial || hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
     let active = facts.link.risks.get_key_value(&RiskKind::ActiveAtSource);
     findings.extend(active.map(|(kind, risk)| Finding::recorded(*kind, risk)));
+    findings.extend(link::unsynced_offsets(facts.link));
     for mirror in stopped {
         let Some(assessed) = without_verdict(mirror) else { continue };
         loss = loss.plus(assessed.loss);

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
+
+use catalog::cuts::Uncovered;
 
 use super::offsets::Commit;
 
@@ -15,11 +16,16 @@ pub struct Part {
     pub ranges: Vec<Range<i64>>,
     /// The commits of synced groups, if the partition belongs to `__consumer_offsets`.
     pub commits: Vec<Commit>,
-    /// A group that committed in a partition of the cut, and that the link does not sync.
-    pub unsynced_group: Option<Arc<str>>,
+    /// The topics and groups that keep the part's other commits out of the cut.
+    pub uncovered: Uncovered,
 }
 
 impl Part {
+    /// Returns the part's share of the planner's size limit.
+    pub fn entries(&self) -> usize {
+        1 + self.ranges.len() + self.commits.len() + self.uncovered.topics.len() + self.uncovered.groups.len()
+    }
+
     pub fn start(&self) -> i64 {
         self.ranges.first().map_or(i64::MAX, |first| first.start)
     }

@@ -1,7 +1,7 @@
 //! Computes consistent cuts from what the rounds of one term have read (ADR 26). Nothing here does I/O or reads a clock.
 //!
 //! - `log` holds the parts of one partition, and `counts` matches them with transactions.
-//! - `closure` chooses the transactions.
+//! - `closure` chooses the transactions, and `coverage` finds those that reach outside the cut.
 //! - `offsets` holds the groups' offsets.
 //!
 //! A round reports the transaction states first, then the other logs, and then calls [`Planner::finish_round`]. A planner
@@ -9,6 +9,7 @@
 
 mod closure;
 mod counts;
+mod coverage;
 mod log;
 mod offsets;
 #[cfg(test)]
@@ -19,12 +20,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use catalog::cuts::Uncovered;
-use catalog::risks::NAMES_MAX;
 use kafka::api::fetch::TopicPartition;
 use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE, TransactionState};
 
 use self::closure::{Transaction, Transactions};
 use self::counts::{Part, TransactionId};
+use self::coverage::{CommitCoverage, add_name};
 use self::log::Log;
 pub use self::offsets::Commit;
 use self::offsets::Commits;
@@ -50,6 +51,8 @@ pub struct Planner {
     /// The commits outside transactions that are not in the cut yet, by the round that read them.
     plain_commits: BTreeMap<u64, Commits>,
     uncovered: Uncovered,
+    /// This round's transactional commits, by the producer id and epoch of their markers.
+    commit_coverage: BTreeMap<(i64, i16), CommitCoverage>,
     last_removal: Option<TopicPartition>,
 }
 
@@ -180,8 +183,13 @@ impl Planner {
     }
 
     /// Notes that a transaction commits an offset of a group that the link does not sync.
-    pub fn on_unsynced_commit(&mut self, at: &TopicPartition, producer_id: i64, group: &str) {
-        self.log(at).open.entry(producer_id).or_default().unsynced_group = Some(group.into());
+    pub fn on_uncovered_group(&mut self, at: &TopicPartition, producer_id: i64, group: &str) {
+        add_name(&mut self.log(at).open.entry(producer_id).or_default().uncovered.groups, group);
+    }
+
+    /// Notes that a transaction commits an offset in a partition outside the cut.
+    pub fn on_uncovered_input(&mut self, at: &TopicPartition, producer_id: i64, topic: &str) {
+        add_name(&mut self.log(at).open.entry(producer_id).or_default().uncovered.topics, topic);
     }
 
     pub fn on_abort_marker(&mut self, at: &TopicPartition, producer_id: i64) {
@@ -190,8 +198,8 @@ impl Planner {
 
     pub fn on_commit_marker(&mut self, at: &TopicPartition, producer: (i64, i16), marker: i64) {
         let part = self.log(at).open.remove(&producer.0).unwrap_or_default();
-        if is_internal(&at.topic) {
-            self.note_uncovered(at, producer, &part);
+        if is_internal(&at.topic) && self.logs[at].counts.contains_key(&producer) {
+            self.commit_coverage.entry(producer).or_default().add(&part);
         }
         if self.round <= WARM_UP_ROUNDS {
             self.include(at, part);
@@ -199,22 +207,6 @@ impl Planner {
             self.log(at).counts.entry(producer).and_modify(|count| count.add_slack(1));
         } else {
             self.log(at).counts.entry(producer).or_default().add_part(part, marker);
-        }
-    }
-
-    /// Finds a transaction whose offsets are in the cut without its records, or the other way round.
-    fn note_uncovered(&mut self, at: &TopicPartition, producer: (i64, i16), part: &Part) {
-        let Some(id) = self.logs[at].counts.get(&producer).and_then(|count| count.transactions.back()) else {
-            return;
-        };
-        for written in self.pending[id].partitions.iter().filter(|written| !is_internal(&written.topic)) {
-            match (self.logs.contains_key(written), &part.unsynced_group) {
-                (true, Some(group)) => add_name(&mut self.uncovered.groups, group),
-                (false, _) if !part.commits.is_empty() => {
-                    add_name(&mut self.uncovered.topics, &written.topic)
-                }
-                _ => {}
-            }
         }
     }
 
@@ -243,11 +235,7 @@ impl Planner {
 
     /// Fails if the planner holds too much.
     pub fn check_size(&self) -> Result<(), String> {
-        let parts = self
-            .logs
-            .values()
-            .flat_map(Log::pending_parts)
-            .map(|part| 1 + part.ranges.len() + part.commits.len());
+        let parts = self.logs.values().flat_map(Log::pending_parts).map(Part::entries);
         let commits = self.plain_commits.values().chain([&self.offsets]).map(|commits| commits.iter().len());
         let transactions = self.pending.values().map(|transaction| transaction.partitions.len());
         match parts.chain(commits).chain(transactions).sum::<usize>() {
@@ -260,6 +248,7 @@ impl Planner {
     pub fn finish_round(&mut self) -> Result<Option<u64>, String> {
         let round = self.round;
         self.round += 1;
+        self.note_uncovered_commits();
         for (at, log) in &mut self.logs {
             if round <= WARM_UP_ROUNDS {
                 log.loosen_counts();
@@ -353,11 +342,5 @@ impl Planner {
                 at.topic
             )
         })
-    }
-}
-
-fn add_name(names: &mut BTreeSet<Arc<str>>, name: &Arc<str>) {
-    if names.len() < NAMES_MAX {
-        names.insert(name.clone());
     }
 }

@@ -300,10 +300,42 @@ fn a_plain_commit_waits_for_the_transactions_before_the_next_round() {
 fn the_topics_and_groups_of_a_transaction_that_the_link_lacks_are_named() {
     let mut planner = warmed_up();
     prepare(&mut planner, &[("t", 0), ("other", 0), (CONSUMER_OFFSETS, 3)]).unwrap();
-    planner.on_unsynced_commit(&at(OFFSETS), 7, "g");
+    planner.on_uncovered_group(&at(OFFSETS), 7, "g");
     planner.on_commit_marker(&at(OFFSETS), (7, 0), 11);
+    planner.finish_round().unwrap();
     assert_eq!(
         *planner.uncovered(),
         Uncovered { topics: ["other".into()].into(), groups: ["g".into()].into() }
     );
+}
+
+#[test]
+fn an_input_outside_the_cut_is_named_only_if_the_cut_has_a_part_of_its_transaction() {
+    let named = |output: &[(&str, i32)], commits: Vec<Commit>| {
+        let mut planner = warmed_up();
+        prepare(&mut planner, &[output, &[(CONSUMER_OFFSETS, 3)]].concat()).unwrap();
+        planner.on_uncovered_input(&at(OFFSETS), 7, "clicks");
+        if !commits.is_empty() {
+            planner.on_transactional_batch(&at(OFFSETS), 7, 10..11, commits);
+        }
+        planner.on_commit_marker(&at(OFFSETS), (7, 0), 11);
+        planner.finish_round().unwrap();
+        Vec::from_iter(planner.uncovered().topics.clone()).join(",")
+    };
+    assert_eq!(named(&[("t", 0)], Vec::new()), "clicks");
+    assert_eq!(named(&[], vec![commit("g", 10, 5)]), "clicks");
+    assert_eq!(named(&[("other", 0)], vec![commit("g", 10, 5)]), "clicks,other");
+    assert_eq!(named(&[("other", 0)], Vec::new()), "");
+}
+
+#[test]
+fn a_later_transaction_of_the_same_epoch_does_not_hide_an_input_outside_the_cut() {
+    let mut planner = warmed_up();
+    prepare(&mut planner, &[("t", 0), (CONSUMER_OFFSETS, 3)]).unwrap();
+    planner.on_state("app", TransactionState::CompleteCommit, false).unwrap();
+    prepare(&mut planner, &[(CONSUMER_OFFSETS, 3)]).unwrap();
+    planner.on_uncovered_input(&at(OFFSETS), 7, "clicks");
+    planner.on_commit_marker(&at(OFFSETS), (7, 0), 11);
+    planner.finish_round().unwrap();
+    assert!(planner.uncovered().topics.contains("clicks"));
 }

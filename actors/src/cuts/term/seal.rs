@@ -41,7 +41,7 @@ impl Term<'_> {
         }
         if bytes > BYTES_MAX {
             return Err(format!(
-                "the cut's group offsets and ranges exceed {BYTES_MAX} bytes; give each application a link of its own"
+                "the cut's group offsets and ranges exceed {BYTES_MAX} bytes; use separate links for applications that share no topic"
             ));
         }
         topics.retain(|name, topic| previous.get(*name).is_none_or(|known| **known != *topic));

@@ -27,6 +27,7 @@
 //! - `obsolete`: finds synced positions that the source no longer has.
 //! - `back`: copies clients' commits on a mirror to its source topic.
 //! - `opposite`: finds positions on an opposite link's mirrors that do not reach the original.
+//! - `unsynced`: finds offsets of the selected groups that no link syncs.
 //! - `findings`: the remarks and risks of a round.
 //! - [`at_stop`]: the groups that a stop affects.
 //! - `final_batch`: one final sync for mirrors that stop together.
@@ -61,6 +62,7 @@ mod scan;
 pub mod settings;
 pub mod share_groups;
 pub(crate) mod survey;
+mod unsynced;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -187,8 +189,12 @@ impl OffsetSync {
         }
     }
 
-    /// Runs sync rounds until the task is aborted.
+    /// Runs until the task is aborted.
     pub async fn run(self) {
+        tokio::join!(Box::pin(self.run_rounds()), Box::pin(unsynced::watch(&self)));
+    }
+
+    async fn run_rounds(&self) {
         let mut cache = GroupCache::default();
         let mut reverse = <(BackSync, OppositeWatch)>::default();
         let mut last: Option<(Instant, OffsetSettings)> = None;
@@ -199,7 +205,7 @@ impl OffsetSync {
         // a round can replace a mark with the source's metadata.
         let mut kept_marks = None;
         loop {
-            if kept_marks.is_some() && upkeep.run(&self).await {
+            if kept_marks.is_some() && upkeep.run(self).await {
                 cache.invalidate();
             }
             let wait = last

@@ -42,12 +42,13 @@ impl Catalog {
 
     /// Fails over all mirrors of a transactional link. Those that are part of its cut are not fenced yet.
     pub(super) fn land_on_cut(&mut self, id: &LinkId, cause: &Cause) -> ApplyResult {
+        let defect = self.defect_of(id);
         let link = self.link_mut(id)?;
         if !link.is_transactional() || link.is_landing() {
             return Ok(Outcome::Unchanged);
         }
         link.end_term();
-        let (before, defect) = (link.clone(), link.cut_defect().map(Arc::<str>::from));
+        let before = link.clone();
         // The failover of a link deletes the mirrors that are not set up, so this defect may not show later.
         link.cuts.obstacle.clone_from(&defect);
         if link.has_cut() {
@@ -72,6 +73,10 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
+    fn defect_of(&self, id: &LinkId) -> Option<Arc<str>> {
+        self.cut_defect(self.links.get(id)?).map(Into::into)
+    }
+
     pub(super) fn mirror_landed(
         &mut self,
         key: &MirrorKey,
@@ -91,9 +96,9 @@ impl Catalog {
                 Some(Verdict::Inconsistent(reason)) => Some(reason.clone()),
                 _ => None,
             });
-            let defect =
-                reported.or(link.cuts.obstacle.clone()).or_else(|| link.cut_defect().map(Into::into));
-            link.end_landing(&defect.map_or(Verdict::Consistent { as_of_ms }, Verdict::Inconsistent), at_ms);
+            let defect = reported.or(link.cuts.obstacle.clone()).or_else(|| self.defect_of(&key.link));
+            self.link_mut(&key.link)?
+                .end_landing(&defect.map_or(Verdict::Consistent { as_of_ms }, Verdict::Inconsistent), at_ms);
         }
         Ok(Outcome::Done)
     }

@@ -35,7 +35,11 @@ fn landed(topic: &str, problem: Option<&str>) -> Action {
 
 impl Case {
     fn new() -> Self {
-        let mut case = Self(founded(fleet::LEVEL, &["east", "west"]));
+        Self::at_level(fleet::LEVEL)
+    }
+
+    fn at_level(level: u32) -> Self {
+        let mut case = Self(founded(level, &["east", "west"]));
         let configs = [(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into())].into();
         case.ok(Action::CreateLink(NewLink { configs, ..new_link() }));
         case.ok(case.step(CutStep::Begin));
@@ -55,7 +59,7 @@ impl Case {
         }
         assert!(!case.link().has_cut());
         case.ok(case.step(CutStep::Seal(seal(1))));
-        assert_eq!(case.link().cut_defect(), None);
+        assert_eq!(case.0.cut_defect(case.link()), None);
         case
     }
 
@@ -118,7 +122,7 @@ fn a_seal_needs_the_current_term_and_a_newer_round() {
     case.ok(case.step(CutStep::Begin));
     case.refuses(late);
     case.ok(case.step(CutStep::Obstacle("why".into())));
-    assert_eq!(case.link().cut_defect(), None, "the last cut stays valid");
+    assert_eq!(case.0.cut_defect(case.link()), None, "the last cut stays valid");
     case.ok(case.step(CutStep::Seal(seal(1))));
     assert_eq!(case.link().cuts.obstacle, None);
 }
@@ -215,4 +219,30 @@ fn another_consistency_releases_the_mirrors_and_ends_a_landing() {
     case.ok(land());
     case.ok(case.setting(Link::CONSISTENCY_KEY, Link::ORDERED));
     case.assert_inconsistent("a", "changed during the failover");
+}
+
+#[test]
+fn the_verdict_names_the_link_of_an_uncovered_topic_once_all_nodes_are_upgraded() {
+    for (level, reason) in [
+        (19, "transactions also write to topic 'clicks', which the link does not mirror in full"),
+        (
+            20,
+            "read or write topic 'clicks', which link 'shared' mirrors, and topic 'x', which the link does not",
+        ),
+    ] {
+        let mut case = Case::at_level(level);
+        let mirror = MirrorTopic { source_topic: "clicks".into(), ..MirrorTopic::default() };
+        let shared = Link {
+            id: LinkId("shared".into()),
+            name: "shared".into(),
+            mirrors: [(mirror.name.clone(), Arc::new(mirror))].into_iter().collect(),
+            ..case.link().clone()
+        };
+        case.0.links.insert(shared.id.clone(), Arc::new(shared));
+        let uncovered = Uncovered { topics: ["clicks".into(), "x".into()].into(), ..Default::default() };
+        case.ok(case.step(CutStep::Seal(Seal { uncovered, ..seal(2) })));
+        assert!(!case.link().has_consistent_cut());
+        case.fail_over();
+        case.assert_inconsistent("a", reason);
+    }
 }

@@ -69,6 +69,6 @@ async fn an_alter_returns_the_configs_that_its_selection_has_set() {
 async fn all_warns_about_one_cut_for_every_topic() {
     let node = TestNode::with_mirror().await;
     let created = create_all(&node, "l", &[("failover.consistency", "transactional")]).await;
-    assert!(created["warnings"].to_string().contains("one link for each application"), "{created}");
+    assert!(created["warnings"].to_string().contains("applications that share no topic"), "{created}");
     assert_eq!(stored(&node, "l")["failover.consistency"], "transactional");
 }

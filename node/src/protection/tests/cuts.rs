@@ -109,3 +109,18 @@ fn a_result_counts_the_ranges_as_lost_and_waits_for_all_mirrors() {
     case.first().status = MirrorStatus::PendingStopped;
     assert!(!case.at(0).is_consistent());
 }
+
+#[test]
+fn offsets_that_no_link_syncs_withdraw_the_promise_unless_an_operator_left_them_out() {
+    for is_chosen in [false, true] {
+        let mut case = Case::sealed();
+        let risk =
+            ObservedRisk { is_chosen, groups: ["g"].into_iter().collect(), ..ObservedRisk::new("why") };
+        case.link.record_risks([RiskChange::of_link(RiskKind::GroupWithoutOffset, Some(risk))], 1);
+        let forecast = case.check(if is_chosen { Protected } else { Partial }, "OK", Some(12));
+        assert_eq!(forecast.cut.unwrap().consistent, is_chosen);
+        assert_eq!(case.at(0).findings.iter().all(|finding| finding.effect == Effect::None), is_chosen);
+        case.land();
+        assert_eq!(case.at(0).is_consistent(), is_chosen);
+    }
+}

@@ -83,7 +83,7 @@ impl<'a> Claim<'a> {
         let is_altered = |topic: &Arc<str>| {
             (0..PARTITIONS).any(|index| logs.expected_failures.is_unclean_mirror(topic, index))
         };
-        if !link.has_cut() || link.cut_defect().is_some() || link.mirrors.keys().any(is_altered) {
+        if !link.has_consistent_cut() || link.mirrors.keys().any(is_altered) {
             return None;
         }
         let mut claim = Self::read("the sealed cut", link.cuts.as_of_ms, destination);

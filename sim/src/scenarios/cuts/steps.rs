@@ -153,10 +153,14 @@ impl<'a> Script<'a> {
         eventually("the link has a new cut", async || {
             let link = self.link()?;
             let has_topics = self.topics.iter().all(|topic| link.mirrors.contains_key(*topic));
-            let defect = link.cut_defect();
+            let states: Vec<_> = link
+                .mirrors
+                .values()
+                .map(|mirror| (&mirror.name, mirror.status, mirror.cut.sealed.is_some()))
+                .collect();
             ensure!(
-                has_topics && defect.is_none() && link.cuts.as_of_ms >= now_ms,
-                "{defect:?}, {:?}",
+                has_topics && link.has_consistent_cut() && link.cuts.as_of_ms >= now_ms,
+                "{states:?}, {:?}",
                 link.cuts
             );
             Ok(())

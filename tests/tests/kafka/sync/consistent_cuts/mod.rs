@@ -6,3 +6,4 @@ mod disasters;
 mod interleaved;
 mod left_out;
 mod operator;
+mod shared_input;

@@ -1,0 +1,58 @@
+//! Finds the transactions that lie partly inside the cut and partly outside it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::cuts::Uncovered;
+use catalog::risks::NAMES_MAX;
+
+use super::{Planner, is_internal};
+
+/// What the transactions of one producer have committed in one round.
+#[derive(Debug, Default)]
+pub struct CommitCoverage {
+    has_covered: bool,
+    uncovered: Uncovered,
+}
+
+impl CommitCoverage {
+    pub fn add(&mut self, part: &super::Part) {
+        self.has_covered |= !part.commits.is_empty();
+        add_all(&mut self.uncovered, &part.uncovered);
+    }
+}
+
+impl Planner {
+    /// Names what the cut lacks of the transactions whose offset commits this round has read.
+    ///
+    /// With transaction version 1, a marker does not identify its transaction. Every pending transaction of the
+    /// producer therefore counts as the owner of the commits.
+    pub(super) fn note_uncovered_commits(&mut self) {
+        let mut commits = std::mem::take(&mut self.commit_coverage);
+        for transaction in self.pending.values() {
+            if let Some(coverage) = commits.get_mut(&transaction.producer) {
+                let writes_to_cut = transaction.partitions.iter().any(|at| self.covers(at));
+                if !writes_to_cut && !coverage.has_covered {
+                    continue;
+                }
+                add_all(&mut self.uncovered, &std::mem::take(&mut coverage.uncovered));
+                for at in &transaction.partitions {
+                    if !self.covers(at) && !is_internal(&at.topic) {
+                        add_name(&mut self.uncovered.topics, &at.topic);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn add_all(all: &mut Uncovered, more: &Uncovered) {
+    more.topics.iter().for_each(|topic| add_name(&mut all.topics, topic));
+    more.groups.iter().for_each(|group| add_name(&mut all.groups, group));
+}
+
+pub fn add_name(names: &mut BTreeSet<Arc<str>>, name: &str) {
+    if names.len() < NAMES_MAX && !names.contains(name) {
+        names.insert(name.into());
+    }
+}
