@@ -3,6 +3,7 @@
 //! A module imports only from the modules below it in this list.
 //!
 //! - `registry` sends HTTP requests to the schema registry of a cluster.
+//! - `authorizer` models what a cluster's ACLs allow.
 //! - `api` has the typed requests, such as Fetch, Produce and the admin requests.
 //! - `client` represents one cluster. It finds leaders and coordinators, and opens and shares connections.
 //! - `auth` logs in with SASL, and fetches tokens and cloud credentials.
@@ -20,6 +21,7 @@
 
 pub mod api;
 pub mod auth;
+pub mod authorizer;
 pub mod client;
 pub mod config;
 pub mod error;

@@ -1,7 +1,8 @@
 //! Lists consumer groups, and reads and commits their offsets. The client never joins a group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::try_join_all;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -12,7 +13,7 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetCommitRequest, 
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::fetch::TopicPartition;
-use crate::client::topic_name;
+use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, Since, Str, Tags, Until};
 use crate::net::connection::versions::api;
@@ -81,6 +82,17 @@ pub async fn list(connection: &Connection) -> Result<Vec<ListedGroup>, Error> {
         protocol_type: group.protocol_type.to_string(),
     };
     Ok(response.groups.into_iter().map(group).collect())
+}
+
+/// Returns the ids of the groups of all brokers.
+///
+/// # Errors
+/// Returns the first error of [`list`].
+pub async fn all_ids(client: &Client) -> Result<BTreeSet<String>, Error> {
+    let brokers: Vec<i32> = client.metadata(Some(&[])).await?.brokers.into_keys().collect();
+    let of_broker = |broker: i32| async move { list(&client.control(broker).await?).await };
+    let lists = try_join_all(brokers.into_iter().map(of_broker)).await?;
+    Ok(lists.into_iter().flatten().map(|group| group.id).collect())
 }
 
 /// The committed offset of a group in one partition.

@@ -41,7 +41,7 @@ const CONFIG: &[Field] =
 pub(super) const CONTROLLER_RECORDS_MAX: usize = 5_000;
 
 pub(super) const TOPIC_RESOURCE: i8 = 2;
-const BROKER_RESOURCE: i8 = 4;
+pub(crate) const BROKER_RESOURCE: i8 = 4;
 
 /// The error of a request that creates, changes or deletes a topic. A rejection includes the broker's own
 /// message.
@@ -243,6 +243,17 @@ pub async fn broker_configs(
     describe_configs(client, BROKER_RESOURCE, &broker.to_string(), Some((broker, keys))).await
 }
 
+/// Returns the names of all topics except Kafka's internal ones.
+///
+/// # Errors
+/// Returns the errors of [`Client::metadata`].
+pub async fn all_names(client: &Client) -> Result<Vec<String>, Error> {
+    // The list may be large, and must not delay other requests.
+    let all = client.with_own_connections(client.request_timeout()).metadata(None).await?.topics;
+    let ordinary = all.into_iter().filter(|(_, topic)| !topic.as_ref().is_ok_and(|topic| topic.is_internal));
+    Ok(ordinary.map(|(name, _)| name).collect())
+}
+
 async fn describe_configs(
     client: &Client,
     resource_type: i8,
@@ -258,7 +269,7 @@ async fn describe_configs(
     Ok(result.configs.into_iter().filter_map(config_value).collect())
 }
 
-pub(super) async fn describe_resource(
+pub(crate) async fn describe_resource(
     connection: &Connection,
     resource_type: i8,
     name: &str,

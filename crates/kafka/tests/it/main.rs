@@ -8,6 +8,7 @@ mod mutes;
 mod oauth;
 mod panics;
 mod parsers;
+mod real_kafka_authorizer;
 mod real_kafka_security;
 mod relays;
 mod request_order;

@@ -46,6 +46,15 @@ static FALLBACKS: [Api; 3] = [
     api!(ApiVersions, versions: [1], flexible_from: 3, response: RESPONSE),
 ];
 
+/// The first version that lists the cluster's features (KIP-584).
+static WITH_FEATURES: Api = api!(ApiVersions, versions: [3], flexible_from: 3, response: RESPONSE);
+
+fn request() -> ApiVersionsRequest {
+    ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("lockstep"))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
+}
+
 impl Api {
     /// Returns the entry of the most preferred version that is offered.
     pub(crate) fn choose(&self, offered: &Offered) -> Option<(i16, bool, &'static [Field])> {
@@ -103,12 +112,20 @@ impl Connection {
     }
 
     async fn request_versions_with(&self, api: &'static Api) -> Result<(i16, Offered), Error> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(StrBytes::from_static_str("lockstep"))
-            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let (response, _) = self.call(api, &request).await?;
+        let (response, _) = self.call(api, &request()).await?;
         let offered = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
         Ok((response.error_code, offered.collect()))
+    }
+
+    /// Returns the level that the cluster has finalized for a feature, or `None` if it has no such feature.
+    pub(crate) async fn feature_level(&self, name: &str) -> Result<Option<i16>, Error> {
+        if self.version(&WITH_FEATURES).is_err() {
+            return Ok(None);
+        }
+        let (response, _) = self.call(&WITH_FEATURES, &request()).await?;
+        ErrorCode::check(response.error_code, "ApiVersions")?;
+        let feature = response.finalized_features.iter().find(|feature| feature.name.as_str() == name);
+        Ok(feature.map(|feature| feature.max_version_level))
     }
 
     fn unsupported(&self, api: &Api, offered: &Offered) -> Error {
