@@ -8,6 +8,7 @@ use runtime::batch::Batcher;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
+use crate::sync::acls::access::facts::LinkRules;
 use crate::sync::group_offsets::at_stop::SourceConsumers;
 use crate::sync::group_offsets::ledger::Ledger;
 use crate::sync::group_offsets::survey::Survey;
@@ -37,6 +38,7 @@ pub struct SyncLocks {
     pub(crate) batcher: Batcher,
     pub(crate) timed_steps: Semaphore,
     pub(crate) acl_retries: Semaphore,
+    pub(crate) authorizers: LinkRules,
     pub(crate) producer_reads: Semaphore,
     pub(crate) source_groups: Survey,
     pub(crate) destination_groups: Survey,
@@ -58,6 +60,7 @@ impl SyncLocks {
             batcher: Batcher::default(),
             timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
             acl_retries: Semaphore::new(CONCURRENT_ACL_RETRIES),
+            authorizers: LinkRules::default(),
             producer_reads: Semaphore::new(CONCURRENT_PRODUCER_READS),
             source_groups: Survey::default(),
             destination_groups: Survey::default(),

@@ -32,6 +32,9 @@ pub const BROKER_CONFIGS: &[ConfigDef] = &[
     config_def("unclean.leader.election.enable", "false", Kind::Boolean),
 ];
 
+/// A broker with an authorizer lists this config too. Like Kafka, it hides the value.
+pub const SUPER_USERS: ConfigDef = config_def("super.users", "", Kind::Password);
+
 /// The value of a config on `broker`.
 pub fn value(settings: &Settings, broker: i32, config: &ConfigDef) -> String {
     match config.name {

@@ -89,6 +89,8 @@ pub enum Feature {
     OverridesCleared,
     /// A failover's verdict names the link of a topic outside the cut, and a link records the offsets that no link syncs.
     OffsetsOutsideLink,
+    /// Every node knows the risk `ACCESS_NOT_COPIED` and the key `acl.sync.accepted.readers`.
+    AccessChecks,
 }
 
 impl Feature {
@@ -132,6 +134,7 @@ impl Feature {
             | Self::Risks
             | Self::Schemas => 19,
             Self::OffsetsOutsideLink | Self::OverridesCleared => 20,
+            Self::AccessChecks => 20,
         }
     }
 }

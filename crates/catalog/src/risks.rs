@@ -98,6 +98,8 @@ pub enum RiskKind {
     SchemaConflict,
     /// Topics have stopped, but the destination's registry accepts no new schema.
     SchemaRegistryNotWritable,
+    /// Clients will lack permissions after a move, because copying them would do harm at the destination.
+    AccessNotCopied,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

@@ -1,9 +1,9 @@
-//! Parses `acl.sync.own.principals`.
+//! Parses a list of principals, such as `acl.sync.own.principals`.
 
 use std::collections::BTreeSet;
 
-/// The maximum number of principals in `acl.sync.own.principals`.
-const OWN_PRINCIPALS_MAX: usize = 20;
+/// The maximum number of principals in one list.
+const PRINCIPALS_MAX: usize = 20;
 
 /// Parses a list of principals. The separator is `;`, because certificate names contain commas.
 ///
@@ -20,8 +20,8 @@ pub fn principals(list: &str) -> Result<BTreeSet<String>, String> {
         None if given.is_empty() => {
             Err("the list is empty; use User:NAME, and separate several with ';'".to_owned())
         }
-        None if given.len() > OWN_PRINCIPALS_MAX => {
-            Err(format!("{} principals were given, and the limit is {OWN_PRINCIPALS_MAX}", given.len()))
+        None if given.len() > PRINCIPALS_MAX => {
+            Err(format!("{} principals were given, and the limit is {PRINCIPALS_MAX}", given.len()))
         }
         None => Ok(given),
     }

@@ -13,7 +13,7 @@ import { icon } from '../ui/widgets.js';
 const SUBJECTS = {
   unmirrored: /^(AutoCreateMirror|TOPIC_NOT_MIRRORED)$/,
   groups: /^(ConsumerOffsetSync$|GROUP_)/,
-  acls: /^(AclSync|WRITES_DENIED)$/,
+  acls: /^(AclSync|ACCESS_NOT_COPIED|WRITES_DENIED)$/,
   schemas: /^(SchemaSync$|SCHEMA)/,
 };
 

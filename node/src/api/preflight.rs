@@ -50,7 +50,7 @@ pub type PreflightFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Prefligh
 pub type PlansFuture<'a> =
     Pin<Box<dyn Future<Output = Vec<Result<FailbackPlan, PreflightError>>> + Send + 'a>>;
 
-pub type AclCheckFuture<'a> = Pin<Box<dyn Future<Output = Result<(), AclSyncObstacle>> + Send + 'a>>;
+pub type AclCheckFuture<'a> = Pin<Box<dyn Future<Output = Result<Vec<String>, AclSyncObstacle>> + Send + 'a>>;
 
 pub type AclPreviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>>;
 

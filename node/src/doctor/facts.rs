@@ -8,11 +8,12 @@ use actors::sync::group_offsets::report::OffsetReport;
 use api_model::{MirrorRow, RelayRow};
 use catalog::{Capabilities, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, ResourceType};
+use kafka::authorizer::{Authorizer, Resource, Rules};
 use kafka::{ErrorCode, TopicMetadata};
 use settings::filters::Filters;
 use settings::link_keys::AUTO_CREATE_FILTERS;
 
-use super::needs::{Needs, Resource};
+use super::needs::Needs;
 use super::reach::{Cause, Reach};
 use crate::registries::RegistryProbe;
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
@@ -84,6 +85,7 @@ pub struct ClusterFacts {
     /// The numeric configs of one broker.
     pub broker_configs: BTreeMap<String, i64>,
     pub acls: Option<Result<BTreeSet<Acl>, kafka::Error>>,
+    pub rules: Rules,
 }
 
 impl ClusterFacts {
@@ -118,6 +120,10 @@ impl ClusterFacts {
 
     pub fn listed_acls(&self) -> Option<&BTreeSet<Acl>> {
         self.acls.as_ref()?.as_ref().ok()
+    }
+
+    pub fn authorizer(&self) -> Option<Authorizer<'_>> {
+        Some(Authorizer::new(&self.rules, self.listed_acls()?))
     }
 
     pub fn has_no_authorizer(&self) -> bool {

@@ -7,16 +7,17 @@ use std::time::Duration;
 use actors::clusters::capabilities;
 use catalog::Catalog;
 use catalog::relays::relay_of;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use kafka::api::acls::{self, Operation, ResourceType};
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::api::{authorized, create_topics, groups};
+use kafka::api::{authorized, create_topics};
+use kafka::authorizer::Resource;
+use kafka::authorizer::inquiry::{self, Usage};
 use kafka::client::coordinator;
 use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::{Instant, timeout_at};
 
 use super::facts::{ClusterFacts, REQUEST_BYTES, SEND_BUFFER};
-use super::needs::Resource;
 use super::reach::{self, Target};
 use crate::api::{Api, views};
 use crate::operations::relays;
@@ -76,20 +77,6 @@ pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Clie
     }
 }
 
-pub async fn groups(client: &Client) -> Result<Vec<String>, Error> {
-    let brokers: Vec<i32> = client.metadata(Some(&[])).await?.brokers.into_keys().collect();
-    let list = |broker: i32| async move { groups::list(&client.control(broker).await?).await };
-    let lists = try_join_all(brokers.into_iter().map(list)).await?;
-    Ok(lists.into_iter().flatten().map(|group| group.id).collect())
-}
-
-pub async fn topics(client: &Client) -> Result<Vec<String>, Error> {
-    // The list may be large, and must not delay the other questions.
-    let all = client.with_own_connections(client.request_timeout()).metadata(None).await?.topics;
-    let ordinary = all.into_iter().filter(|(_, topic)| !topic.as_ref().is_ok_and(|topic| topic.is_internal));
-    Ok(ordinary.map(|(name, _)| name).collect())
-}
-
 /// Probes the permissions in `facts.needs`, and reads the topics and the limits. ACLs are read with `reads_acls`, or
 /// if a permission is missing, because a DENY may be the cause.
 pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool, deadline: Instant) {
@@ -107,6 +94,9 @@ pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool
             && let Ok(connection) = client.any_broker().await
         {
             facts.acls = Some(acls::describe(&connection).await.map(|described| described.acls));
+        }
+        if let Some(acls) = facts.listed_acls() {
+            facts.rules = inquiry::rules(client, acls, Usage::Reading).await.unwrap_or_default();
         }
     };
     let _ = timeout_at(deadline, Box::pin(questions)).await;

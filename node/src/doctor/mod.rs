@@ -29,6 +29,7 @@ use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::DoctorReport;
 use catalog::schemas::SchemaPhase;
 use catalog::{Catalog, Cluster, Link};
+use kafka::api::{groups, topics};
 use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -108,7 +109,10 @@ async fn ask_clusters(
     let inspect = async {
         if syncs_groups && facts.source.is_reached {
             // A slow list must leave time for the permissions.
-            facts.source_groups = within(deadline - QUESTIONS_TIMEOUT / 2, gather::groups(source)).await.ok();
+            facts.source_groups = within(deadline - QUESTIONS_TIMEOUT / 2, groups::all_ids(source))
+                .await
+                .ok()
+                .map(Vec::from_iter);
         }
         let groups = facts.source_groups.as_deref().unwrap_or_default();
         facts.source.needs = needs::at_source(scope, groups);
@@ -120,7 +124,7 @@ async fn ask_clusters(
     };
     let topics = async {
         if reaches_both && link.auto_creates_mirrors() && scope.topic.is_none() {
-            facts.source_topics = within(deadline, gather::topics(source)).await.ok();
+            facts.source_topics = within(deadline, topics::all_names(source)).await.ok();
         }
     };
     let dry_run = async {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use actors::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 use actors::config::link::GapFill;
 use actors::config::topic::is_compacted;
+use actors::sync::acls::access::needs::included;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
@@ -15,8 +16,8 @@ use catalog::{Capabilities, Capability, Link};
 use kafka::api::acls::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
-use kafka::api::acls::{Acl, PatternType, ResourceType};
-use settings::filters::Filters;
+use kafka::api::acls::ResourceType;
+use kafka::authorizer::Resource;
 
 use super::facts::Scope;
 
@@ -29,55 +30,6 @@ const MIRROR: &str = "mirror records";
 const SYNC_OFFSETS: &str = "sync consumer offsets";
 const SYNC_ACLS: &str = "sync ACLs";
 const TRIAL: &str = "run a trial";
-
-/// A resource pattern, as in an ACL.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Resource {
-    pub kind: ResourceType,
-    pub pattern: PatternType,
-    pub name: String,
-}
-
-impl Resource {
-    pub fn literal(kind: ResourceType, name: &str) -> Self {
-        Self { kind, pattern: PatternType::Literal, name: name.to_owned() }
-    }
-
-    pub fn prefixed(kind: ResourceType, prefix: &str) -> Self {
-        match prefix {
-            "" => Self::literal(kind, "*"),
-            _ => Self { kind, pattern: PatternType::Prefixed, name: prefix.to_owned() },
-        }
-    }
-
-    pub fn cluster() -> Self {
-        Self::literal(ResourceType::Cluster, "kafka-cluster")
-    }
-
-    pub fn of(acl: &Acl) -> Self {
-        Self { kind: acl.resource_type, pattern: acl.pattern_type, name: acl.resource_name.to_string() }
-    }
-
-    /// Returns the prefix of the matching names, or `None` if the pattern matches only one name.
-    pub fn prefix(&self) -> Option<&str> {
-        match self.pattern {
-            PatternType::Prefixed => Some(&self.name),
-            PatternType::Literal => (self.name == "*").then_some(""),
-        }
-    }
-
-    /// Returns a name that matches the pattern, because brokers only respond to questions about names.
-    pub fn example(&self) -> String {
-        self.prefix().map_or_else(|| self.name.clone(), |prefix| format!("{prefix}lockstep-doctor"))
-    }
-
-    /// Returns true if this pattern matches every name that `other` matches.
-    pub fn covers(&self, other: &Self) -> bool {
-        let start = other.prefix().unwrap_or(&other.name);
-        self == other
-            || (self.kind == other.kind && self.prefix().is_some_and(|prefix| start.starts_with(prefix)))
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Need {
@@ -250,13 +202,4 @@ fn synced_groups(link: &Link, listed: &[String], prefix: &str) -> Vec<(Resource,
         (group, severity)
     };
     included(&filters, ResourceType::Group, prefix).chain(listed).map(with_severity).collect()
-}
-
-/// Returns the patterns of the INCLUDE filters, with `prefix` before each. An ACL has no regular expressions,
-/// so a REGEX filter gives the prefix that all its matches share.
-pub fn included(filters: &Filters, kind: ResourceType, prefix: &str) -> impl Iterator<Item = Resource> {
-    let names = filters.literal_names().map(move |name| Resource::literal(kind, &format!("{prefix}{name}")));
-    names.chain(
-        filters.included_prefixes().map(move |start| Resource::prefixed(kind, &format!("{prefix}{start}"))),
-    )
 }

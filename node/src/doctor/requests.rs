@@ -10,12 +10,13 @@ use api_model::{DoctorReport, UnmirroredTopic, UnmirroredTopics};
 use catalog::audit::Change;
 use futures_util::future::join;
 use kafka::Client;
+use kafka::api::topics;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
 use super::checks::mirrors::why_unmirrored;
 use super::facts::Scope;
-use super::gather::{self, within};
+use super::gather::within;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::{Api, find_cluster, find_link};
 
@@ -71,7 +72,7 @@ pub async fn unmirrored_topics(api: &Api, cluster: &str, link: &str) -> ApiResul
     let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
     let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
     let _permit = permit().await?;
-    let listing = within(Instant::now() + SOURCE_TIMEOUT, Box::pin(gather::topics(&source)));
+    let listing = within(Instant::now() + SOURCE_TIMEOUT, Box::pin(topics::all_names(&source)));
     let (names, snapshot) = join(listing, api.fleet.links(catalog, std::iter::once(link))).await;
     let cluster = format!("the source of link '{}'", link.name);
     let mut names = names.map_err(|message| PreflightError::Unreachable { cluster, message })?;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use api_model::text::quote;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::authorizer::Resource;
 
 use super::facts::{ClusterFacts, Scope};
-use super::needs::Resource;
 
 /// With names of 249 bytes, a command stays below the 128 KiB that Linux allows for the argument of `sh -c`.
 const NAMES_PER_COMMAND: usize = 200;
@@ -74,6 +74,14 @@ impl ClusterFacts {
         resources.chunks(NAMES_PER_COMMAND).map(command).collect()
     }
 
+    /// Returns the command that keeps an administrator's access when the cluster resource gets its first ACL.
+    pub fn grant_administrator(&self) -> String {
+        self.tool(
+            "kafka-acls",
+            &format!(" --add --allow-principal {} --operation All --cluster", self.variable("ADMIN")),
+        )
+    }
+
     /// Returns the commands that grant every need. A name that a needed pattern covers is left out.
     pub fn grant_all(&self) -> Vec<String> {
         let patterns: Vec<_> =
@@ -87,7 +95,12 @@ impl ClusterFacts {
                 alike.entry((resource.kind, resource.pattern, operations)).or_default().push(resource);
             }
         }
-        alike.iter().flat_map(|((.., operations), resources)| self.grant(resources, operations)).collect()
+        let grants = alike.iter().flat_map(|((.., operations), resources)| self.grant(resources, operations));
+        let cluster = Resource::cluster();
+        let closes_cluster = self.needs.contains_key(&cluster)
+            && self.rules.is_super_user != Some(true)
+            && self.authorizer().is_some_and(|authorizer| authorizer.may_be_open(&cluster));
+        closes_cluster.then(|| self.grant_administrator()).into_iter().chain(grants).collect()
     }
 
     /// Returns the command that removes one ACL. The tool asks before it does so.

@@ -8,10 +8,11 @@ use api_model::{DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayR
 use catalog::model::{MirrorPartition, ProducerIdentity};
 use catalog::{Assignment, Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::authorizer::Resource;
 use kafka::{PartitionMetadata, TopicMetadata};
 
 use super::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
-use super::needs::{self, Needs, Resource};
+use super::needs::{self, Needs};
 use super::reach::{self, Reach};
 use super::{checks, shell};
 use crate::api::views;

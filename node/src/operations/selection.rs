@@ -53,16 +53,19 @@ pub async fn check_acl_sync(
     should_probe: bool,
 ) {
     let is_selected = selected.configs.iter().any(|entry| ACL_SYNC_KEYS.contains(&entry.name));
-    if !is_selected || !ACL_SYNC_ENABLE.is_enabled(&link.configs) {
+    if !ACL_SYNC_ENABLE.is_enabled(&link.configs) {
         return;
     }
     if !should_probe {
-        selected.warnings.push(format!(
+        selected.warnings.extend(is_selected.then(|| format!(
             "the clusters were not checked for an authorizer; if one has none, set {ACL_SYNC_ENABLE} to false"
-        ));
+        )));
         return;
     }
-    let Err(obstacle) = api.preflight.check_acl_sync(catalog, link).await else { return };
+    let obstacle = match api.preflight.check_acl_sync(catalog, link).await {
+        Ok(warnings) => return selected.warnings.extend(warnings),
+        Err(obstacle) => obstacle,
+    };
     let is_explicit = selected.configs.iter().all(|entry| entry.name != ACL_SYNC_ENABLE.name);
     selected.warnings.push(match obstacle {
         AclSyncObstacle::NoAuthorizer { side } => {

@@ -29,6 +29,7 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
         | MissingPartitions | CutOld => (Error, Effect::HidesLoss),
         RecordsMissing | ExtraPartitions | WritesDenied | UnwritableConfig => (Error, Effect::Incomplete),
         FewerReplicas | SyncError | SyncWithoutFilters | HeldForReaders => (Error, Effect::None),
+        AccessNotCopied => (Warning, Effect::None),
         MirrorNotReady | StopProblem => (Warning, Effect::HidesLoss),
         NotChecked | MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
         | GroupOffsetObsolete | NotConsistent | RecordsLeftOut => (Warning, Effect::Incomplete),
@@ -93,6 +94,9 @@ pub fn fix(kind: RiskKind) -> &'static str {
         WritesDenied => {
             "After the stop and before producers move, remove the DENY at the destination with 'kafka-acls --remove', \
              and create any ACL that the stop lists as not written."
+        }
+        AccessNotCopied => {
+            "Run 'lockstep link task list LINK' for each ACL that is held back, and for its fix."
         }
         UnwritableConfig => "Change the config at the destination after the stop, before producers move.",
         SyncError => "Run 'lockstep link task list LINK' for all errors. The task retries automatically.",

@@ -12,13 +12,16 @@ use catalog::stop::StopKind;
 use catalog::{Catalog, CommandError, Link, MirrorKey};
 use consensus::SubmitError;
 use kafka::api::acls::{Acl, AclError, Permission};
+use kafka::authorizer::host;
+use kafka::authorizer::inquiry::{self, OPEN_KEY, Usage};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
 use settings::link_keys;
 use tokio::time::Instant;
 
+use super::access::facts::{knows_ranges, probe_acl};
 use super::denied_writes::{BlanketDenies, has_risk, is_blanket_deny};
-use super::mirrors::{grants_write, narrowed};
+use super::mirrors::{grants_write, narrowed, owner};
 use super::plan::RecordedAcls;
 use super::read::{is_former_source, own_principals, topic_acls_from_destination};
 use super::settings::AclSettings;
@@ -72,7 +75,18 @@ pub async fn final_source_read(
     let mut attempts = Attempts::begin(locks).await;
     while Instant::now() < attempts.deadline {
         let deadline = attempts.deadline.min(Instant::now() + BROKER_LIMIT);
-        match tokio::time::timeout_at(deadline, attempts.read(source, topic)).await {
+        let read = async {
+            let mut response = attempts.read(source, topic).await?;
+            // A range that the source ignores must not come into effect at the destination.
+            if inquiry::has_ranges(&response.described.acls)
+                && !inquiry::knows_ranges(&response.connection).await?
+                && knows_ranges(clusters.destination()).await?
+            {
+                response.described.acls.retain(|acl| !host::is_range(&acl.host));
+            }
+            Ok::<_, Error>(response)
+        };
+        match tokio::time::timeout_at(deadline, read).await {
             Ok(Ok(response)) => {
                 let acls = settings.prefix.at_destination(&response.described.acls);
                 // This broker's view may be stale, so read from a second broker and merge the results.
@@ -274,7 +288,27 @@ impl StopAclWriter<'_> {
         let response = attempts.read((Side::Destination, destination), Some(&self.key.topic)).await;
         let response = response.map_err(|error| attempt_error(&error))?;
         let mut at_destination = response.described.acls;
-        let wanted = facts.wanted(&at_destination);
+        let mut wanted = facts.wanted(&at_destination);
+        if let Some(named) = listed(&wanted)
+            && record::applying_to(&at_destination, &self.key.topic).is_empty()
+            && self
+                .relies_on_open_default(&link, &response.connection)
+                .await
+                .map_err(|error| attempt_error(&error))?
+        {
+            return Ok(vec![format!(
+                "the topic stays open to every user, because its first ACL would lock Lockstep out ({OPEN_KEY}); \
+                 grant Lockstep its access, and then create these ACLs: {named}"
+            )]);
+        }
+        if inquiry::has_ranges(wanted.iter().chain(recorded.keys()))
+            && !inquiry::knows_ranges(&response.connection).await.map_err(|error| attempt_error(&error))?
+        {
+            // The destination would ignore such a DENY, so it counts as missing and holds its grants back.
+            wanted.retain(|acl| !host::is_range(&acl.host));
+            at_destination
+                .retain(|acl| !host::is_range(&acl.host) || recorded.get(acl) != Some(&AclState::Withheld));
+        }
         let mut writes =
             StopWrites { stop: self, connection: response.connection, recorded: recorded.clone(), in_doubt };
         // An earlier attempt may have written these ACLs without receiving a response.
@@ -316,6 +350,21 @@ impl StopAclWriter<'_> {
         left.truncate(NAMED_MAX);
         left.extend((more > 0).then(|| format!("and {more} more ACLs")));
         Ok(left)
+    }
+
+    /// Returns true if the destination admits Lockstep to a topic only for as long as the topic has no ACL.
+    async fn relies_on_open_default(&self, link: &Link, connection: &Connection) -> Result<bool, Error> {
+        let known = &self.locks.authorizers.destination;
+        let mut rules = match known.last() {
+            Some(rules) => rules,
+            None => known.current(self.clusters.destination(), &BTreeSet::new(), Usage::Writing).await?,
+        };
+        if rules.may_be_open()
+            && let Some(node) = link.mirrors.get(&self.key.topic).and_then(|mirror| owner(mirror))
+        {
+            rules = Box::pin(known.probe(connection, &probe_acl(link, node), self.gate)).await?;
+        }
+        Ok(rules.is_open() == Some(true) && rules.is_super_user == Some(false))
     }
 
     /// Returns a remark that lists the ACLs to create manually, because nothing retries them once the mirror

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::authorizer::{EVERY_PRINCIPAL, Requester, concerns};
 use kafka::{Client, Error, ErrorCode};
 
-use super::deny_overlap::{EVERY_HOST, EVERY_PRINCIPAL, conflicting_operations};
 use super::mirrors::{self, EVERY_NAME};
 use super::read::{acls_from_destination, read, read_both, request_error};
 use super::scope::{Scope, Scopes};
@@ -28,8 +28,8 @@ pub(super) struct BlanketDenies {
 /// Returns true if the ACL refuses the writes of every principal from every host.
 pub(super) fn is_blanket_deny(acl: &Acl) -> bool {
     (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Deny)
-        && (&*acl.principal, &*acl.host) == (EVERY_PRINCIPAL, EVERY_HOST)
-        && conflicting_operations(Operation::Write).contains(&acl.operation)
+        && Requester::of(acl) == Requester::STRANGER
+        && (concerns(acl, Operation::Write) || concerns(acl, Operation::Describe))
 }
 
 pub(super) fn has_risk(mirror: &MirrorTopic) -> bool {

@@ -6,14 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka::api::acls::{Acl, Operation, PatternType, ResourceType};
-
-use super::mirrors::EVERY_NAME;
-
-/// The principal that matches every user.
-pub const EVERY_PRINCIPAL: &str = "User:*";
-/// The host that matches every address.
-pub const EVERY_HOST: &str = "*";
+use kafka::api::acls::{Acl, ResourceType};
+use kafka::authorizer::{EVERY_PRINCIPAL, overlap};
 
 /// The DENY ACLs that the source has and the destination lacks, by resource type and principal.
 #[derive(Debug, Default)]
@@ -60,53 +54,9 @@ pub fn blocked_remark(deny: &Acl) -> String {
     format!("would grant more than at the source until the destination has {deny}")
 }
 
-/// Returns true if some request matches both the ALLOW and the DENY.
-pub fn overlap(allow: &Acl, deny: &Acl) -> bool {
-    let same = |one: &str, other: &str, every: &str| one == other || one == every || other == every;
-    allow.resource_type == deny.resource_type
-        && same(&allow.principal, &deny.principal, EVERY_PRINCIPAL)
-        && same(&allow.host, &deny.host, EVERY_HOST)
-        && conflicting_operations(allow.operation).contains(&deny.operation)
-        && patterns_overlap(allow, deny)
-}
-
-/// Returns the operations whose denial restricts an ALLOW of `operation`. They include the operations that it
-/// implies.
-pub fn conflicting_operations(operation: Operation) -> &'static [Operation] {
-    use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
-    match operation {
-        All => Operation::EVERY,
-        Read => &[All, Read, Describe],
-        Write => &[All, Write, Describe],
-        Delete => &[All, Delete, Describe],
-        Alter => &[All, Alter, Describe],
-        AlterConfigs => &[All, AlterConfigs, DescribeConfigs],
-        Describe => &[All, Describe],
-        DescribeConfigs => &[All, DescribeConfigs],
-        Operation::Create => &[All, Operation::Create],
-        Operation::ClusterAction => &[All, Operation::ClusterAction],
-        Operation::IdempotentWrite => &[All, Operation::IdempotentWrite],
-        Operation::CreateTokens => &[All, Operation::CreateTokens],
-        Operation::DescribeTokens => &[All, Operation::DescribeTokens],
-        Operation::TwoPhaseCommit => &[All, Operation::TwoPhaseCommit],
-    }
-}
-
-fn patterns_overlap(one: &Acl, other: &Acl) -> bool {
-    let is_every = |acl: &Acl| acl.pattern_type == PatternType::Literal && &*acl.resource_name == EVERY_NAME;
-    let (a, b) = (&*one.resource_name, &*other.resource_name);
-    match (one.pattern_type, other.pattern_type) {
-        _ if is_every(one) || is_every(other) => true,
-        (PatternType::Literal, PatternType::Literal) => a == b,
-        (PatternType::Literal, PatternType::Prefixed) => a.starts_with(b),
-        (PatternType::Prefixed, PatternType::Literal) => b.starts_with(a),
-        (PatternType::Prefixed, PatternType::Prefixed) => a.starts_with(b) || b.starts_with(a),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use kafka::api::acls::Permission;
+    use kafka::api::acls::{Operation, PatternType, Permission};
     use proptest::prelude::*;
     use proptest::sample::select;
 

@@ -127,7 +127,13 @@ impl FakeKafka {
         let mut put = |response: &dyn Fn(&mut BytesMut)| response(&mut out);
         match api {
             ApiKey::ApiVersions => put(&|out| api_versions().encode(out, version).expect("encoded")),
-            ApiKey::Metadata => put(&|out| self.metadata().encode(out, version).expect("encoded")),
+            ApiKey::Metadata => {
+                let request = m::MetadataRequest::decode(&mut request, version).expect("a request");
+                put(&|out| self.metadata(&request).encode(out, version).expect("encoded"));
+            }
+            ApiKey::DescribeConfigs => {
+                put(&|out| closed_by_default(broker).encode(out, version).expect("encoded"))
+            }
             ApiKey::DescribeAcls => {
                 let hidden = state.hidden.get(&broker).cloned().unwrap_or_default();
                 let request = m::DescribeAclsRequest::decode(&mut request, version).expect("a request");
@@ -163,14 +169,23 @@ impl FakeKafka {
         (!matches!(fault, Some(Fault::ApplyAndClose))).then_some(out)
     }
 
-    fn metadata(&self) -> m::MetadataResponse {
-        use m::metadata_response::MetadataResponseBroker;
+    /// Every client is a super user.
+    fn metadata(&self, request: &m::MetadataRequest) -> m::MetadataResponse {
+        use m::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
         let broker = |id: i32| {
             let broker = MetadataResponseBroker::default().with_node_id(m::BrokerId(id));
             broker.with_host(text(self.name)).with_port(PORT + id)
         };
         let brokers = (1..=self.brokers).map(broker).collect();
-        m::MetadataResponse::default().with_brokers(brokers).with_cluster_id(Some(text(self.name)))
+        let topics = request.topics.iter().flatten().map(|topic| {
+            MetadataResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_topic_authorized_operations(i32::MAX)
+        });
+        m::MetadataResponse::default()
+            .with_topics(topics.collect())
+            .with_brokers(brokers)
+            .with_cluster_id(Some(text(self.name)))
     }
 }
 
@@ -180,12 +195,25 @@ fn text(text: &str) -> StrBytes {
 
 fn api_versions() -> m::ApiVersionsResponse {
     use m::api_versions_response::ApiVersion;
-    let apis =
-        [(ApiKey::Metadata, 12), (ApiKey::DescribeAcls, 3), (ApiKey::CreateAcls, 3), (ApiKey::DeleteAcls, 3)];
+    let apis = [
+        (ApiKey::Metadata, 12),
+        (ApiKey::DescribeConfigs, 4),
+        (ApiKey::DescribeAcls, 3),
+        (ApiKey::CreateAcls, 3),
+        (ApiKey::DeleteAcls, 3),
+    ];
     let api = |(key, version): (ApiKey, i16)| {
         ApiVersion::default().with_api_key(key as i16).with_min_version(version).with_max_version(version)
     };
     m::ApiVersionsResponse::default().with_api_keys(apis.into_iter().map(api).collect())
+}
+
+/// Returns the configs of a broker that has super users and does not set `allow.everyone.if.no.acl.found`.
+fn closed_by_default(broker: i32) -> m::DescribeConfigsResponse {
+    use m::describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult};
+    let config = DescribeConfigsResourceResult::default().with_name(text("super.users")).with_value(None);
+    let result = DescribeConfigsResult::default().with_resource_name(text(&broker.to_string()));
+    m::DescribeConfigsResponse::default().with_results(vec![result.with_configs(vec![config])])
 }
 
 fn described(acls: &[Acl], code: i16) -> m::DescribeAclsResponse {

@@ -21,6 +21,8 @@ pub struct DestinationMirrors {
     /// The mirrors that are fenced or STOPPED, including those that were deleted afterwards. Only a stop
     /// writes ACLs for these topics.
     pub stopped: BTreeSet<Arc<str>>,
+    /// The former source topics that a failback has not taken over yet. They count as stopped.
+    pub pending_failbacks: BTreeSet<Arc<str>>,
     /// The number of stopped mirrors whose names did not fit into the catalog.
     pub stopped_unnamed: u64,
     /// True if a mirror of this link was failed over. Clients may now depend on the destination's ACLs, and
@@ -48,6 +50,7 @@ impl DestinationMirrors {
             // The failback may still fail, so the topic's clients keep their permissions.
             if mirror.is_pending_failback() {
                 all.stopped.insert(mirror.name.clone());
+                all.pending_failbacks.insert(mirror.name.clone());
                 continue;
             }
             if mirror.status != MirrorStatus::Stopped {
@@ -87,6 +90,11 @@ impl DestinationMirrors {
     /// Returns true if the ACL allows writes to one running mirror and applies to no other topic.
     pub fn opens_one_mirror(&self, acl: &Acl) -> bool {
         is_literal_for(acl, &acl.resource_name) && self.writable_mirror(acl).is_some()
+    }
+
+    /// Returns true if the ACL allows writes to a topic that is about to become a mirror again.
+    pub fn opens_pending_failback(&self, acl: &Acl) -> bool {
+        grants_write(acl) && first_matching(&self.pending_failbacks, acl).is_some()
     }
 
     /// Returns true if the ACL is a literal ACL for a mirror that is fenced but not STOPPED yet.

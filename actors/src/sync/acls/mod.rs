@@ -13,6 +13,7 @@
 //! The modules are:
 //!
 //! - `plan`: decides what to create, delete and record, without I/O.
+//! - [`access`]: adapts the plan to what each ACL means at the destination.
 //! - `deny_overlap`: finds the ALLOW ACLs that must wait for a DENY.
 //! - `denied_writes`: records the mirrors that a DENY leaves unwritable after their stop.
 //! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
@@ -26,6 +27,7 @@
 //! - [`prerequisites`]: checks whether the sync could run on a new link.
 //! - [`preview`]: describes what the sync would do.
 
+pub mod access;
 pub(crate) mod at_stop;
 pub mod denied_writes;
 pub(crate) mod deny_overlap;
@@ -59,6 +61,7 @@ use kafka::api::acls::{Acl, AclError, AclResults};
 use kafka::client::Dial;
 use tokio::time::Instant;
 
+use self::access::findings::AccessFindings;
 use self::mirrors::DestinationMirrors;
 use self::round::AclSyncState;
 use self::settings::AclSettings;
@@ -102,6 +105,7 @@ impl AclSync {
     pub async fn run(self) {
         let mut state = AclSyncState::default();
         let mut last: Option<Instant> = None;
+        let mut known_mirrors = 0;
         let mut logged = BTreeMap::new();
         let mut rechecked_at = Instant::now();
         loop {
@@ -113,6 +117,7 @@ impl AclSync {
                 self.registry.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 if link.is_some() && rechecked_at.elapsed() >= RECHECK_INTERVAL {
+                    self.report_access(&AccessFindings::default(), &mut RoundReport::default()).await;
                     if let Err(error) = self.recheck_denied_writes().await {
                         tracing::debug!(error = %error.message, "cannot check whether a DENY still refuses writes");
                     }
@@ -120,9 +125,15 @@ impl AclSync {
                 }
                 continue;
             };
-            if last.is_some_and(|at| at.elapsed() < settings.interval) {
+            // A new mirror at an open destination must not wait a whole interval for its first ACL.
+            let mirrors = link.map_or(0, |link| link.mirrors.len());
+            let may_be_open =
+                self.locks.authorizers.destination.last().is_some_and(|rules| rules.may_be_open());
+            let is_urgent = mirrors > known_mirrors && may_be_open;
+            if !is_urgent && last.is_some_and(|at| at.elapsed() < settings.interval) {
                 continue;
             }
+            known_mirrors = mirrors;
             last = Some(Instant::now());
             let mut found = RoundReport::default();
             if let Err(error) = self.round(&settings, &mut state, &mut found).await {

@@ -9,6 +9,9 @@ use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
 use kafka::api::acls::{Acl, Permission};
 use settings::link_keys;
 
+use super::access::derived::is_placeholder;
+use super::access::findings::AccessFindings;
+use super::access::holds::Holds;
 use super::deny_overlap::MissingDenies;
 use super::mirrors::{DestinationMirrors, grants_write_by_pattern};
 use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
@@ -35,6 +38,8 @@ pub struct AclPlanInput<'a> {
     /// The ACLs that other links wrote at the destination.
     pub written_by_others: &'a BTreeSet<Acl>,
     pub mirrors: &'a DestinationMirrors,
+    /// The ACLs that would do harm at the destination.
+    pub held: &'a Holds,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,12 +62,16 @@ pub struct AclPlan {
     pub remarks: BTreeMap<Acl, String>,
     /// The problems that require an operator.
     pub errors: BTreeMap<Acl, String>,
+    /// The differences in access that remain after the plan.
+    pub findings: AccessFindings,
+    /// True if the plan would differ between a super user and an ordinary one.
+    pub depends_on_super_user: bool,
 }
 
 /// The desired state of one ACL at the destination.
 enum DesiredState {
     Wanted,
-    /// The ACL is withheld until its mirror stops.
+    /// The ACL is withheld until its mirror stops, or for as long as it would do harm.
     Withheld(String),
     /// The source has the ACL, but the sync does not act on it.
     Skipped(String),
@@ -92,6 +101,8 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
             DesiredState::Wanted => plan.write(input, acl),
         }
     }
+    // The end of a write block deletes these grants, and a failover needs their record to create them again.
+    plan.record.retain(|acl, state| state.is_some() || !input.mirrors.opens_pending_failback(acl));
     let deletable = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
     let synced = recorded.keys().filter(|acl| !input.is_left_from_stop(acl));
     plan.total = synced.count() + deletable.filter(|acl| !recorded.contains_key(*acl)).count();
@@ -103,9 +114,9 @@ const GONE: &str = "the source does not have it";
 const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not match acl.filters";
 
 impl AclPlanInput<'_> {
-    fn is_selected(&self, acl: &Acl) -> bool {
-        let is_guard =
-            staging::is_guard(acl) && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
+    pub fn is_selected(&self, acl: &Acl) -> bool {
+        let is_guard = (staging::is_guard(acl) || is_placeholder(acl))
+            && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
         (is_guard || self.settings.selects(acl)) && self.is_syncable(acl)
     }
 
@@ -117,7 +128,7 @@ impl AclPlanInput<'_> {
     }
 
     /// Returns true unless the ACL is for one of Lockstep's principals or originates from this destination.
-    fn is_syncable(&self, acl: &Acl) -> bool {
+    pub fn is_syncable(&self, acl: &Acl) -> bool {
         !self.own_principals.contains(&*acl.principal) && !self.from_destination.contains(acl)
     }
 
@@ -146,7 +157,8 @@ impl AclPlanInput<'_> {
 
     fn missing_denies(&self) -> BTreeSet<Acl> {
         let denies = self.at_source.iter().filter(|acl| acl.permission == Permission::Deny);
-        denies.filter(|acl| self.is_syncable(acl) && !self.at_destination.contains(*acl)).cloned().collect()
+        let is_missing = |acl: &Acl| !self.at_destination.contains(acl) || self.held.contains_key(acl);
+        denies.filter(|acl| self.is_syncable(acl) && is_missing(acl)).cloned().collect()
     }
 
     /// Returns the missing DENY ACLs that do not match the filters but restrict a withheld ACL. They are
@@ -176,7 +188,10 @@ impl AclPlanInput<'_> {
                 "applies to mirror topic '{topic}', which has stopped: create it manually if it is needed \
                  at the destination"
             )),
-            None => DesiredState::Wanted,
+            None => match self.held.get(acl) {
+                Some(hold) => DesiredState::Withheld(format!("is held back, because {hold}")),
+                None => DesiredState::Wanted,
+            },
         }
     }
 

@@ -7,7 +7,8 @@ use catalog::{Catalog, Link};
 use kafka::client::Dial;
 use kafka::{Client, Error, ErrorCode};
 
-use super::read::{own_principals, read, request_error};
+use super::preview::preview;
+use super::read::{read, request_error};
 use super::scope::Scope;
 use super::settings::AclSettings;
 use crate::config::client;
@@ -20,16 +21,23 @@ pub enum AclSyncObstacle {
     Other(String),
 }
 
-/// Reads ACLs from both clusters and determines Lockstep's principals, if the link syncs ACLs.
+/// Reads ACLs from both clusters and determines Lockstep's principals, if the link syncs ACLs. Returns a
+/// warning for each difference in access that the sync would leave.
 ///
 /// # Errors
 /// Returns the obstacle. A missing authorizer comes before any other.
-pub async fn check(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<(), AclSyncObstacle> {
-    let Some(settings) = AclSettings::of(&link.configs) else { return Ok(()) };
+pub async fn check(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+) -> Result<Vec<String>, AclSyncObstacle> {
+    if AclSettings::of(&link.configs).is_none() {
+        return Ok(Vec::new());
+    }
     let (source, destination) =
         client::client_configs(catalog, link).map_err(|error| AclSyncObstacle::Other(error.to_string()))?;
     let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
-    let destination = Client::for_cluster(destination, dial, link.destination_cluster_id.clone());
+    let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
     let mut first_error = None;
     for (side, client) in [("source", &source), ("destination", &destination)] {
         let Err(error) = read(client, &Scope::DeniesAnd(BTreeSet::new()), 0).await else { continue };
@@ -38,6 +46,8 @@ pub async fn check(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Resul
         }
         first_error.get_or_insert(request_error(side, &error));
     }
-    let error = first_error.or(own_principals(&source, &destination, &settings).await.err());
-    error.map_or(Ok(()), |error| Err(AclSyncObstacle::Other(error.message)))
+    if let Some(error) = first_error {
+        return Err(AclSyncObstacle::Other(error.message));
+    }
+    Ok(preview(dial, catalog, link).await.map_err(AclSyncObstacle::Other)?.findings.warnings())
 }

@@ -8,8 +8,10 @@ use kafka::Client;
 use kafka::api::acls::Permission;
 use kafka::client::Dial;
 
+use super::access::facts::{Clusters, LinkRules};
+use super::access::findings::AccessFindings;
 use super::plan::AclPlan;
-use super::read::{AclSnapshot, own_principals, plan_link, principals_of_others, read_both};
+use super::read::{own_principals, plan_with_local, principals_of_others, read_with_rules};
 use super::scope::Scopes;
 use super::settings::{AclSettings, AclSyncMode};
 use super::{deny_overlap, record};
@@ -25,6 +27,7 @@ pub struct AclPreview {
     pub lines: Vec<String>,
     /// The first line that announces the creation or deletion of an ACL.
     pub first_change: Option<String>,
+    pub findings: AccessFindings,
 }
 
 /// Returns the preview, which is empty if the link does not sync ACLs.
@@ -36,21 +39,22 @@ pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Res
     let (source, destination) = client::client_configs(catalog, link).map_err(|error| error.to_string())?;
     let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
     let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
-    let snapshot = async {
+    let planned = async {
         let mut own = own_principals(&source, &destination, &settings).await?;
         own.extend(principals_of_others(&dial, catalog, link, settings.mode).await?);
         let scopes = Scopes::of(&settings, &record::recorded(catalog, &link.id));
-        read_both(&source, &destination, &scopes, &own, 0).await
+        let clusters = Clusters { source: &source, destination: &destination };
+        let mut snapshot = read_with_rules(clusters, &LinkRules::default(), &scopes, &own).await?;
+        plan_with_local(clusters, catalog, link, &settings, &mut snapshot.lists).await
     };
-    let AclSnapshot { lists, .. } = snapshot.await.map_err(|error| error.message)?;
-    let mut plan = plan_link(catalog, link, &settings, &lists);
+    let mut plan = Box::pin(planned).await.map_err(|error| error.message)?;
     let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
     let described = describe(&plan, settings.mode);
     Ok(AclPreview { lines: guard_message.into_iter().chain(described.lines).collect(), ..described })
 }
 
 fn describe(plan: &AclPlan, mode: AclSyncMode) -> AclPreview {
-    let mut lines = Vec::new();
+    let mut lines = plan.findings.warnings();
     let mut add = |all: Vec<String>| {
         let more = all.len().saturating_sub(LINES_MAX);
         lines.extend(all.into_iter().take(LINES_MAX));
@@ -76,7 +80,7 @@ fn describe(plan: &AclPlan, mode: AclSyncMode) -> AclPreview {
     if mode == AclSyncMode::Mirror && plan.delete.is_empty() {
         lines.push(NO_DELETION.to_owned());
     }
-    AclPreview { lines, first_change }
+    AclPreview { lines, first_change, findings: plan.findings.clone() }
 }
 
 #[cfg(test)]

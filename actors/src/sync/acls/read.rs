@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use ::settings::link_keys;
 use catalog::{Catalog, Link};
-use kafka::api::acls::{self, AclError, AclQuery, DescribedAcls, Permission};
+use kafka::api::acls::{self, Acl, AclError, AclQuery, DescribedAcls, Permission};
+use kafka::authorizer::Authorizer;
 use kafka::client::Dial;
 use kafka::{Client, Connection, Error, ErrorCode};
 
-use super::plan::{self, AclPlan, AclPlanInput};
+use super::access::AccessInput;
+use super::access::facts::{AccessFacts, Clusters, LinkRules, is_probe};
+use super::access::holds::Holds;
+use super::plan::{AclPlan, AclPlanInput};
 use super::prefix::ResourcePrefixes;
 use super::scope::{Scope, Scopes};
 use super::settings::{self, AclSettings, AclSyncMode};
@@ -64,6 +68,7 @@ pub struct AclLists {
     pub source: DescribedAcls,
     pub destination: DescribedAcls,
     pub own_principals: BTreeSet<String>,
+    pub facts: AccessFacts,
 }
 
 pub struct AclSnapshot {
@@ -72,6 +77,8 @@ pub struct AclSnapshot {
     pub connection: Connection,
     /// True if both clusters have a second broker that can confirm the lists.
     pub has_second_broker: bool,
+    /// The ACLs of probes at the destination. The lists leave them out.
+    pub probes: BTreeSet<Acl>,
 }
 
 pub async fn read_both(
@@ -86,14 +93,47 @@ pub async fn read_both(
     let at_source = at_source.map_err(|error| request_error("source", &error))?;
     let at_destination = at_destination.map_err(|error| request_error("destination", &error))?;
     let has_second_broker = at_source.brokers > 1 && at_destination.brokers > 1;
-    let (source, destination) = (at_source.described, at_destination.described);
-    let lists = AclLists { source, destination, own_principals: own.clone() };
-    Ok(AclSnapshot { lists, connection: at_destination.connection, has_second_broker })
+    let has_all_acls = scopes.source == Scope::All && scopes.destination == Scope::All;
+    let mut lists = AclLists {
+        source: at_source.described,
+        destination: at_destination.described,
+        own_principals: own.clone(),
+        facts: AccessFacts { has_all_acls, ..AccessFacts::default() },
+    };
+    lists.source.acls.retain(|acl| !is_probe(acl));
+    let probes = lists.destination.acls.extract_if(.., is_probe).collect();
+    Ok(AclSnapshot { lists, connection: at_destination.connection, has_second_broker, probes })
+}
+
+/// Works like [`read_both`], and adds the rules of both authorizers. If the destination may be open, the effect of an
+/// ACL depends on those outside the filters, so this reads all ACLs.
+pub(super) async fn read_with_rules(
+    clusters: Clusters<'_>,
+    known: &LinkRules,
+    scopes: &Scopes,
+    own: &BTreeSet<String>,
+) -> Result<AclSnapshot, TaskError> {
+    let mut snapshot = read_both(clusters.source, clusters.destination, scopes, own, 0).await?;
+    clusters.add_rules(known, &mut snapshot.lists).await?;
+    if snapshot.lists.facts.has_all_acls || !snapshot.lists.facts.destination.may_be_open() {
+        return Ok(snapshot);
+    }
+    match read_both(clusters.source, clusters.destination, &Scopes::ALL, own, 0).await {
+        Ok(whole) => snapshot = whole,
+        // A list is too large. The plan takes unseen ACLs for absent, which is safe, and says what it has not checked.
+        Err(error) if error.is_misconfiguration() => {
+            snapshot = read_both(clusters.source, clusters.destination, &scopes.with_principals(own), own, 0)
+                .await?;
+        }
+        Err(error) => return Err(error),
+    }
+    clusters.add_rules(known, &mut snapshot.lists).await?;
+    Ok(snapshot)
 }
 
 /// Returns the plan for the whole link, before it is divided among the nodes.
 pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
-    plan::plan(AclPlanInput {
+    let sync = AclPlanInput {
         at_source: &settings.prefix.at_destination(&lists.source.acls),
         at_destination: &lists.destination.acls,
         recorded: &record::recorded(catalog, &link.id),
@@ -102,12 +142,29 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
         from_destination: &acls_from_destination(catalog, link),
         written_by_others: &written_by_others(catalog, link),
         mirrors: &DestinationMirrors::of(catalog, link),
-    })
+        held: &Holds::new(),
+    };
+    let source = Authorizer::new(&lists.facts.source, &lists.source.acls);
+    AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan()
+}
+
+/// Works like [`plan_link`], after listing the local resources on which the plan depends.
+pub(super) async fn plan_with_local(
+    clusters: Clusters<'_>,
+    catalog: &Catalog,
+    link: &Link,
+    settings: &AclSettings,
+    lists: &mut AclLists,
+) -> Result<AclPlan, TaskError> {
+    lists.facts.local.clear();
+    let draft = plan_link(catalog, link, settings, lists);
+    lists.facts.local = clusters.local_resources(catalog, link, lists, &draft).await?;
+    Ok(if lists.facts.local.is_empty() { draft } else { plan_link(catalog, link, settings, lists) })
 }
 
 /// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
 /// destination form. These ACLs originate from the destination. The source's write blocks count among them.
-pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::api::acls::Acl> {
+pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
     let known = reverse_links(catalog, link)
         .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
         .chain(super::write_block::own_denies(catalog, &link.source_cluster_id))
@@ -116,11 +173,7 @@ pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::
 }
 
 /// Works like [`acls_from_destination`], but may leave out the ACLs that do not apply to the topic.
-pub fn topic_acls_from_destination(
-    catalog: &Catalog,
-    link: &Link,
-    topic: &str,
-) -> BTreeSet<kafka::api::acls::Acl> {
+pub fn topic_acls_from_destination(catalog: &Catalog, link: &Link, topic: &str) -> BTreeSet<Acl> {
     let prefixes = ResourcePrefixes::of(&link.configs);
     let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
     let known = reverse_links(catalog, link)
@@ -143,7 +196,7 @@ fn reverse_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item
 }
 
 /// Returns the ACLs that other links wrote at the destination.
-pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::api::acls::Acl> {
+pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
     other_links(catalog, link).flat_map(|other| record::written(catalog, &other.id)).collect()
 }
 

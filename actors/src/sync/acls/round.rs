@@ -18,8 +18,8 @@ use super::denied_writes::BlanketDenies;
 use super::mirrors::{self, DestinationMirrors};
 use super::plan::{AclPlan, RecordedAcls};
 use super::read::{
-    AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, request_error,
-    write_error, written_by_others,
+    AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, read_with_rules,
+    request_error, write_error, written_by_others,
 };
 use super::scope::Scopes;
 use super::settings::{AclSettings, WriteOnMirrors};
@@ -79,9 +79,10 @@ impl AclSync {
         // Read and write under the same lease generation. A node that has stalled may have very stale data.
         let lease_generation = self.clusters.lease().current_generation();
         let as_of_ms = self.clusters.now_ms();
-        let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let own = self.all_own_principals(settings).await?;
-        let snapshot = read_both(source, destination, &self.scopes(settings), &own, 0).await?;
+        let scopes = self.scopes(settings);
+        let mut snapshot =
+            Box::pin(read_with_rules(self.both(), &self.locks.authorizers, &scopes, &own)).await?;
         for (side, described) in
             [("source", &snapshot.lists.source), ("destination", &snapshot.lists.destination)]
         {
@@ -90,7 +91,10 @@ impl AclSync {
                 found.add_general_remark(format!("the {side} has {what}"));
             }
         }
-        let Some((mut plan, recorded)) = self.plan(settings, &snapshot.lists) else { return Ok(()) };
+        let lease = self.clusters.lease().gate(lease_generation, Duration::ZERO);
+        let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &lease)).await?;
+        let Some((mut plan, recorded)) = planned else { return Ok(()) };
+        self.report_access(&plan.findings, found).await;
         // A DENY outside the filters is recorded if it holds back a withheld ACL.
         let coming =
             plan.missing_denies.iter().filter(|acl| settings.selects(acl) || recorded.contains_key(*acl));
@@ -159,13 +163,11 @@ impl AclSync {
         Ok(own)
     }
 
-    /// Returns the plan for the whole link and the record that it is based on, or `None` if the link was
-    /// deleted.
-    fn plan(&self, settings: &AclSettings, lists: &AclLists) -> Option<(AclPlan, RecordedAcls)> {
-        let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(&self.link)?;
-        let recorded = record::recorded(&applied.catalog, &self.link);
-        Some((plan_link(&applied.catalog, link, settings, lists), recorded))
+    /// Returns the removals that these lists call for.
+    fn removals(&self, settings: &AclSettings, lists: &AclLists) -> BTreeSet<Acl> {
+        let catalog = &self.catalog.applied().catalog;
+        let plan = catalog.links.get(&self.link).map(|link| plan_link(catalog, link, settings, lists));
+        plan.unwrap_or_default().removals()
     }
 
     /// Keeps only the removals that a read from a second broker confirms. If either cluster has a single
@@ -183,20 +185,20 @@ impl AclSync {
         if removals.is_empty() {
             return;
         }
+        let scopes = if snapshot.lists.facts.has_all_acls { Scopes::ALL } else { self.scopes(settings) };
         let other = match snapshot.has_second_broker {
             false => before,
             true => match read_both(
                 self.clusters.source(),
                 self.clusters.destination(),
-                &self.scopes(settings),
+                &scopes,
                 &snapshot.lists.own_principals,
                 1,
             )
             .await
             {
                 Ok(other) => {
-                    let plan = self.plan(settings, &other.lists);
-                    plan.map(|(plan, _)| plan.removals()).unwrap_or_default()
+                    self.removals(settings, &AclLists { facts: snapshot.lists.facts.clone(), ..other.lists })
                 }
                 Err(error) => {
                     found.add_general_remark(format!(

@@ -27,6 +27,21 @@ pub struct Scopes {
 }
 
 impl Scopes {
+    pub const ALL: Self = Self { source: Scope::All, destination: Scope::All };
+
+    /// Adds the grants that these principals have at the destination.
+    pub fn with_principals(&self, principals: &BTreeSet<String>) -> Self {
+        let mut destination = self.destination.clone();
+        if let Scope::DeniesAnd(queries) = &mut destination {
+            queries.extend(
+                principals
+                    .iter()
+                    .map(|name| AclQuery { principal: Some(name.as_str().into()), ..AclQuery::default() }),
+            );
+        }
+        Self { source: self.source.clone(), destination }
+    }
+
     pub fn of(settings: &AclSettings, recorded: &RecordedAcls) -> Self {
         let AclSettings { filters, prefix, .. } = settings;
         let unselected: Vec<&Acl> = recorded

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kafka::api::acls::Acl;
+use kafka::authorizer::EVERY_PRINCIPAL;
 use settings::acl_filters::AclFilters;
 use settings::link_keys;
 use settings::principals::principals;
@@ -41,6 +42,8 @@ pub struct AclSettings {
     pub write_on_mirrors: WriteOnMirrors,
     /// Lockstep's configured principals, for brokers that have their own principal mapping rules.
     pub own_principals: BTreeSet<String>,
+    /// The principals that may read the mirrors even if the source refuses them.
+    pub accepted_readers: BTreeSet<String>,
 }
 
 impl AclSettings {
@@ -64,7 +67,19 @@ impl AclSettings {
                 _ => WriteOnMirrors::AtStop,
             },
             own_principals: own_principals_of(configs),
+            accepted_readers: link_keys::ACL_ACCEPTED_READERS
+                .configured(configs)
+                .and_then(|list| principals(list).ok())
+                .unwrap_or_default(),
         })
+    }
+
+    pub fn accepts_everybody(&self) -> bool {
+        self.accepted_readers.contains(EVERY_PRINCIPAL)
+    }
+
+    pub fn accepts_reader(&self, principal: &str) -> bool {
+        self.accepts_everybody() || self.accepted_readers.contains(principal)
     }
 
     /// Returns true if the ACL applies to destination resources outside the link's prefix. An earlier version

@@ -5,11 +5,15 @@
 
 use catalog::cuts::STAGING_PREFIX;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
-
-use super::deny_overlap::{EVERY_PRINCIPAL, overlap};
+use kafka::authorizer::{EVERY_PRINCIPAL, Resource, overlap};
 
 pub const OPEN_TO_EVERYONE: &str = "lets every user read the staging topics of failover.consistency=transactional, so it \
      is not copied: name its users or topics, or exclude it in acl.filters, and delete any copy at the destination";
+
+/// Returns the pattern of all staging topics.
+pub fn topics() -> Resource {
+    Resource::prefixed(ResourceType::Topic, STAGING_PREFIX)
+}
 
 /// The guard also denies DESCRIBE, so that a subscription by pattern does not fail on these topics.
 fn deny_for(acl: &Acl) -> Acl {

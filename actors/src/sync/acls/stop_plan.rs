@@ -8,6 +8,7 @@ use std::sync::Arc;
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
 use kafka::api::acls::{Acl, Permission};
 
+use super::access::derived::{is_part_of, is_placeholder};
 use super::deny_overlap::{self, MissingDenies};
 use super::mirrors::{is_literal_for, narrowed};
 use super::plan::RecordedAcls;
@@ -84,6 +85,7 @@ impl StopPlanInput<'_> {
             self.recorded.iter().filter(|(_, state)| **state == AclState::Written).map(|(acl, _)| acl);
         let gone = written.filter(|acl| is_literal_for(acl, self.topic) && self.is_selected(acl));
         let gone = gone.filter(|acl| !at_source.contains(*acl) && !wanted.contains(*acl));
+        let gone = gone.filter(|acl| !is_derived(acl, at_source));
         gone.filter(|acl| at_destination.contains(*acl)).cloned().collect()
     }
 
@@ -125,6 +127,10 @@ impl StopPlanInput<'_> {
         let (writable, blocked) = missing.iter().collect::<MissingDenies<'_>>().split_blocked(&allows);
         (writable, blocked.into_iter().map(|(acl, deny)| (acl, deny_overlap::blocked_remark(deny))).collect())
     }
+}
+
+fn is_derived(acl: &Acl, at_source: &BTreeSet<Acl>) -> bool {
+    is_placeholder(acl) || at_source.iter().any(|wider| is_part_of(acl, wider))
 }
 
 #[cfg(test)]

@@ -1,20 +1,25 @@
 //! Checks, creates and deletes the DENY ACLs with which a promotion blocks writers (ADR 23).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use catalog::acls::AclState;
 use catalog::write_blocks::{BlockChange, BlockState, blocking_acl};
 use catalog::{Action, Catalog, Link, LinkId};
 use kafka::api::acls::{self, Acl, AclQuery, Operation, ResourceType};
 use kafka::api::authorized;
+use kafka::authorizer::inquiry::{self, Usage};
+use kafka::authorizer::{Authorizer, Resource};
 use kafka::net::connection::Gate;
 use kafka::{Client, Error, ErrorCode};
 use tokio::time::Instant;
 
-use super::mirrors::matching;
+use super::mirrors::{DestinationMirrors, grants_write, matching};
 use super::read::{BrokerAcls, read};
-use super::record::from_binding;
+use super::record::{from_binding, recorded};
 use super::scope::Scope;
+use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
+use super::{AclWrite, log_outcomes};
 use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::support::catalog_port::CatalogPort;
 
@@ -39,8 +44,8 @@ pub(super) fn own_deny(catalog: &Catalog, cluster_id: &str, topic: &str) -> Opti
     deny(&topic.into())
 }
 
-/// Checks that Lockstep can block writes at the source. Returns the topics that no ACL covers. With
-/// `allow.everyone.if.no.acl.found`, their first ACL would lock out their readers and Lockstep.
+/// Checks that Lockstep can block writes at the source. Returns the topics that may be open to everybody, because
+/// their first ACL would lock out their readers and Lockstep.
 ///
 /// # Errors
 /// Returns the reason why no topic can be blocked.
@@ -51,10 +56,11 @@ pub async fn check(source: &Client, topics: &BTreeSet<Arc<str>>) -> Result<BTree
     if authorized::on_cluster(&connection).await.is_some_and(|allowed| !allowed.allows(Operation::Alter)) {
         return Err("Lockstep lacks ALTER on that cluster".into());
     }
-    let patterns: BTreeMap<_, _> =
-        found.acls.iter().map(|acl| ((acl.pattern_type, &acl.resource_name), acl)).collect();
-    let covered = patterns.values().flat_map(|acl| matching(topics, acl)).cloned().collect();
-    Ok(topics - &covered)
+    let rules = inquiry::rules(source, &found.acls, Usage::Reading).await.map_err(|error| explain(&error))?;
+    let authorizer = Authorizer::new(&rules, &found.acls);
+    let may_be_open =
+        |topic: &&Arc<str>| authorizer.may_be_open(&Resource::literal(ResourceType::Topic, topic));
+    Ok(topics.iter().filter(may_be_open).cloned().collect())
 }
 
 fn explain(error: &Error) -> String {
@@ -81,6 +87,37 @@ pub(crate) fn has_unsettled(catalog: &Catalog, link: &Link) -> bool {
     [&link.source_cluster_id, &link.destination_cluster_id]
         .iter()
         .any(|id| unsettled(catalog, &link.id, id).next().is_some())
+}
+
+/// Returns the write grants that Lockstep created for those topics of the ending blocks that become mirrors. A pattern
+/// stays if it also covers a topic that still takes writes.
+fn copied_write_grants(catalog: &Catalog, link: &LinkId, cluster_id: &Arc<str>, blocks: &[Acl]) -> Vec<Acl> {
+    let is_to_cluster = |link: &&Arc<Link>| link.destination_cluster_id == *cluster_id;
+    let Some(link) = catalog.links.get(link).filter(is_to_cluster) else { return Vec::new() };
+    let mut topics: BTreeSet<Arc<str>> = blocks.iter().map(|block| block.resource_name.clone()).collect();
+    topics.retain(|topic| link.mirrors.get(topic).is_some_and(|mirror| mirror.stop.is_none()));
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    let mut writable = DestinationMirrors::of(catalog, link).stopped;
+    writable.retain(|topic| catalog.block_state(cluster_id, topic).is_none());
+    // A link that withholds no write grants would not create them again at the next stop.
+    let withholds = |link: &&Arc<Link>| {
+        AclSettings::of(&link.configs).is_some_and(|settings| {
+            settings.write_on_mirrors == WriteOnMirrors::AtStop && settings.mode != AclSyncMode::Additive
+        })
+    };
+    let records = catalog
+        .links
+        .values()
+        .filter(is_to_cluster)
+        .filter(withholds)
+        .flat_map(|link| recorded(catalog, &link.id));
+    let grants =
+        records.filter(|(acl, state)| *state == AclState::Written && grants_write(acl)).map(|(acl, _)| acl);
+    grants
+        .filter(|acl| matching(&topics, acl).next().is_some() && matching(&writable, acl).next().is_none())
+        .collect()
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -155,6 +192,15 @@ impl BlockWriter {
             let action =
                 Action::RecordWriteBlocks { cluster_id: cluster_id.clone(), changes: changes.to_vec() };
             catalog.submit(action).await.map_err(|error| error.to_string())?;
+        }
+        // Every broker applies the deletions in order, so none admits a forgotten producer in between.
+        let grants = copied_write_grants(&applied.catalog, link, cluster_id, &delete);
+        for grants in grants.chunks(ACLS_PER_REQUEST) {
+            let results =
+                acls::delete(&connection, grants, gate.clone()).await.map_err(|error| explain(&error))?;
+            if let Some((grant, error)) = log_outcomes(&results, AclWrite::Delete).first() {
+                return Err(format!("{grant}: {error}"));
+            }
         }
         let mut results = Vec::new();
         for denies in delete.chunks(ACLS_PER_REQUEST) {

@@ -10,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::metadata::check_legal;
 use super::{ApiError, Handler, Step, outcome};
-use crate::broker_configs::{BROKER_CONFIGS, broker_synonym, value};
+use crate::broker_configs::{BROKER_CONFIGS, SUPER_USERS, broker_synonym, value};
 use crate::configs::{
     ConfigDef, DEFAULT_CONFIG, DYNAMIC_TOPIC_CONFIG, Kind, STATIC_BROKER_CONFIG, TOPIC_CONFIGS, TopicConfigs,
 };
@@ -95,7 +95,8 @@ fn describe(
                 "Unexpected broker id, expected {broker} or empty string, but received {name}"
             )),
             Ok(_) => {
-                Ok(BROKER_CONFIGS.iter().map(|known| describe_broker_config(state, broker, known)).collect())
+                let configs = BROKER_CONFIGS.iter().chain(state.acls.is_some().then_some(&SUPER_USERS));
+                Ok(configs.map(|known| describe_broker_config(state, broker, known)).collect())
             }
         },
         other => refused(format!("Unsupported resource type: {other}")),

@@ -12,8 +12,12 @@ use settings::validate::lookup::{Lookup, Owner, has_key_form};
 use super::file::JsonNesting;
 
 /// The keys whose values are lists of `name=value`.
-const LISTS_OF_PAIRS: [&str; 3] =
-    ["acl.sync.own.principals", "sasl.oauthbearer.config", "sasl.oauthbearer.extensions"];
+const LISTS_OF_PAIRS: [&str; 4] = [
+    "acl.sync.accepted.readers",
+    "acl.sync.own.principals",
+    "sasl.oauthbearer.config",
+    "sasl.oauthbearer.extensions",
+];
 
 /// Returns the names and values in `argument`. `owner` is `None` for the configs of a mirror topic.
 pub(super) fn parse(argument: &str, owner: Option<Owner>) -> Result<Vec<(String, String)>, String> {

@@ -250,7 +250,7 @@ impl Preflight for FakeClusters {
             match &*link.name {
                 "no-authorizer" => Err(AclSyncObstacle::NoAuthorizer { side: "source" }),
                 "certificate" => Err(AclSyncObstacle::Other("name the principal".into())),
-                _ => Ok(()),
+                _ => Ok(Vec::new()),
             }
         })
     }

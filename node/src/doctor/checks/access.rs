@@ -2,18 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::sync::acls::access::needs::covered;
 use api_model::Finding;
 use api_model::Severity::{NotChecked, Warning};
+use catalog::cuts::STAGING_PREFIX;
 use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
+use kafka::authorizer::inquiry::OPEN_KEY;
+use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concerns};
 
 use super::{count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, Scope};
-use crate::doctor::needs::{Need, Resource};
+use crate::doctor::needs::Need;
 
 const PERMISSIONS: &str = "permissions";
 const WRITERS: &str = "writers";
-const EVERYONE: &str = "User:*";
 /// The search for writers ends after this many, because each may be compared with every mirror.
 const WRITERS_MAX: usize = 100;
 
@@ -71,8 +74,8 @@ fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation,
     );
     let is_cause = |acl: &&Acl| {
         acl.permission == Permission::Deny
-            && (cluster.is_own(&acl.principal) || &*acl.principal == EVERYONE)
-            && (acl.operation == Operation::All || operations.contains(&acl.operation))
+            && (cluster.is_own(&acl.principal) || &*acl.principal == EVERY_PRINCIPAL)
+            && operations.iter().any(|operation| concerns(acl, *operation))
             && {
                 let denied = Resource::of(acl);
                 resources.iter().any(|resource| denied.covers(resource))
@@ -134,22 +137,16 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
             [scope.set_command("acl.sync.own.principals", "User:NAME")],
         )];
     }
-    let on_writes = acls.iter().filter(|acl| {
-        acl.resource_type == ResourceType::Topic && matches!(acl.operation, Operation::Write | Operation::All)
-    });
-    let (allows, denies): (Vec<&Acl>, Vec<&Acl>) =
-        on_writes.partition(|acl| acl.permission == Permission::Allow);
-    let mut denied: BTreeMap<(&str, &str), BTreeSet<&Resource>> = BTreeMap::new();
-    for deny in denies {
-        denied.entry((&deny.principal, &deny.host)).or_default().extend(matching(&topics, deny));
-    }
+    let authorizer = Authorizer::new(&cluster.rules, acls);
+    let allows =
+        acls.iter().filter(|acl| acl.permission == Permission::Allow && concerns(acl, Operation::Write));
     let mut by_principal: BTreeMap<&str, (Vec<&Acl>, BTreeSet<&Resource>)> = BTreeMap::new();
-    for allow in allows.into_iter().filter(|acl| !cluster.is_own(&acl.principal)) {
-        let (who, host) = (&*allow.principal, &*allow.host);
-        let closed = [(who, host), (who, "*"), (EVERYONE, host), (EVERYONE, "*")].map(|key| denied.get(&key));
-        let open: Vec<_> = matching(&topics, allow)
-            .filter(|topic| !closed.iter().flatten().any(|closed| closed.contains(topic)))
-            .collect();
+    for allow in allows.filter(|acl| !cluster.is_own(&acl.principal)) {
+        let who = &*allow.principal;
+        let may_write = |topic: &&Resource| {
+            authorizer.allows(Requester::of(allow), Operation::Write, topic) == Some(true)
+        };
+        let open: Vec<_> = covered(&topics, &Resource::of(allow)).filter(may_write).collect();
         if !open.is_empty() {
             let (acls, topics) = by_principal.entry(who).or_default();
             acls.push(allow);
@@ -162,13 +159,39 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
     let findings = by_principal
         .into_iter()
         .map(|(who, (acls, topics))| writer(cluster, who, &acls, &Vec::from_iter(topics)));
+    let staging =
+        scope.link.is_transactional().then(|| Resource::prefixed(ResourceType::Topic, STAGING_PREFIX));
+    let findings = findings
+        .chain(without_acl(cluster, &authorizer, topics.iter()))
+        .chain(without_acl(cluster, &authorizer, staging.iter()))
+        .chain(cluster.rules.custom_class.iter().map(|class| {
+            NotChecked.of(
+                WRITERS,
+                format!(
+                    "{} has the custom authorizer {class}, which may admit other writers",
+                    cluster.label()
+                ),
+            )
+        }));
     or_ok(findings.collect(), WRITERS, "no ACL allows another principal to write to a mirror")
 }
 
-fn matching<'a>(topics: &'a BTreeSet<Resource>, acl: &Acl) -> impl Iterator<Item = &'a Resource> + use<'a> {
-    let pattern = Resource::of(acl);
-    let first = Resource::literal(ResourceType::Topic, pattern.prefix().unwrap_or(&pattern.name));
-    topics.range(first..).take_while(move |topic| pattern.covers(topic))
+/// Reports the topics that may be open to every user, because no ACL covers them.
+fn without_acl<'a>(
+    cluster: &ClusterFacts,
+    authorizer: &Authorizer<'_>,
+    topics: impl Iterator<Item = &'a Resource>,
+) -> Option<Finding> {
+    let open: Vec<&Resource> = topics.filter(|topic| authorizer.may_be_open(topic)).collect();
+    open.first()?;
+    let message = format!("no ACL covers {}, so every user may read and write there", describe(&open));
+    Some(match cluster.rules.is_open() {
+        None => NotChecked.of(WRITERS, format!("{message} if {} sets {OPEN_KEY}, which its brokers hide", cluster.label())),
+        Some(_) => Warning.of(WRITERS, message).fix(
+            "Grant Lockstep its access (see --print-acls), which closes these topics, and then grant their readers theirs.",
+            [],
+        ),
+    })
 }
 
 fn writer(cluster: &ClusterFacts, who: &str, acls: &[&Acl], topics: &[&Resource]) -> Finding {
@@ -177,7 +200,7 @@ fn writer(cluster: &ClusterFacts, who: &str, acls: &[&Acl], topics: &[&Resource]
         format!("{who} may write to mirror {}, and one write would fail a partition", describe(topics)),
     );
     let revoke = acls.iter().map(|acl| cluster.revoke(acl));
-    if who == EVERYONE {
+    if who == EVERY_PRINCIPAL {
         // A DENY for everyone would stop Lockstep too.
         finding.fix("First give Lockstep (see --print-acls) and the other clients ACLs of their own. Then remove the shared one.", revoke)
     } else if acls.iter().all(|acl| acl.operation == Operation::Write && Resource::of(acl).prefix().is_none())

@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::sync::acls::access::findings::AccessFindings;
+use actors::sync::acls::access::needs;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::Finding;
 use api_model::Severity::{self, Error, NotChecked, Warning};
 use kafka::api::acls::{Operation, ResourceType};
+use kafka::authorizer::Resource;
 use settings::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
 use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE};
 
 use super::{count, named, or_ok};
-use crate::doctor::facts::{LinkFacts, Scope};
-use crate::doctor::needs::{self, Resource};
+use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::doctor::shell::flag;
 
 const FILTERS: &str = "filters";
@@ -201,5 +203,26 @@ pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             [scope.link_command("task list", "")],
         )
     });
-    or_ok(Vec::from_iter(pending), ACLS, "the ACL sync has nothing to create or delete")
+    let access = &preview.findings;
+    let mut findings = Vec::from_iter(pending);
+    findings.extend(needed_grants(&facts.destination, access));
+    findings.extend(access.unchecked.iter().map(|what| NotChecked.of(ACLS, what)));
+    // The task's errors and the link's risks name the other differences, and they rule out an OK.
+    if !access.exposures.is_empty() || !access.not_copied.is_empty() {
+        return findings;
+    }
+    or_ok(findings, ACLS, "the ACL sync has nothing to create or delete")
+}
+
+fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<Finding> {
+    let message = access.grants_message()?;
+    let closes_cluster = access.needed_grants.contains(&Resource::cluster());
+    let mut commands = Vec::from_iter(closes_cluster.then(|| destination.grant_administrator()));
+    let resources = Vec::from_iter(&access.needed_grants);
+    for alike in resources.chunk_by(|one, other| one.kind == other.kind && one.pattern == other.pattern) {
+        commands.extend(destination.grant(alike, needs::operations(alike[0].kind)));
+    }
+    let advice = "Set the variables to principals such as User:admin, and run the commands in this order. Each grant \
+                  closes its resources to all other users, so grant the destination's own users their access too.";
+    Some(Warning.of(ACLS, message).fix(advice, commands))
 }

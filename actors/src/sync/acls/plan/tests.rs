@@ -87,6 +87,7 @@ impl World {
             recorded,
             settings,
             own_principals: own,
+            held: &Holds::new(),
             from_destination,
             written_by_others,
             mirrors,

@@ -3,6 +3,7 @@
 use catalog::Action;
 use catalog::adoption::ExistingTopicState;
 use catalog::fail_back::{FailbackMode, FormerSource};
+use catalog::write_blocks::{BlockState, WriteBlock};
 
 use super::*;
 
@@ -95,4 +96,30 @@ async fn a_promotion_names_the_copies_whose_original_is_revoked() {
         "{remarks:?}"
     );
     assert_eq!(world.destination.acls(), acls(&[EVERY, READ]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_block_stays_until_the_copied_write_grants_are_deleted() {
+    const BLOCK: &str = "DENY User:* WRITE TOPIC LITERAL orders *";
+    let mut world = world(1, &[]);
+    world.record(&[(EVERY_NARROWED, Written), (READ, Written)]);
+    world.destination.set(&[EVERY_NARROWED, READ, WRITE, BLOCK]);
+    fail_back(&world, false);
+    let west: Arc<str> = "west".into();
+    let block =
+        WriteBlock { state: BlockState::Lifting, link: world.key.link.clone(), mirrors: BTreeSet::new() };
+    world.change(|catalog| {
+        catalog.write_blocks = [(west.clone(), Arc::new([("orders".into(), block)].into()))].into()
+    });
+    let lift = async || {
+        let cluster = (&west, world.sync.clusters.destination());
+        write_block::BlockWriter::default().round(&*world.catalog, &world.key.link, cluster, &open()).await
+    };
+    world.destination.inject(1, ApiKey::DeleteAcls, Fault::Reject(REQUEST_TIMED_OUT), 1);
+    lift().await.expect_err("the first deletion fails");
+    assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED, READ, WRITE, BLOCK]));
+    lift().await.expect("both deletions succeed");
+    assert_eq!(world.destination.acls(), acls(&[READ, WRITE]));
+    world.settle().await;
+    assert!(world.recorded().contains(&(acl(EVERY_NARROWED), Written)), "a failover needs the record");
 }

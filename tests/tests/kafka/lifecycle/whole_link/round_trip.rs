@@ -284,11 +284,13 @@ impl Journey {
         let topics = self.expected.topics();
         let load = Load::start(&self.fixture.west, ORDERS)?;
         let command = ["link", "promote", BACK.name, "--reverse", "--block-writes"];
+        let mut forgotten = None;
         let row = self.operate(BACK, &command, |journey| {
             let Self { fixture, expected } = journey;
             wait_acls(&fixture.west, "DENY", &topics.iter().copied().map(block).collect())?;
             check_denied(&fixture.west, ORDERS)?;
             expected.records.entry(ORDERS).or_default().extend(load.finish()?.acknowledged);
+            forgotten = Some(Load::start(&fixture.west, ORDERS)?);
             // The first trip loses its node while the promotion waits, and the second one between stop and reversal.
             wait_until("a mirror has stopped", LIMIT, || {
                 let waits = fixture.check_mirrors(BACK, &topics, "PENDING_STOPPED").is_ok();
@@ -296,6 +298,8 @@ impl Journey {
                 Ok(())
             })
         })?;
+        let written = forgotten.context("the forgotten producer has not started")?.finish()?.acknowledged;
+        ensure!(written.is_empty(), "west took {} records of a forgotten producer", written.len());
         check_outcome(&row, "REVERSED", &topics)?;
         // The clients may start in east at once, so this check does not wait.
         self.expected.check(&self.fixture.east)?;

@@ -1,0 +1,82 @@
+//! The steps of a round that concern access: it plans with all facts, and reports the differences that remain.
+
+use catalog::Feature;
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use kafka::Error;
+use kafka::api::acls;
+use kafka::net::connection::Gate;
+
+use super::facts::{Clusters, probe_acl};
+use super::findings::AccessFindings;
+use crate::status::registry::TaskError;
+use crate::sync::acls::plan::{AclPlan, RecordedAcls};
+use crate::sync::acls::read::{AclSnapshot, plan_with_local, request_error};
+use crate::sync::acls::settings::AclSettings;
+use crate::sync::acls::{AclSync, record};
+use crate::sync::link_task_owner;
+use crate::sync::round_report::RoundReport;
+
+impl AclSync {
+    pub(in crate::sync::acls) fn both(&self) -> Clusters<'_> {
+        Clusters { source: self.clusters.source(), destination: self.clusters.destination() }
+    }
+
+    /// Returns the plan for the whole link and the record that it is based on, or `None` if the link was deleted.
+    pub(in crate::sync::acls) async fn plan_safely(
+        &self,
+        settings: &AclSettings,
+        snapshot: &mut AclSnapshot,
+        gate: &Gate,
+    ) -> Result<Option<(AclPlan, RecordedAcls)>, TaskError> {
+        let applied = self.catalog.applied();
+        let catalog = &applied.catalog;
+        let Some(link) = catalog.links.get(&self.link) else { return Ok(None) };
+        let AclSnapshot { lists, connection, probes, .. } = snapshot;
+        let failed = |error: Error| request_error("destination", &error);
+        let probe = probe_acl(link, self.node);
+        let mut plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
+        if plan.depends_on_super_user && lists.facts.destination.is_super_user.is_none() {
+            let rules = self.locks.authorizers.destination.probe(connection, &probe, gate).await;
+            lists.facts.destination.is_super_user = rules.map_err(failed)?.is_super_user;
+            plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
+        } else if probes.contains(&probe) {
+            acls::delete(connection, &[probe], gate.clone()).await.map_err(failed)?;
+        }
+        Ok(Some((plan, record::recorded(catalog, &self.link))))
+    }
+
+    /// Reports the findings, if this node runs the link-wide tasks. Every node finds the same ones.
+    pub(in crate::sync::acls) async fn report_access(
+        &self,
+        findings: &AccessFindings,
+        found: &mut RoundReport,
+    ) {
+        let applied = self.catalog.applied();
+        let link = applied.catalog.links.get(&self.link);
+        if link.and_then(|link| link_task_owner(&applied.catalog, link)) != Some(self.node) {
+            return;
+        }
+        for exposure in &findings.exposures {
+            found.add_general_error(TaskError::misconfiguration(exposure.clone()));
+        }
+        let mut not_copied = findings.not_copied.clone();
+        match findings.grants_message() {
+            Some(message) if findings.is_open => found.add_general_error(TaskError::authorization(message)),
+            message => not_copied.extend(message),
+        }
+        for remark in &findings.unchecked {
+            found.add_general_remark(remark.clone());
+        }
+        if !applied.catalog.supports(Feature::AccessChecks) {
+            not_copied.into_iter().for_each(|remark| found.add_general_remark(remark));
+            return;
+        }
+        let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
+        let change = RiskChange::of_link(RiskKind::AccessNotCopied, risk);
+        if let Err(error) = self.catalog.record_risks(&self.link, vec![change]).await {
+            found.add_general_error(TaskError::internal(format!(
+                "cannot record which ACLs are held back: {error}"
+            )));
+        }
+    }
+}
