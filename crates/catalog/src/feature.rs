@@ -89,7 +89,7 @@ pub enum Feature {
     OverridesCleared,
     /// A failover's verdict names the link of a topic outside the cut, and a link records the offsets that no link syncs.
     OffsetsOutsideLink,
-    /// Every node knows the risk `ACCESS_NOT_COPIED` and the key `acl.sync.accepted.readers`.
+    /// Every node knows the risk `ACCESS_NOT_COPIED`, `acl.sync.accepted.readers` and `acl.sync.destination.closed`.
     AccessChecks,
 }
 

@@ -172,6 +172,9 @@ declare_keys! {
         /// The principals by which the brokers know Lockstep, so that the sync does not lock Lockstep out. Set
         /// it if Lockstep authenticates with a certificate, or if the brokers have principal mapping rules.
         ACL_OWN_PRINCIPALS = Key::new("acl.sync.own.principals", ValueType::Principals).live();
+        /// Declares that the destination has `allow.everyone.if.no.acl.found=false`. Brokers hide that value from a
+        /// super user, and the sync then holds back some ACLs. An answer of the brokers takes precedence.
+        ACL_DESTINATION_CLOSED = Key::boolean("acl.sync.destination.closed", false).live();
         /// The principals that may read the mirrors although the source refuses them. Any other such reader is an
         /// error of the link. `User:*` accepts everybody. The key grants nothing.
         ACL_ACCEPTED_READERS = Key::new("acl.sync.accepted.readers", ValueType::Principals).live();

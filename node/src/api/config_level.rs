@@ -8,9 +8,9 @@ use catalog::fillers::FIRST_COPY;
 use settings::acl_filters::AclFilters;
 use settings::filters::Filters;
 use settings::link_keys::{
-    ACL_ACCEPTED_READERS, ACL_FILTERS, AUTO_CREATE_FILTERS, CUT_TIMEOUT_MS, FAILOVER_CONSISTENCY, GAP_FILL,
-    GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
-    SCHEMA_SYNC_KEYS, STAGING_MAX_BYTES,
+    ACL_ACCEPTED_READERS, ACL_DESTINATION_CLOSED, ACL_FILTERS, AUTO_CREATE_FILTERS, CUT_TIMEOUT_MS,
+    FAILOVER_CONSISTENCY, GAP_FILL, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
+    OFFSET_SYNC_POLICY, REPLICATION_FACTOR, SCHEMA_SYNC_KEYS, STAGING_MAX_BYTES,
 };
 
 use crate::api::error::{ApiError, ApiResult};
@@ -30,6 +30,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
             schema_key.is_some(),
         ),
         key(ACL_ACCEPTED_READERS.name, Feature::AccessChecks.level()),
+        key(ACL_DESTINATION_CLOSED.name, Feature::AccessChecks.level()),
         key(REPLICATION_FACTOR.name, Feature::ReplicationFactorKey.level()),
         key(FAILOVER_CONSISTENCY.name, Feature::OrderedOffsets.level()),
         key(CUT_TIMEOUT_MS.name, Feature::Cuts.level()),

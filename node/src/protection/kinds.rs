@@ -29,7 +29,7 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
         | MissingPartitions | CutOld => (Error, Effect::HidesLoss),
         RecordsMissing | ExtraPartitions | WritesDenied | UnwritableConfig => (Error, Effect::Incomplete),
         FewerReplicas | SyncError | SyncWithoutFilters | HeldForReaders => (Error, Effect::None),
-        AccessNotCopied => (Warning, Effect::None),
+        AccessNotCopied => (Warning, Effect::Incomplete),
         MirrorNotReady | StopProblem => (Warning, Effect::HidesLoss),
         NotChecked | MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
         | GroupOffsetObsolete | NotConsistent | RecordsLeftOut => (Warning, Effect::Incomplete),

@@ -108,9 +108,10 @@ pub fn of_link_stop(
 ) -> Assessment {
     let mut findings = link::skipped_by(facts, operation);
     let mut loss = if is_partial || hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
-    let active = facts.link.risks.get_key_value(&RiskKind::ActiveAtSource);
-    findings.extend(active.map(|(kind, risk)| Finding::recorded(*kind, risk)));
     findings.extend(link::unsynced_offsets(facts.link));
+    for kind in [RiskKind::ActiveAtSource, RiskKind::AccessNotCopied] {
+        findings.extend(facts.link.risks.get(&kind).map(|risk| Finding::recorded(kind, risk)));
+    }
     for mirror in stopped {
         let Some(assessed) = without_verdict(mirror) else { continue };
         loss = loss.plus(assessed.loss);

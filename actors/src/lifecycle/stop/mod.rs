@@ -319,13 +319,14 @@ impl StopJob {
             // Syncs start no write for a fenced mirror, so the lock need not be kept.
             drop(self.locks.sync_writes().write().await);
             let Self { clusters, locks, catalog, key, .. } = self;
+            // The ACLs come last, because they admit producers, and a DENY among them may apply to Lockstep.
+            let destination = clusters.destination();
+            remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
             remarks.extend(
                 StopAclWriter { clusters, locks, catalog, key, gate, at_source: acls.as_ref() }
                     .write()
                     .await?,
             );
-            let destination = clusters.destination();
-            remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
         }
         let uncounted = result.uncounted_loss.as_ref().map(ObservedRisk::new);
         self.record_risks(vec![RiskChange::of_mirror(mirror, RiskKind::StopProblem, uncounted)]).await;

@@ -301,11 +301,16 @@ impl StopAclWriter<'_> {
                  grant Lockstep its access, and then create these ACLs: {named}"
             )]);
         }
+        let mut left = Vec::new();
         if inquiry::has_ranges(wanted.iter().chain(recorded.keys()))
             && !inquiry::knows_ranges(&response.connection).await.map_err(|error| attempt_error(&error))?
         {
             // The destination would ignore such a DENY, so it counts as missing and holds its grants back.
-            wanted.retain(|acl| !host::is_range(&acl.host));
+            let ignored = wanted.extract_if(.., |acl| host::is_range(&acl.host));
+            left.extend(
+                ignored
+                    .map(|acl| format!("{acl} was not written: the destination ignores its address range")),
+            );
             at_destination
                 .retain(|acl| !host::is_range(&acl.host) || recorded.get(acl) != Some(&AclState::Withheld));
         }
@@ -317,10 +322,9 @@ impl StopAclWriter<'_> {
         writes.record(known.map(|acl| (acl.clone(), Some(AclState::Written))).collect()).await?;
         let mut denies = wanted.clone();
         denies.retain(|acl| acl.permission == Permission::Deny && !at_destination.contains(acl));
-        let mut left = Vec::new();
         at_destination.extend(writes.create(denies, &mut left).await?);
         let (allows, held) = facts.allows(&at_destination);
-        writes.create(allows, &mut left).await?;
+        writes.create(&allows & &wanted, &mut left).await?;
         *writes.in_doubt = false;
         let blocking = held.keys().any(grants_write).then(|| facts.missing_denies(&at_destination));
         let denies = BlanketDenies::new(&at_destination, blocking.iter().flatten());

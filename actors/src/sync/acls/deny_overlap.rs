@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka::api::acls::{Acl, ResourceType};
 use kafka::authorizer::{EVERY_PRINCIPAL, overlap};
 
+use super::mirrors::is_literal_for;
+
 /// The DENY ACLs that the source has and the destination lacks, by resource type and principal.
 #[derive(Debug, Default)]
 pub struct MissingDenies<'a>(BTreeMap<ResourceType, BTreeMap<&'a str, Vec<&'a Acl>>>);
@@ -36,11 +38,23 @@ impl<'a> MissingDenies<'a> {
     }
 
     /// Splits `allows` into the ACLs that may be written and the blocked ACLs, each with a DENY that it waits
-    /// for.
-    pub fn split_blocked(&self, allows: &BTreeSet<Acl>) -> (BTreeSet<Acl>, BTreeMap<Acl, &'a Acl>) {
+    /// for. A literal copy of a DENY that `is_present` accepts takes its place on that one resource.
+    pub fn split_blocked(
+        &self,
+        allows: &BTreeSet<Acl>,
+        is_present: impl Fn(&Acl) -> bool,
+    ) -> (BTreeSet<Acl>, BTreeMap<Acl, &'a Acl>) {
         let (mut writable, mut blocked) = (BTreeSet::new(), BTreeMap::new());
         for allow in allows {
-            match self.limiting(allow).next() {
+            let has_copy = |deny: &Acl| {
+                is_literal_for(allow, &allow.resource_name)
+                    && is_present(&Acl {
+                        pattern_type: allow.pattern_type,
+                        resource_name: allow.resource_name.clone(),
+                        ..deny.clone()
+                    })
+            };
+            match self.limiting(allow).find(|deny| !has_copy(deny)) {
                 Some(deny) => drop(blocked.insert(allow.clone(), deny)),
                 None => drop(writable.insert(allow.clone())),
             }
@@ -173,7 +187,7 @@ mod tests {
             allows in proptest::collection::btree_set(any_acl(Permission::Allow), 0..12),
             denies in proptest::collection::btree_set(any_acl(Permission::Deny), 0..6),
         ) {
-            let (writable, blocked) = denies.iter().collect::<MissingDenies<'_>>().split_blocked(&allows);
+            let (writable, blocked) = denies.iter().collect::<MissingDenies<'_>>().split_blocked(&allows, |_| false);
             prop_assert_eq!(writable.len() + blocked.len(), allows.len());
             for request in requests() {
                 if denies.iter().any(|deny| matches(deny, &request)) {
@@ -192,7 +206,8 @@ mod tests {
         let missing: MissingDenies<'_> = [&deny].into_iter().collect();
         let allow = acl("ALLOW User:a READ TOPIC LITERAL orders *");
         let other = acl("ALLOW User:a READ GROUP LITERAL orders *");
-        let (writable, blocked) = missing.split_blocked(&BTreeSet::from([allow.clone(), other.clone()]));
+        let (writable, blocked) =
+            missing.split_blocked(&BTreeSet::from([allow.clone(), other.clone()]), |_| false);
         assert_eq!((writable, blocked.get(&allow)), (BTreeSet::from([other]), Some(&&deny)));
         assert!(blocked_remark(&deny).contains("DENY User:* ALL on TOPIC PREFIXED 'or' from 10.0.0.9"));
     }

@@ -71,6 +71,10 @@ impl DestinationMirrors {
         all
     }
 
+    pub fn contains(&self, topic: &str) -> bool {
+        self.mirrored.contains(topic) || self.stopped.contains(topic)
+    }
+
     /// Returns a mirror that is not STOPPED and to which the ACL allows writes.
     pub fn writable_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
         grants_write(acl).then(|| first_matching(&self.mirrored, acl)).flatten()

@@ -55,6 +55,8 @@ pub struct AclPlan {
     pub total: usize,
     /// The DENY ACLs that the source has and the destination lacks, whichever node is responsible for them.
     pub missing_denies: BTreeSet<Acl>,
+    /// The wanted DENY ACLs that are in effect at the destination.
+    pub present_denies: BTreeSet<Acl>,
     /// The ACLs that are dropped from the record but not deleted, because another link had also recorded
     /// them. They are deleted if no link records them any more.
     pub left_to_others: BTreeSet<Acl>,
@@ -106,6 +108,8 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
     let deletable = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
     let synced = recorded.keys().filter(|acl| !input.is_left_from_stop(acl));
     plan.total = synced.count() + deletable.filter(|acl| !recorded.contains_key(*acl)).count();
+    let present = at_source.intersection(at_destination).filter(|acl| acl.permission == Permission::Deny);
+    plan.present_denies = present.filter(|acl| !missing.contains(*acl)).cloned().collect();
     plan.missing_denies = missing;
     plan
 }
@@ -396,7 +400,11 @@ impl AclPlan {
     /// ACLs in `written` count as present.
     pub fn blocked<'a>(&'a self, written: &'a BTreeSet<Acl>) -> BTreeMap<Acl, &'a Acl> {
         let missing: MissingDenies<'_> = self.missing_denies.difference(written).collect();
-        missing.split_blocked(&self.creations(Permission::Allow)).1
+        missing
+            .split_blocked(&self.creations(Permission::Allow), |deny| {
+                written.contains(deny) || self.present_denies.contains(deny)
+            })
+            .1
     }
 
     /// Returns the ACLs to create that have this permission type.

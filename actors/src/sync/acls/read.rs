@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use ::settings::link_keys;
 use catalog::{Catalog, Link};
-use kafka::api::acls::{self, Acl, AclError, AclQuery, DescribedAcls, Permission};
+use kafka::api::acls::{self, Acl, AclError, AclQuery, DescribedAcls, Permission, ResourceType};
 use kafka::authorizer::Authorizer;
 use kafka::client::Dial;
 use kafka::{Client, Connection, Error, ErrorCode};
 
 use super::access::AccessInput;
-use super::access::facts::{AccessFacts, Clusters, LinkRules, is_probe};
+use super::access::facts::{AccessFacts, Clusters, LinkRules, dependent_on_local, is_probe};
 use super::access::holds::Holds;
 use super::plan::{AclPlan, AclPlanInput};
 use super::prefix::ResourcePrefixes;
@@ -110,11 +110,12 @@ pub async fn read_both(
 pub(super) async fn read_with_rules(
     clusters: Clusters<'_>,
     known: &LinkRules,
+    settings: &AclSettings,
     scopes: &Scopes,
     own: &BTreeSet<String>,
 ) -> Result<AclSnapshot, TaskError> {
     let mut snapshot = read_both(clusters.source, clusters.destination, scopes, own, 0).await?;
-    clusters.add_rules(known, &mut snapshot.lists).await?;
+    clusters.add_rules(known, settings, &mut snapshot.lists).await?;
     if snapshot.lists.facts.has_all_acls || !snapshot.lists.facts.destination.may_be_open() {
         return Ok(snapshot);
     }
@@ -127,7 +128,7 @@ pub(super) async fn read_with_rules(
         }
         Err(error) => return Err(error),
     }
-    clusters.add_rules(known, &mut snapshot.lists).await?;
+    clusters.add_rules(known, settings, &mut snapshot.lists).await?;
     Ok(snapshot)
 }
 
@@ -158,8 +159,24 @@ pub(super) async fn plan_with_local(
 ) -> Result<AclPlan, TaskError> {
     lists.facts.local.clear();
     let draft = plan_link(catalog, link, settings, lists);
-    lists.facts.local = clusters.local_resources(catalog, link, lists, &draft).await?;
-    Ok(if lists.facts.local.is_empty() { draft } else { plan_link(catalog, link, settings, lists) })
+    let mirrors = DestinationMirrors::of(catalog, link);
+    if !dependent_on_local(ResourceType::Topic, lists, &mirrors, &draft).is_empty() {
+        lists.facts.local.extend(clusters.local_topics(&mirrors).await?);
+    }
+    let on_groups = dependent_on_local(ResourceType::Group, lists, &mirrors, &draft);
+    let groups = if on_groups.is_empty() { Ok(Vec::new()) } else { clusters.local_groups(link).await };
+    lists.facts.local.extend(groups.iter().flatten().cloned());
+    let mut plan =
+        if lists.facts.local.is_empty() { draft } else { plan_link(catalog, link, settings, lists) };
+    // The list needs every broker, and one silent broker must not delay the other ACLs or any revocation.
+    if let Err(error) = groups {
+        plan.create.retain(|acl| !on_groups.contains(acl));
+        plan.delete
+            .retain(|acl| acl.resource_type != ResourceType::Group || acl.permission == Permission::Allow);
+        let why = format!("waits for the list of groups: {}", error.message);
+        plan.errors.extend(on_groups.into_iter().map(|acl| (acl, why.clone())));
+    }
+    Ok(plan)
 }
 
 /// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their

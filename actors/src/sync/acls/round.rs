@@ -82,7 +82,7 @@ impl AclSync {
         let own = self.all_own_principals(settings).await?;
         let scopes = self.scopes(settings);
         let mut snapshot =
-            Box::pin(read_with_rules(self.both(), &self.locks.authorizers, &scopes, &own)).await?;
+            Box::pin(read_with_rules(self.both(), &self.locks.authorizers, settings, &scopes, &own)).await?;
         for (side, described) in
             [("source", &snapshot.lists.source), ("destination", &snapshot.lists.destination)]
         {

@@ -44,6 +44,8 @@ pub struct AclSettings {
     pub own_principals: BTreeSet<String>,
     /// The principals that may read the mirrors even if the source refuses them.
     pub accepted_readers: BTreeSet<String>,
+    /// True if the operator has declared that the destination refuses everybody on a resource without ACLs.
+    pub is_destination_closed: bool,
 }
 
 impl AclSettings {
@@ -66,6 +68,7 @@ impl AclSettings {
                 "copy" => WriteOnMirrors::Copy,
                 _ => WriteOnMirrors::AtStop,
             },
+            is_destination_closed: link_keys::ACL_DESTINATION_CLOSED.is_enabled(configs),
             own_principals: own_principals_of(configs),
             accepted_readers: link_keys::ACL_ACCEPTED_READERS
                 .configured(configs)

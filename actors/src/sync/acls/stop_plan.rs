@@ -124,7 +124,10 @@ impl StopPlanInput<'_> {
             // records it. A copy would outlast the revocation of that pattern.
             allows = &allows - &self.writers(at_destination);
         }
-        let (writable, blocked) = missing.iter().collect::<MissingDenies<'_>>().split_blocked(&allows);
+        let (writable, blocked) = missing
+            .iter()
+            .collect::<MissingDenies<'_>>()
+            .split_blocked(&allows, |deny| at_destination.contains(deny));
         (writable, blocked.into_iter().map(|(acl, deny)| (acl, deny_overlap::blocked_remark(deny))).collect())
     }
 }

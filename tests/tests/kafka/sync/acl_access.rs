@@ -108,7 +108,8 @@ fn a_super_user_gives_each_topic_the_readers_of_its_source() {
         case.wait_protection("PARTIAL", "ACCESS_NOT_COPIED")?;
         acls::delete(&west, &local_grant)?;
 
-        case.run("link failover l --yes --wait")?;
+        let result = case.run("link failover l --yes --wait")?;
+        ensure!(result.contains("holds back"), "{result}");
         check_readable(&case.west, &topics, &["hers"])?;
         let found = acls::acls(&west)?;
         ensure!(found.contains(at_source[1]) && !found.iter().any(|acl| acl.contains("probe")), "{found:#?}");

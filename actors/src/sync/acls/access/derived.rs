@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use catalog::acls::AclState;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{Authorizer, Requester, Resource, concerns, host};
 
@@ -11,6 +12,7 @@ use super::holds::{Hold, Holds};
 use super::needs::covered;
 use super::{AccessInput, topic};
 use crate::sync::acls::mirrors::grants_write;
+use crate::sync::acls::plan::AclPlan;
 use crate::sync::acls::settings::WriteOnMirrors;
 use crate::sync::acls::staging;
 
@@ -36,10 +38,9 @@ pub fn is_placeholder(acl: &Acl) -> bool {
     &*acl.principal == NOBODY && acl.permission == Permission::Deny
 }
 
-/// Returns true if `wider` grants the same user everything that `part` grants.
+/// Returns true if `wider` grants or denies the same user everything that `part` does.
 pub fn is_part_of(part: &Acl, wider: &Acl) -> bool {
-    part.permission == Permission::Allow
-        && wider.permission == Permission::Allow
+    part.permission == wider.permission
         && Requester::of(part) == Requester::of(wider)
         && concerns(wider, part.operation)
         && Resource::of(wider).covers(&Resource::of(part))
@@ -65,7 +66,8 @@ pub(super) fn still_needed(input: AccessInput<'_>) -> BTreeSet<Acl> {
             && !input.sync.settings.accepts_everybody()
     };
     let recorded = input.sync.recorded.keys().filter(|acl| acl.resource_type == ResourceType::Topic);
-    recorded.filter(|acl| !input.sync.at_source.contains(*acl)).filter(is_needed).cloned().collect()
+    let present = recorded.filter(|acl| input.sync.at_destination.contains(*acl));
+    present.filter(|acl| !input.sync.at_source.contains(*acl)).filter(is_needed).cloned().collect()
 }
 
 /// Returns a READ for each ALL that is withheld. A pattern that would open a local topic is copied for each mirror.
@@ -87,14 +89,22 @@ pub(super) fn reading_parts(input: AccessInput<'_>) -> BTreeSet<Acl> {
     parts
 }
 
-/// Returns a literal copy for each mirror of the grants that are held back for the sake of a local topic.
+/// Returns a literal copy for each mirror of the ACLs that are held back for the sake of a local topic.
 pub(super) fn for_each_mirror(input: AccessInput<'_>, held: &Holds) -> Vec<Acl> {
-    let held =
-        held.iter().filter(|(_, hold)| matches!(hold, Hold::ClosesToLocalUsers(_))).map(|(acl, _)| acl);
-    literal_copies(
-        input,
-        held.filter(|acl| acl.resource_type == ResourceType::Topic && acl.permission == Permission::Allow),
-    )
+    let held = held
+        .iter()
+        .filter(|(_, hold)| matches!(hold, Hold::ClosesToLocalUsers(_) | Hold::DeniesLocalUser(_)));
+    literal_copies(input, held.map(|(acl, _)| acl).filter(|acl| acl.resource_type == ResourceType::Topic))
+}
+
+/// Counts a revoked pattern once, so that its copies do not look like a mass deletion.
+pub(super) fn count_revocations_once(input: AccessInput<'_>, plan: &mut AclPlan) {
+    let is_withheld = |acl: &&Acl| input.sync.recorded.get(*acl) == Some(&AclState::Withheld);
+    let origins: Vec<Acl> = plan.gone.iter().filter(is_withheld).cloned().collect();
+    let origins = Authorizer::new(&input.facts.source, &origins);
+    plan.gone.retain(|acl| {
+        !origins.applying(&Resource::of(acl)).any(|wider| wider != acl && is_part_of(acl, wider))
+    });
 }
 
 fn literal_copies<'a>(input: AccessInput<'_>, patterns: impl Iterator<Item = &'a Acl>) -> Vec<Acl> {

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, NodeId};
-use kafka::api::acls::{self, Acl, AclQuery, ResourceType};
+use catalog::{Link, NodeId};
+use kafka::api::acls::{self, Acl, AclQuery, Permission, ResourceType};
 use kafka::api::{groups, topics};
 use kafka::authorizer::inquiry::{self, Usage};
 use kafka::authorizer::{Resource, Rules};
@@ -18,9 +18,10 @@ use super::derived::{is_placeholder, placeholder};
 use super::holds::overrides;
 use super::topic;
 use crate::status::registry::TaskError;
-use crate::sync::acls::mirrors::DestinationMirrors;
+use crate::sync::acls::mirrors::{DestinationMirrors, is_literal_for};
 use crate::sync::acls::plan::AclPlan;
 use crate::sync::acls::read::{AclLists, request_error};
+use crate::sync::acls::settings::AclSettings;
 
 /// The rules change only when the brokers restart or are upgraded.
 const RULES_AGE_MAX: Duration = Duration::from_secs(60);
@@ -157,12 +158,20 @@ pub async fn knows_ranges(client: &Client) -> Result<bool, Error> {
 
 impl Clusters<'_> {
     /// Adds the rules of both clusters to the lists.
-    pub async fn add_rules(self, known: &LinkRules, lists: &mut AclLists) -> Result<(), TaskError> {
+    pub async fn add_rules(
+        self,
+        known: &LinkRules,
+        settings: &AclSettings,
+        lists: &mut AclLists,
+    ) -> Result<(), TaskError> {
         let source = known.source.current(self.source, &lists.source.acls, Usage::Reading);
         lists.facts.source = source.await.map_err(at_source)?;
         let destination =
             known.destination.current(self.destination, &lists.destination.acls, Usage::Writing);
         lists.facts.destination = destination.await.map_err(at_destination)?;
+        if settings.is_destination_closed && lists.facts.destination.is_open().is_none() {
+            lists.facts.destination.configured_open = Some(false);
+        }
         if inquiry::has_ranges(lists.source.acls.iter().chain(&lists.destination.acls)) {
             lists.facts.source.knows_ranges = knows_ranges(self.source).await.map_err(at_source)?;
             lists.facts.destination.knows_ranges =
@@ -171,41 +180,39 @@ impl Clusters<'_> {
         Ok(())
     }
 
-    /// Lists the destination's own topics and groups, as far as the plan's new ACLs could affect their users.
-    pub async fn local_resources(
-        self,
-        catalog: &Catalog,
-        link: &Link,
-        lists: &AclLists,
-        plan: &AclPlan,
-    ) -> Result<BTreeSet<Resource>, TaskError> {
-        let mirrors = DestinationMirrors::of(catalog, link);
-        let is_mirror = |name: &str| mirrors.mirrored.contains(name) || mirrors.stopped.contains(name);
-        let grants = Vec::from_iter(lists.destination.acls.difference(&lists.source.acls));
-        let may_affect = |acl: &Acl| {
-            let names_a_mirror = acl.resource_type == ResourceType::Topic
-                && Resource::of(acl).prefix().is_none()
-                && is_mirror(&acl.resource_name);
-            !names_a_mirror
-                && !is_placeholder(acl)
-                && (lists.facts.destination.may_be_open() || grants.iter().any(|grant| overrides(acl, grant)))
-        };
-        let depends_on =
-            |kind: ResourceType| plan.create.iter().any(|acl| acl.resource_type == kind && may_affect(acl));
-        let mut local = BTreeSet::new();
-        if depends_on(ResourceType::Topic) {
-            let names = topics::all_names(self.destination).await.map_err(at_destination)?;
-            let own = names.iter().filter(|name| !is_mirror(name) && !name.starts_with("__lockstep"));
-            local.extend(own.map(|name| topic(name)));
-        }
-        if depends_on(ResourceType::Group) {
-            let mut own = groups::all_ids(self.destination).await.map_err(at_destination)?;
-            let prefix = Link::group_prefix(&link.configs);
-            for group in groups::all_ids(self.source).await.map_err(at_source)? {
-                own.remove(&format!("{prefix}{group}"));
-            }
-            local.extend(own.iter().map(|group| Resource::literal(ResourceType::Group, group)));
-        }
-        Ok(local)
+    /// Lists the destination's topics that are no mirrors.
+    pub async fn local_topics(self, mirrors: &DestinationMirrors) -> Result<Vec<Resource>, TaskError> {
+        let names = topics::all_names(self.destination).await.map_err(at_destination)?;
+        let own = names.iter().filter(|name| !mirrors.contains(name) && !name.starts_with("__lockstep"));
+        Ok(own.map(|name| topic(name)).collect())
     }
+
+    /// Lists the destination's groups that the source lacks.
+    pub async fn local_groups(self, link: &Link) -> Result<Vec<Resource>, TaskError> {
+        let mut own = groups::all_ids(self.destination).await.map_err(at_destination)?;
+        let prefix = Link::group_prefix(&link.configs);
+        for group in groups::all_ids(self.source).await.map_err(at_source)? {
+            own.remove(&format!("{prefix}{group}"));
+        }
+        Ok(own.iter().map(|group| Resource::literal(ResourceType::Group, group)).collect())
+    }
+}
+
+/// Returns the planned ACLs of one type whose effect depends on the destination's local resources.
+pub fn dependent_on_local(
+    kind: ResourceType,
+    lists: &AclLists,
+    mirrors: &DestinationMirrors,
+    plan: &AclPlan,
+) -> BTreeSet<Acl> {
+    let own = Vec::from_iter(lists.destination.acls.difference(&lists.source.acls));
+    let names_a_mirror =
+        |acl: &Acl| is_literal_for(acl, &acl.resource_name) && mirrors.contains(&acl.resource_name);
+    let may_override =
+        |acl: &Acl| acl.permission == Permission::Deny && own.iter().any(|grant| overrides(acl, grant));
+    let planned = plan
+        .create
+        .iter()
+        .filter(|acl| acl.resource_type == kind && !names_a_mirror(acl) && !is_placeholder(acl));
+    planned.filter(|acl| lists.facts.destination.may_be_open() || may_override(acl)).cloned().collect()
 }

@@ -7,7 +7,7 @@ use kafka::api::acls::Operation::{Alter, Read};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concerns};
-use settings::link_keys::ACL_ACCEPTED_READERS;
+use settings::link_keys::{ACL_ACCEPTED_READERS, ACL_DESTINATION_CLOSED};
 
 use super::holds::{Hold, Holds};
 use super::{AccessInput, needs, topic};
@@ -123,6 +123,11 @@ fn add_holds(found: &mut AccessFindings, input: AccessInput<'_>, held: &Holds) {
         found
             .not_copied
             .push(format!("the sync holds back {count} of the source's ACLs, such as {acl}, because {hold}"));
+        if matches!(hold, Hold::ClosesToLocalUsers(_)) && !found.is_open {
+            found
+                .not_copied
+                .push(format!("if the destination has {OPEN_KEY}=false, set {ACL_DESTINATION_CLOSED}=true"));
+        }
     }
 }
 

@@ -125,6 +125,9 @@ fn is_essential(acl: &Acl) -> bool {
 
 fn for_local_users(input: AccessInput<'_>, destination: &Authorizer<'_>, acl: &Acl) -> Option<Hold> {
     let pattern = Resource::of(acl);
+    if acl.permission == Permission::Allow && !destination.may_be_open(&pattern) {
+        return None;
+    }
     // The cluster is always in local use, and the local transactional ids cannot be listed.
     let unlisted = [Resource::cluster(), Resource::prefixed(ResourceType::TransactionalId, "")];
     let unlisted = unlisted.iter().filter(|resource| pattern.covers(resource));

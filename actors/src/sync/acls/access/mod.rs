@@ -61,6 +61,9 @@ impl<'a> AccessInput<'a> {
             wanted.extend(placeholders.iter().cloned());
             plan = self.plan_with(&wanted, &held);
         }
+        if self.facts.destination.may_be_open() {
+            derived::count_revocations_once(self, &mut plan);
+        }
         let keeps_own_access = holds::keep_own_access(self, &mut plan);
         plan.depends_on_super_user =
             keeps_own_access || !placeholders.is_empty() || held.values().any(holds::Hold::protects_lockstep);

@@ -128,7 +128,21 @@ fn a_deny_overrides_neither_lockstep_nor_a_local_grant() {
     let harmless = "DENY User:* DELETE TOPIC LITERAL * *";
     let at_source =
         ["DENY User:* WRITE TOPIC PREFIXED ord *", "DENY User:b READ TOPIC LITERAL * *", harmless];
-    case(ordinary(false), &at_source, &[OWN, local]).settles_at(&[OWN, local, harmless]);
+    let copy = "DENY User:b READ TOPIC LITERAL orders *";
+    let limited = "ALLOW User:* READ TOPIC LITERAL orders *";
+    let mut case = case(ordinary(false), &[&at_source[..], &[limited]].concat(), &[OWN, local]);
+    assert!(case.settles_at(&[OWN, local, harmless, copy, limited]).exposures.is_empty());
+}
+
+#[test]
+fn a_reading_part_that_waited_for_a_grant_opens_no_local_topic() {
+    let mut case = case(ordinary(true), &["ALLOW User:a ALL TOPIC LITERAL * *"], &[]);
+    let local = std::mem::take(&mut case.lists.facts.local);
+    case.settles_at(&[]);
+    let own = "ALLOW User:lockstep ALL TOPIC LITERAL * *";
+    case.lists.destination.acls = acls(&[own]);
+    case.lists.facts.local = local;
+    case.settles_at(&[own, READ]);
 }
 
 #[test]
