@@ -22,6 +22,7 @@ pub(crate) mod gap_sample;
 pub mod high_watermarks;
 pub(crate) mod link_clusters;
 pub(crate) mod log;
+pub(crate) mod log_offsets;
 pub(crate) mod partition_leaders;
 pub(crate) mod preflight_error;
 pub(crate) mod readers;

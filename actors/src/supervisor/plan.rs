@@ -27,8 +27,6 @@ pub struct LinkPlan {
 pub enum TopicJob {
     /// Prepares the topic for mirroring.
     SetUp,
-    /// Waits until a mirror that is being promoted has caught up.
-    CatchUp,
     /// Completes the topic's part of a consistent cut in a failover.
     Land,
     /// Fences the topic and records its end offsets.
@@ -124,7 +122,6 @@ fn jobs(link: &Link, node: NodeId) -> BTreeSet<(Arc<str>, TopicJob)> {
         MirrorStatus::PendingMirror if m.producer.is_none() && !link.is_paused() => Some(TopicJob::SetUp),
         MirrorStatus::PendingStopped if m.is_fenced() => Some(TopicJob::Fence),
         MirrorStatus::PendingStopped if m.is_landing() => m.cut.verdict.is_none().then_some(TopicJob::Land),
-        MirrorStatus::PendingStopped => Some(TopicJob::CatchUp),
         _ => None,
     };
     let owned_here = link.mirrors.values().filter(|m| m.is_managed_by(node));
@@ -293,7 +290,7 @@ mod tests {
             (plan.to_string(), jobs)
         };
         let stop = String::from("stop orders[0]");
-        assert_eq!(stopping(None, MirrorStatus::PendingStopped), (String::new(), vec![TopicJob::CatchUp]));
+        assert_eq!(stopping(None, MirrorStatus::PendingStopped), (String::new(), vec![]));
         assert_eq!(stopping(Some(5), MirrorStatus::PendingStopped), (stop.clone(), vec![TopicJob::Fence]));
         assert_eq!(stopping(Some(5), MirrorStatus::Stopped), (stop, vec![]));
     }

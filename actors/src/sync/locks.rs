@@ -19,8 +19,6 @@ const CONCURRENT_FINAL_SYNCS: usize = 8;
 const CONCURRENT_TIMED_STEPS: usize = 512;
 /// The maximum number of stops that read ACLs for their own topic, after the shared attempt has failed.
 const CONCURRENT_ACL_RETRIES: usize = 4;
-/// The maximum number of promotions that ask for the producers of a source partition.
-const CONCURRENT_PRODUCER_READS: usize = 8;
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
 pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
@@ -39,7 +37,6 @@ pub struct SyncLocks {
     pub(crate) timed_steps: Semaphore,
     pub(crate) acl_retries: Semaphore,
     pub(crate) authorizers: LinkRules,
-    pub(crate) producer_reads: Semaphore,
     pub(crate) source_groups: Survey,
     pub(crate) destination_groups: Survey,
     pub(crate) source_consumers: SourceConsumers,
@@ -61,7 +58,6 @@ impl SyncLocks {
             timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
             acl_retries: Semaphore::new(CONCURRENT_ACL_RETRIES),
             authorizers: LinkRules::default(),
-            producer_reads: Semaphore::new(CONCURRENT_PRODUCER_READS),
             source_groups: Survey::default(),
             destination_groups: Survey::default(),
             source_consumers: SourceConsumers::default(),

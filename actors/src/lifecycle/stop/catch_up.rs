@@ -36,19 +36,6 @@ pub enum CatchUpProgress {
     },
 }
 
-impl CatchUpProgress {
-    /// Adds another reason to wait, if there is one.
-    pub fn and_wait_for(self, reason: Option<String>) -> Self {
-        match (self, reason) {
-            (progress, None) => progress,
-            (Self::Done, Some(message)) => Self::Waiting { message, partition: 0 },
-            (Self::Waiting { message, partition }, Some(reason)) => {
-                Self::Waiting { message: format!("{message}; and for {reason}"), partition }
-            }
-        }
-    }
-}
-
 #[derive(Debug, Default)]
 pub struct CatchUp {
     /// The source's log end offset of each partition, and the time at which that offset was first observed.

@@ -4,88 +4,64 @@
 //! quiet source, while producers write to the new leader.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::MirrorTopic;
+use catalog::{Link, MirrorTopic};
+use futures_util::future::join_all;
 use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Client, TopicMetadata};
-use tokio::time::Instant;
 
-use super::StopJob;
-use super::catch_up::{CatchUp, CatchUpProgress, LogEndPair};
+use super::log_ends::LogEndReading;
+use super::wait::Wait;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::sync::group_offsets::coordinators;
+use crate::sync::group_offsets::read::Side;
 use crate::sync::group_offsets::settings::OffsetSettings;
-
-/// The advice that ends every message about unavailable brokers that a promotion needs.
-pub(super) const NEXT_STEP: &str = "Bring those brokers back, or run 'lockstep mirror failover', which stops the \
-                                    mirror with the records that it has";
-
-/// Log ends are read again after a confirmation that took longer, because a producer may have written meanwhile.
-const ENDS_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// A failover does not wait for the source, and reports unconfirmed log ends as unknown.
 const BRIEF: ConfirmTimeouts =
     ConfirmTimeouts { for_all: Duration::from_millis(300), for_majority: Duration::from_millis(1_500) };
 
-/// The log ends of a mirror and its source, and the metadata that was used to read them.
-pub(super) struct LogEndReading {
-    /// The time at which the source's log ends were requested.
-    pub requested_at: Instant,
-    pub ends: BTreeMap<u32, Option<LogEndPair>>,
-    pub source: TopicMetadata,
-    pub destination: TopicMetadata,
-}
-
-impl StopJob {
-    /// Takes a reading that shows a caught-up mirror. Returns [`CatchUpProgress::Done`] if the promotion may rely on it.
-    pub(super) async fn confirm(
-        &self,
-        mirror: &MirrorTopic,
-        reading: &LogEndReading,
-        state: &mut CatchUp,
-    ) -> CatchUpProgress {
-        let started = Instant::now();
-        let waits = |message| CatchUpProgress::Waiting { message, partition: 0 };
-        if let Err(message) = self.confirm_brokers(mirror, reading).await {
-            return waits(message);
-        }
-        if started.elapsed() <= ENDS_AGE_MAX {
-            return CatchUpProgress::Done;
-        }
-        match self.read_log_ends(mirror).await {
-            Ok(again) => state.update(again.requested_at, Instant::now(), &again.ends),
-            Err(message) => waits(message),
+/// Confirms the leaders of these readings and the source's group coordinators. Returns what each mirror waits for.
+pub(super) async fn brokers(
+    clusters: &LinkClusters,
+    link: &Link,
+    readings: &[(&MirrorTopic, &LogEndReading)],
+) -> Vec<Option<Wait>> {
+    let sources = readings.iter().map(|(mirror, reading)| (&*mirror.source_topic, &reading.source)).collect();
+    let mirrors = readings.iter().map(|(mirror, reading)| (&*mirror.name, &reading.destination)).collect();
+    // These clients have their own connections, so an unresponsive broker delays no partition.
+    let (sources, mirrors) = tokio::join!(
+        leaders(clusters.group_source(), Side::Source, sources),
+        leaders(clusters.group_destination(), Side::Destination, mirrors),
+    );
+    let mut waits: Vec<Option<Wait>> =
+        sources.into_iter().zip(mirrors).map(|(source, mirror)| source.or(mirror)).collect();
+    if waits.iter().any(Option::is_none)
+        && let Some(settings) = OffsetSettings::of(&link.configs)
+        && let Err(cause) = coordinators::confirm_all(clusters.group_source(), &settings.filters).await
+    {
+        for wait in &mut waits {
+            wait.get_or_insert_with(|| Wait::UnconfirmedCoordinators(cause.clone()));
         }
     }
-
-    async fn confirm_brokers(&self, mirror: &MirrorTopic, reading: &LogEndReading) -> Result<(), String> {
-        // These clients have their own connections, so an unresponsive broker delays no partition.
-        let (source, destination) = (self.clusters.group_source(), self.clusters.group_destination());
-        tokio::try_join!(
-            confirm_leaders(source, "source", &mirror.source_topic, &reading.source),
-            confirm_leaders(destination, "destination", &mirror.name, &reading.destination),
-        )?;
-        let link = self.catalog.watch().borrow().catalog.links.get(&self.key.link).cloned();
-        let Some(settings) = link.and_then(|link| OffsetSettings::of(&link.configs)) else { return Ok(()) };
-        if let CatchUpProgress::Waiting { message, .. } = self.check_group_sync() {
-            return Err(message);
-        }
-        let confirmed = coordinators::confirm_all(&self.locks.batcher, source, &settings.filters).await;
-        confirmed
-            .map_err(|why| format!("the source's group coordinators to be confirmed: {why}. {NEXT_STEP}"))
-    }
+    waits
 }
 
-async fn confirm_leaders(
-    client: &Client,
-    side: &str,
-    name: &str,
-    topic: &TopicMetadata,
-) -> Result<(), String> {
+async fn leaders(client: &Client, side: Side, topics: Vec<(&str, &TopicMetadata)>) -> Vec<Option<Wait>> {
     // The confirmation queries the brokers in this client's latest metadata.
-    client.metadata(Some(&[name])).await.map_err(|error| format!("the {side} to respond: {error}"))?;
-    let confirmed = confirm::leaders(client, name, topic, |_| true, ConfirmTimeouts::FULL).await;
-    confirmed.map_err(|why| format!("the {side}'s partition leaders to be confirmed: {why}. {NEXT_STEP}"))
+    let names: Vec<&str> = topics.iter().map(|(name, _)| *name).collect();
+    if let Err(error) = client.metadata(Some(&names)).await {
+        return vec![Some(Wait::Cluster { side, error: Arc::new(error) }); topics.len()];
+    }
+    // The confirmations start together, so they share their requests to each broker.
+    let mut confirmations = Vec::new();
+    for (name, topic) in topics {
+        confirmations.push(confirm::leaders(client, name, topic, |_| true, ConfirmTimeouts::FULL));
+    }
+    let results = join_all(confirmations).await.into_iter();
+    results.map(|result| Some(Wait::UnconfirmedLeaders { side, cause: result.err()?.to_string() })).collect()
 }
 
 /// Returns only the log ends that were read from confirmed leaders.
@@ -101,14 +77,4 @@ pub(super) async fn keep_confirmed(
         ends.retain(|partition, _| !unconfirmed.0.contains_key(&(*partition as i32)));
     }
     ends
-}
-
-/// Returns what a promotion waits for if a source partition has no leader.
-pub(super) fn leaderless(topic: &TopicMetadata) -> Option<String> {
-    let (index, partition) = topic.partitions.iter().find(|(_, partition)| partition.leader.is_none())?;
-    let replicas: Vec<String> = partition.replicas.iter().map(|broker| format!("broker {broker}")).collect();
-    Some(format!(
-        "a leader of partition {index} at the source, which is stored on {}. {NEXT_STEP}",
-        replicas.join(", ")
-    ))
 }

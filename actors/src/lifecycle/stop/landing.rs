@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::cuts::Verdict;
-use catalog::{Action, Link, MirrorTopic};
+use catalog::{Action, MirrorTopic};
 use kafka::net::connection::Gate;
 use settings::link_keys::CUT_TIMEOUT_MS;
 use tokio::time::{Instant, sleep};
@@ -166,18 +166,5 @@ impl StopJob {
             }
         }
         Ok(None)
-    }
-
-    /// Returns what a promotion must wait for. A held mirror relies on the cuts to compare it with its source.
-    pub(super) fn wait_for_current_cut(&self, mirror: &MirrorTopic) -> Option<String> {
-        let (link, stop) =
-            (self.link(), mirror.stop.as_ref().filter(|_| mirror.cut.staging_topic.is_some())?);
-        match &link.cuts.obstacle {
-            Some(obstacle) => {
-                Some(format!("a current cut: {obstacle}; or set {}={}", Link::CONSISTENCY_KEY, Link::ORDERED))
-            }
-            None => (mirror.cut.sealed.is_none() || link.cuts.as_of_ms < stop.requested_at_ms)
-                .then(|| "a current cut".into()),
-        }
     }
 }

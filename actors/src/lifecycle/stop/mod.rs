@@ -5,7 +5,8 @@
 //! two nodes can safely run the stop at the same time. Lockstep writes nothing for the topic once it is
 //! STOPPED.
 //!
-//! - [`catch_up`] decides when a promotion may proceed.
+//! - `promotions` is the loop that takes all promotions of a link to their fence.
+//! - `promotion` and [`catch_up`] decide when one of them may proceed, and `wait` says why it may not.
 //! - `source_producers` names the producers that still write to the source.
 //! - `confirm` checks that other brokers agree on the leaders and coordinators that were read.
 //! - `schema_pass` holds a promotion for the last pass of the schema sync.
@@ -27,10 +28,13 @@ mod landing;
 mod last_records;
 mod log_ends;
 mod log_starts;
+mod promotion;
+pub(crate) mod promotions;
 pub mod reports;
 mod risks;
 mod schema_pass;
 mod source_producers;
+mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,11 +47,8 @@ use catalog::{Action, Link, MirrorKey, MirrorStatus, MirrorTopic, NodeId, Produc
 use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 use runtime::backoff::ExponentialBackoff;
-use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
-use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;
-use crate::status::fillers;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;
@@ -55,12 +56,7 @@ use crate::sync::acls::at_stop::{self, StopAclWriter};
 use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::locks::SyncLocks;
 use crate::sync::topic_configs::check::TopicChecker;
-use catch_up::{CatchUp, CatchUpProgress};
 use reports::StopReports;
-use source_producers::SourceProducers;
-
-/// The interval between two catch-up checks of a promotion.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 const RETRY: ExponentialBackoff =
     ExponentialBackoff { first: Duration::from_millis(200), max: Duration::from_secs(5) };
@@ -72,7 +68,7 @@ const LAST_CONFIGS_MAX: Duration = Duration::from_secs(10);
 /// the source may be lost.
 const SOURCE_LIMIT: Duration = Duration::from_secs(2);
 
-/// The job that stops one mirror, with the services that it needs.
+/// The job that completes the stop of one mirror, with the services that it needs.
 #[derive(Clone)]
 pub struct StopJob {
     pub clusters: Arc<LinkClusters>,
@@ -112,77 +108,6 @@ impl StopJob {
     /// Returns the link as this node has applied it. A deleted link is empty.
     fn link(&self) -> Arc<Link> {
         self.catalog.applied().catalog.links.get(&self.key.link).cloned().unwrap_or_default()
-    }
-
-    /// Runs until every partition has caught up with its source, or until the caller drops the future.
-    pub async fn catch_up(self) {
-        let (mut state, mut source_producers) = (CatchUp::default(), SourceProducers::default());
-        let mut schema_pass = None;
-        while let Some(mirror) = self.mirror(false) {
-            let progress = match self.read_log_ends(&mirror).await {
-                Ok(reading) => match state.update(reading.requested_at, Instant::now(), &reading.ends) {
-                    CatchUpProgress::Waiting { message, partition } => {
-                        let writers =
-                            source_producers.describe(&self.clusters, &self.locks, &mirror, partition).await;
-                        let is_compacted = crate::config::topic::is_compacted(&mirror.configs);
-                        let advice = state.stall_advice(Instant::now(), is_compacted);
-                        CatchUpProgress::Waiting { message: message + writers + &advice, partition }
-                    }
-                    CatchUpProgress::Done => match self.confirm(&mirror, &reading, &mut state).await {
-                        CatchUpProgress::Done => {
-                            let schemas =
-                                self.wait_for_schemas(&mut schema_pass, state.source_ends_sum()).await;
-                            self.check_group_sync().and_wait_for(schemas)
-                        }
-                        waits @ CatchUpProgress::Waiting { .. } => waits,
-                    },
-                },
-                Err(waits_for) => {
-                    // The source may have received records in the meantime, so the quiet time restarts.
-                    state = CatchUp::default();
-                    CatchUpProgress::Waiting { message: waits_for, partition: 0 }
-                }
-            };
-            // This copy of the catalog may be stale, so the catalog also rejects the fence while fillers remain.
-            let progress = progress.and_wait_for(fillers::wait_reason(&mirror, self.clusters.now_ms()));
-            let progress = progress.and_wait_for(self.wait_for_current_cut(&mirror));
-            let is_held = self.link().holds_promotion(&self.key.topic);
-            let progress =
-                progress.and_wait_for(is_held.then(|| "the other topics and the groups of the link".into()));
-            match (progress, mirror.producer, &mirror.stop) {
-                (CatchUpProgress::Done, Some(producer), Some(stop)) => {
-                    let reverses = stop.reversal.is_some();
-                    tracing::trace!(mark = "promotion-caught-up", reverses);
-                    tracing::info!(topic = %self.key.topic, reverses, "promotion: the mirror has caught up with a quiet source");
-                    let asked_at_ms = stop.requested_at_ms;
-                    let action = Action::FenceMirror {
-                        mirror: self.key.clone(),
-                        producer,
-                        requested_at_ms: asked_at_ms,
-                    };
-                    // The action is submitted only once, because the reading would be stale at a retry.
-                    if let Err(error) = self.catalog.submit(action).await {
-                        tracing::info!(topic = %self.key.topic, %error, "the promotion's fence is not recorded in the catalog yet");
-                        state = CatchUp::default();
-                    }
-                }
-                (CatchUpProgress::Done, ..) => break,
-                (CatchUpProgress::Waiting { message, .. }, ..) => self.set_waiting(message),
-            }
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
-        self.node_status.set_waiting(&self.key, None);
-    }
-
-    /// Returns `Waiting` while the group offset sync has an error. After the fence, a stop can neither wait
-    /// long nor be undone, so a promotion waits beforehand for anything that would fail the final sync.
-    fn check_group_sync(&self) -> CatchUpProgress {
-        let Some(why) = self.locks.group_sync_error().borrow().clone() else { return CatchUpProgress::Done };
-        let message = format!(
-            "consumer groups to be synced: {why}; to proceed without them, narrow {OFFSET_GROUP_FILTERS} or turn \
-             {OFFSET_SYNC_ENABLE} off"
-        );
-        CatchUpProgress::Waiting { message, partition: 0 }
     }
 
     /// Completes a final stop, with fence markers if they are needed. Runs until the mirror is STOPPED or

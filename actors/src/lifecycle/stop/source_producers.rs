@@ -1,44 +1,70 @@
 //! Names the producers that still write to the source of a mirror that is being promoted, so that the
 //! operator can stop them.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::MirrorTopic;
 use kafka::api::producers::{self, ProducerState};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::catch_up::QUIET;
+use super::promotion::Promotion;
+use super::wait::Wait;
 use crate::clusters::link_clusters::LinkClusters;
-use crate::sync::locks::SyncLocks;
 
-/// The interval between DescribeProducers requests. They use separate connections, because a partition may
-/// have state for tens of thousands of producers.
+/// The interval between DescribeProducers requests for one topic. They use separate connections, because a partition
+/// may have state for tens of thousands of producers.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+/// The maximum number of requests in flight. A pass starts no more than that.
+const READS_MAX: usize = 4;
 
 /// The maximum number of producers that the message names.
 const NAMED_MAX: usize = 3;
 
-/// The cached description of the source's producers, and the time at which it was read.
+/// The description of one source topic's producers, and the time at which it was last requested.
 #[derive(Default)]
-pub struct SourceProducers(Option<(Instant, String)>);
+pub(super) struct SourceProducers {
+    description: Arc<Mutex<String>>,
+    requested_at: Option<Instant>,
+}
 
 impl SourceProducers {
-    /// Returns a description of the active producers to append to a message, or an empty string. While many
-    /// promotions ask, the description is refreshed at a later call.
-    pub async fn describe(
-        &mut self,
-        clusters: &LinkClusters,
-        locks: &SyncLocks,
-        mirror: &MirrorTopic,
-        partition: u32,
-    ) -> &str {
-        if self.0.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFRESH_INTERVAL)
-            && let Ok(_permit) = locks.producer_reads.try_acquire()
-        {
-            let description = at_source(clusters, mirror, partition).await.unwrap_or_default();
-            self.0 = Some((Instant::now(), description));
+    /// Returns a text to append to a message, which is empty if no active producer is known.
+    pub fn description(&self) -> String {
+        self.description.lock().clone()
+    }
+}
+
+/// The requests in flight. They only improve a message, so no pass waits for them.
+#[derive(Default)]
+pub(super) struct ProducerReads(JoinSet<()>);
+
+impl ProducerReads {
+    /// Requests the descriptions that are oldest.
+    pub fn refresh(&mut self, clusters: &Arc<LinkClusters>, promotions: &mut [Promotion]) {
+        while self.0.try_join_next().is_some() {}
+        let mut due = Vec::new();
+        for promotion in promotions {
+            let is_old =
+                promotion.source_producers.requested_at.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL);
+            if is_old && let Some(&Wait::CatchUp { partition, .. }) = promotion.waits.first() {
+                due.push((promotion, partition));
+            }
         }
-        self.0.as_ref().map_or("", |(_, description)| description)
+        due.sort_by_key(|(promotion, _)| promotion.source_producers.requested_at);
+        for (promotion, partition) in due.into_iter().take(READS_MAX - self.0.len()) {
+            promotion.source_producers.requested_at = Some(Instant::now());
+            let description = promotion.source_producers.description.clone();
+            let clusters = clusters.clone();
+            let mirror = promotion.mirror.clone();
+            self.0.spawn(async move {
+                let found = at_source(&clusters, &mirror, partition).await;
+                *description.lock() = found.unwrap_or_default();
+            });
+        }
     }
 }
 

@@ -1,17 +1,64 @@
 //! Starts the tasks that act on a whole mirror topic. They run on the node that owns the topic's first
 //! partition.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{LinkSupervisorState, NodeContext};
 use crate::lifecycle::add_partitions;
 use crate::lifecycle::create;
 use crate::lifecycle::stop::StopJob;
+use crate::lifecycle::stop::promotions::{PromotionLoop, is_catching_up};
 use crate::status::registry::TaskError;
 use crate::supervisor::plan::TopicJob;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 
+const CATCH_UP_TASK: &str = "MirrorCatchUp";
+
 impl LinkSupervisorState {
+    /// Runs the loop of the link's promotions for as long as this node has any.
+    pub(super) fn reconcile_promotions(&mut self) {
+        let NodeContext { node, catalog, status_registry, .. } = self.node_context.clone();
+        let due = self.link.mirrors.values().filter(|mirror| is_catching_up(mirror, node));
+        let due: BTreeSet<Arc<str>> = due.map(|mirror| mirror.name.clone()).collect();
+        // A mirror that enters or leaves the loop has no reason to wait yet.
+        for topic in due.symmetric_difference(&self.catching_up) {
+            status_registry.set_waiting(&self.link.key(topic), None);
+        }
+        self.catching_up = due;
+        if self.catching_up.is_empty() {
+            return self.cancel_promotions();
+        }
+        if self.tasks.contains(&CATCH_UP_TASK) {
+            return;
+        }
+        let link = self.link.id.clone();
+        let applied = catalog.watch();
+        let promotions = PromotionLoop {
+            link: link.clone(),
+            clusters: self.clusters.clone(),
+            locks: self.locks.clone(),
+            catalog,
+            node_status: status_registry.clone(),
+        };
+        let show_failure = move |health| {
+            let TaskHealth::Failed(failure) = health else { return };
+            let Some(link) = applied.borrow().catalog.links.get(&link).cloned() else { return };
+            for mirror in link.mirrors.values().filter(|mirror| is_catching_up(mirror, node)) {
+                status_registry.set_waiting(&link.key(&mirror.name), Some(restart_after(&failure)));
+            }
+        };
+        let label = TaskLabel::for_link(CATCH_UP_TASK, &self.link.name);
+        self.tasks.start(
+            CATCH_UP_TASK,
+            TaskSpec::new(label, move || promotions.clone().run()).on_health(show_failure),
+        );
+    }
+
+    pub(super) fn cancel_promotions(&mut self) {
+        self.tasks.retain(|task| *task != CATCH_UP_TASK);
+    }
+
     pub(super) fn start_job(&mut self, topic: Arc<str>, job: TopicJob) {
         let Some(mirror) = self.link.mirrors.get(&topic).cloned() else { return };
         if self.jobs.contains(&(topic.clone(), job)) {
@@ -29,9 +76,6 @@ impl LinkSupervisorState {
             async move {
                 match job {
                     TopicJob::SetUp => create::run(clusters, locks, catalog, node_status, key, mirror).await,
-                    TopicJob::CatchUp => {
-                        StopJob { clusters, locks, catalog, node_status, reports, key }.catch_up().await
-                    }
                     TopicJob::Land => {
                         Box::pin(StopJob { clusters, locks, catalog, node_status, reports, key }.land()).await
                     }
@@ -43,7 +87,6 @@ impl LinkSupervisorState {
         };
         let name = match job {
             TopicJob::SetUp => "MirrorSetUp",
-            TopicJob::CatchUp => "MirrorCatchUp",
             TopicJob::Land => "MirrorLanding",
             TopicJob::Fence => "MirrorFence",
         };
@@ -51,10 +94,7 @@ impl LinkSupervisorState {
         let spec = TaskSpec::new(TaskLabel::for_topic(name, &self.link.name, &topic), start).on_health(
             move |health| {
                 if let TaskHealth::Failed(failure) = health {
-                    health_registry.set_waiting(
-                        &health_key,
-                        Some(format!("a restart after an internal error: {failure}")),
-                    );
+                    health_registry.set_waiting(&health_key, Some(restart_after(&failure)));
                 }
             },
         );
@@ -92,4 +132,8 @@ impl LinkSupervisorState {
         });
         self.add_partition_tasks.start(topic, spec);
     }
+}
+
+fn restart_after(failure: &str) -> String {
+    format!("a restart after an internal error: {failure}")
 }

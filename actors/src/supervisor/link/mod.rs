@@ -15,7 +15,7 @@ mod syncs;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -134,6 +134,8 @@ pub struct LinkSupervisorState {
     /// The partitions whose actors have failed recently.
     backoffs: BTreeMap<LinkPartitionKey, Backoff>,
     jobs: Tasks<(Arc<str>, TopicJob)>,
+    /// The mirrors whose promotions this node takes to their fence.
+    catching_up: BTreeSet<Arc<str>>,
     /// Topics to which partitions are being added.
     add_partition_tasks: Tasks<Arc<str>>,
     in_doubt: InDoubtPartitions,
@@ -231,6 +233,7 @@ impl Actor for LinkSupervisor {
             leaving,
             backoffs: BTreeMap::new(),
             jobs: Tasks::new(myself.get_cell()),
+            catching_up: BTreeSet::new(),
             add_partition_tasks: Tasks::new(myself.get_cell()),
             in_doubt,
             availability,
@@ -369,6 +372,7 @@ impl LinkSupervisorState {
         if self.link.has_schema_task() && !self.tasks.contains(&schemas::TASK) {
             self.tasks.start(schemas::TASK, context().schemas());
         }
+        self.reconcile_promotions();
         self.jobs.retain(|job| plan.jobs.contains(job));
         for (topic, job) in plan.jobs {
             self.start_job(topic, job);
@@ -377,6 +381,7 @@ impl LinkSupervisorState {
 
     fn stop_all(&mut self, myself: &ActorRef<LinkMessage>) {
         self.jobs.cancel_all();
+        self.cancel_promotions();
         let keys: Vec<LinkPartitionKey> = self.partitions.keys().cloned().collect();
         for key in &keys {
             self.stop_partition(myself, key);

@@ -5,12 +5,10 @@
 //! other broker lists the group. Otherwise a majority of the brokers must name it as the coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use kafka::api::groups::{self, ListedGroup};
 use kafka::client::confirm;
 use kafka::{Client, Error, Metadata};
-use runtime::batch::{Batched, Batcher};
 use settings::filters::Filters;
 
 use super::read::{COORDINATORS_PER_REQUEST, REQUESTS_MAX};
@@ -91,34 +89,14 @@ pub async fn list(client: &Client, metadata: &Metadata, is_wanted: impl Fn(&str)
     listing
 }
 
-struct Confirmation(Filters);
-
-impl Batched for Confirmation {
-    type Response = Result<(), String>;
-    const WEIGHT_MAX: usize = 1_000;
-    const WAIT_MAX: Duration = Duration::from_secs(5);
-
-    fn conflicts_with(&self, other: &Self) -> bool {
-        self.0 != other.0
-    }
-}
-
 /// Checks that every group that matches `filters` can be read from a confirmed coordinator.
 ///
 /// # Errors
 /// Returns a message about the first broker or group that fails the check.
-pub async fn confirm_all(batcher: &Batcher, client: &Client, filters: &Filters) -> Result<(), String> {
+pub async fn confirm_all(client: &Client, filters: &Filters) -> Result<(), String> {
     if filters.is_empty() {
         return Ok(());
     }
-    let client = client.clone();
-    let send = |batch: Vec<Confirmation>| async move { confirm_once(&client, &batch[0].0).await };
-    let (result, _) =
-        batcher.join(Confirmation(filters.clone()), send).await.ok_or("the check was aborted")?;
-    (*result).clone()
-}
-
-async fn confirm_once(client: &Client, filters: &Filters) -> Result<(), String> {
     let metadata = client.metadata(Some(&[])).await.map_err(|error| error.to_string())?;
     list(client, &metadata, |group| filters.includes(group)).await.check_complete()
 }

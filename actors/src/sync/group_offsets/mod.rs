@@ -54,7 +54,7 @@ mod opposite;
 mod ordered;
 pub(crate) mod plan;
 mod quiet;
-pub(in crate::sync) mod read;
+pub(crate) mod read;
 pub mod report;
 pub mod reset;
 mod round;

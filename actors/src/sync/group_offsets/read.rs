@@ -2,6 +2,7 @@
 //! end offsets. Anything that cannot be read is skipped and reported as an error.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::Arc;
 
 use catalog::{Link, MirrorTopic, TopicId};
@@ -45,6 +46,12 @@ impl Side {
             Self::Source => "source",
             Self::Destination => "destination",
         }
+    }
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
     }
 }
 

@@ -1,0 +1,112 @@
+//! The state of one mirror's promotion until it is final. The module does no I/O.
+
+use std::sync::Arc;
+
+use catalog::{Action, Link, MirrorTopic};
+
+use super::catch_up::{CatchUp, CatchUpProgress};
+use super::log_ends::LogEndReading;
+use super::schema_pass::WantedPass;
+use super::source_producers::SourceProducers;
+use super::wait::Wait;
+use crate::config::topic::is_compacted;
+use crate::status::fillers;
+
+#[derive(Default)]
+pub(super) struct Promotion {
+    pub mirror: Arc<MirrorTopic>,
+    pub catch_up: CatchUp,
+    pub schema_pass: Option<WantedPass>,
+    pub source_producers: SourceProducers,
+    /// The latest reading, if it shows that the mirror has caught up with a quiet source.
+    pub reading: Option<LogEndReading>,
+    /// What the current pass has found to wait for.
+    pub waits: Vec<Wait>,
+}
+
+impl Promotion {
+    /// Starts a pass. The readings of an earlier promotion, mirror or assignment of this name do not count.
+    pub fn begin_pass(earlier: Option<Self>, link: &Link, mirror: &Arc<MirrorTopic>) -> Self {
+        let identity = |mirror: &MirrorTopic| {
+            let requested_at_ms = mirror.stop.as_ref().map(|stop| stop.requested_at_ms);
+            (mirror.producer, requested_at_ms, mirror.first_assignment().map(|assignment| assignment.epoch))
+        };
+        let earlier = earlier.filter(|earlier| identity(&earlier.mirror) == identity(mirror));
+        let mut promotion =
+            Self { mirror: mirror.clone(), reading: None, waits: Vec::new(), ..earlier.unwrap_or_default() };
+        if link.is_paused() {
+            promotion.observe(Err(Wait::PausedLink));
+        } else if mirror
+            .partitions
+            .iter()
+            .filter_map(|partition| partition.prefix)
+            .any(|prefix| !prefix.settled)
+        {
+            promotion.observe(Err(Wait::Prefix));
+        }
+        promotion
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.waits.is_empty()
+    }
+
+    pub fn observe(&mut self, reading: Result<LogEndReading, Wait>) {
+        self.reading = None;
+        let reading = match reading {
+            Ok(reading) => reading,
+            Err(wait) => {
+                // The source may have received records in the meantime, so the quiet time restarts.
+                self.catch_up = CatchUp::default();
+                return self.waits.push(wait);
+            }
+        };
+        match self.catch_up.update(reading.requested_at, reading.received_at, &reading.ends) {
+            CatchUpProgress::Done => self.reading = Some(reading),
+            CatchUpProgress::Waiting { message, partition } => {
+                let advice =
+                    self.catch_up.stall_advice(reading.received_at, is_compacted(&self.mirror.configs));
+                self.waits.push(Wait::CatchUp {
+                    message: message + &self.source_producers.description() + &advice,
+                    partition,
+                });
+            }
+        }
+    }
+
+    /// Returns the number of the schema pass that covers the source's current records, if one was requested.
+    pub fn schema_pass_of(&self, provider: &Link) -> Option<u64> {
+        let wanted = self.schema_pass.as_ref()?;
+        let is_current =
+            wanted.provider == provider.id && wanted.source_ends == self.catch_up.source_ends_sum();
+        is_current.then_some(wanted.number)
+    }
+
+    /// Adds the waits that the catalog shows. This copy may be stale, so the catalog checks the fence too.
+    pub fn check_catalog(&mut self, link: &Link, now_ms: i64) {
+        let mirror = &self.mirror;
+        self.waits.extend(fillers::wait_reason(mirror, now_ms).map(Wait::Fillers));
+        let has_current_cut = link.cuts.obstacle.is_none()
+            && mirror.cut.sealed.is_some()
+            && mirror.stop.as_ref().is_some_and(|stop| link.cuts.as_of_ms >= stop.requested_at_ms);
+        // A mirror that reads a staging topic relies on the cuts to compare it with its source.
+        if mirror.cut.staging_topic.is_some() && !has_current_cut {
+            self.waits.push(Wait::Cut { obstacle: link.cuts.obstacle.clone() });
+        }
+        if link.holds_promotion(&mirror.name) {
+            self.waits.push(Wait::RestOfLink);
+        }
+    }
+
+    /// Returns the command that makes the promotion final, if it waits for nothing.
+    pub fn fence(&self, link: &Link) -> Option<Action> {
+        let producer = self.mirror.producer?;
+        let requested_at_ms = self.mirror.stop.as_ref()?.requested_at_ms;
+        let mirror = link.key(&self.mirror.name);
+        (self.is_ready() && self.reading.is_some()).then_some(Action::FenceMirror {
+            mirror,
+            producer,
+            requested_at_ms,
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! The loop that takes the promotions of one link on this node to the point at which they are final (ADR 28).
+//!
+//! Each pass reads the log ends of all its mirrors, confirms the brokers of those that are ready, and submits their
+//! fences together. Its number of requests depends on the brokers, and hardly on the topics.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Catalog, Link, LinkId, MirrorTopic, NodeId};
+use consensus::Applied;
+use futures_util::future::join_all;
+
+use super::catch_up::CatchUp;
+use super::log_ends::LogEnds;
+use super::promotion::Promotion;
+use super::schema_pass::{self, WantedPass};
+use super::source_producers::ProducerReads;
+use super::wait::Wait;
+use super::{confirm, is_stopped_by};
+use crate::clusters::link_clusters::LinkClusters;
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
+
+const PASS_INTERVAL: Duration = Duration::from_millis(500);
+/// An older reading decides nothing, because a producer may have written meanwhile.
+const READING_AGE_MAX: Duration = Duration::from_millis(500);
+
+/// Returns true if `node` must find out when the mirror's promotion may become final.
+pub(crate) fn is_catching_up(mirror: &MirrorTopic, node: NodeId) -> bool {
+    is_stopped_by(mirror, node) && !mirror.is_fenced() && !mirror.is_landing()
+}
+
+#[derive(Clone)]
+pub(crate) struct PromotionLoop {
+    pub link: LinkId,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub node_status: Arc<StatusRegistry>,
+}
+
+impl PromotionLoop {
+    /// Runs until the link is deleted or the caller drops the future.
+    pub async fn run(self) {
+        let mut promotions: Vec<Promotion> = Vec::new();
+        let mut producer_reads = ProducerReads::default();
+        loop {
+            let applied = self.catalog.applied();
+            let Some(link) = applied.catalog.links.get(&self.link) else { return };
+            let mut earlier: BTreeMap<_, _> =
+                promotions.drain(..).map(|known| (known.mirror.name.clone(), known)).collect();
+            for mirror in link.mirrors.values().filter(|mirror| is_catching_up(mirror, self.catalog.node())) {
+                promotions.push(Promotion::begin_pass(earlier.remove(&mirror.name), link, mirror));
+            }
+            Box::pin(self.pass(&applied.catalog, link, &mut promotions)).await;
+            self.show_waits(link, &promotions);
+            producer_reads.refresh(&self.clusters, &mut promotions);
+            self.pause(link).await;
+        }
+    }
+
+    async fn pass(&self, catalog: &Catalog, link: &Link, promotions: &mut [Promotion]) {
+        self.read_log_ends(promotions).await;
+        self.check_schemas(catalog, link, promotions).await;
+        for promotion in promotions.iter_mut() {
+            promotion.check_catalog(link, self.clusters.now_ms());
+        }
+        self.confirm_brokers(link, promotions).await;
+        self.check_group_sync(promotions);
+        if ready(promotions).any(|promotion| is_outdated(promotion)) {
+            self.read_log_ends(promotions).await;
+            // A topic that has waited for a slower broker goes in the next pass, without that broker's topics.
+            for promotion in ready(promotions).filter(|promotion| is_outdated(promotion)) {
+                promotion.waits.push(Wait::FreshReading);
+            }
+        }
+        self.submit_fences(promotions).await;
+    }
+
+    /// Reads the mirrors that wait for nothing else.
+    async fn read_log_ends(&self, promotions: &mut [Promotion]) {
+        let mirrors: Vec<_> = ready(promotions).map(|promotion| promotion.mirror.clone()).collect();
+        if mirrors.is_empty() {
+            return;
+        }
+        let ends = LogEnds::read(&self.clusters, &mirrors).await;
+        for promotion in ready(promotions) {
+            promotion.observe(ends.as_ref().map_err(Wait::clone).and_then(|ends| ends.of(&promotion.mirror)));
+        }
+    }
+
+    /// Requests one pass of the schema sync for all mirrors that have caught up since the last request.
+    async fn check_schemas(&self, catalog: &Catalog, link: &Link, promotions: &mut [Promotion]) {
+        let provider = catalog.schema_provider(link);
+        if !catalog.should_import_schemas(provider) {
+            return;
+        }
+        let needs_pass = ready(promotions).any(|promotion| promotion.schema_pass_of(provider).is_none());
+        let requested =
+            if needs_pass { schema_pass::request(&*self.catalog, &provider.id).await } else { None };
+        for promotion in ready(promotions) {
+            match promotion.schema_pass_of(provider) {
+                Some(number) if provider.schemas.finished_pass >= number => continue,
+                Some(_) => {}
+                None => {
+                    let source_ends = promotion.catch_up.source_ends_sum();
+                    promotion.schema_pass = requested.map(|number| WantedPass {
+                        provider: provider.id.clone(),
+                        number,
+                        source_ends,
+                    });
+                }
+            }
+            promotion.waits.push(schema_pass::wait(link, provider));
+        }
+    }
+
+    async fn confirm_brokers(&self, link: &Link, promotions: &mut [Promotion]) {
+        let mut due: Vec<_> = ready(promotions).filter(|promotion| promotion.reading.is_some()).collect();
+        if due.is_empty() {
+            return;
+        }
+        let readings: Vec<_> = due
+            .iter()
+            .filter_map(|promotion| Some((&*promotion.mirror, promotion.reading.as_ref()?)))
+            .collect();
+        let waits = confirm::brokers(&self.clusters, link, &readings).await;
+        for (promotion, wait) in due.iter_mut().zip(waits) {
+            promotion.waits.extend(wait);
+        }
+    }
+
+    /// After the fence, a stop cannot be undone. It therefore waits beforehand for anything that would fail its final sync.
+    fn check_group_sync(&self, promotions: &mut [Promotion]) {
+        let Some(error) = self.locks.group_sync_error().borrow().clone() else { return };
+        for promotion in promotions.iter_mut().filter(|promotion| promotion.reading.is_some()) {
+            promotion.waits.push(Wait::GroupSync(error.clone()));
+        }
+    }
+
+    /// Submits each fence only once, because its reading would be stale at a retry. Consensus joins the commands.
+    async fn submit_fences(&self, promotions: &mut [Promotion]) {
+        let applied = self.catalog.applied();
+        // The pass may have waited for a broker, and a pause since then would make the stop skip its final syncs.
+        let Some(link) = applied.catalog.links.get(&self.link).filter(|link| !link.is_paused()) else {
+            return;
+        };
+        for promotion in ready(promotions) {
+            promotion.check_catalog(link, self.clusters.now_ms());
+        }
+        let mut submissions = Vec::new();
+        for promotion in promotions {
+            let Some(action) = promotion.fence(link) else { continue };
+            if !self.is_due(&applied.catalog, link, promotion) {
+                continue;
+            }
+            let topic = promotion.mirror.name.clone();
+            let reverses = promotion.mirror.stop.as_ref().is_some_and(|stop| stop.reversal.is_some());
+            tracing::trace!(mark = "promotion-caught-up", reverses);
+            tracing::info!(%topic, reverses, "promotion: the mirror has caught up with a quiet source");
+            submissions.push(async move {
+                if let Err(error) = self.catalog.submit(action).await {
+                    tracing::info!(%topic, %error, "the promotion's fence is not recorded in the catalog yet");
+                    promotion.catch_up = CatchUp::default();
+                }
+            });
+        }
+        join_all(submissions).await;
+    }
+
+    /// Returns false if the mirror has left this loop during the pass.
+    fn is_due(&self, catalog: &Catalog, link: &Link, promotion: &Promotion) -> bool {
+        catalog
+            .mirror(&link.key(&promotion.mirror.name))
+            .is_some_and(|mirror| is_catching_up(mirror, self.catalog.node()))
+    }
+
+    fn show_waits(&self, link: &Link, promotions: &[Promotion]) {
+        let applied = self.catalog.applied();
+        for promotion in promotions.iter().filter(|promotion| self.is_due(&applied.catalog, link, promotion))
+        {
+            let waits: Vec<String> = promotion.waits.iter().map(Wait::to_string).collect();
+            let text = (!waits.is_empty()).then(|| waits.join("; and for "));
+            self.node_status.set_waiting(&link.key(&promotion.mirror.name), text);
+        }
+    }
+
+    /// Waits for the next pass. The release of a held promotion starts it at once, because producers may be blocked.
+    async fn pause(&self, link: &Link) {
+        let phase = |link: &Link| link.running_operation().map(|operation| operation.phase);
+        let has_changed =
+            |now: &Arc<Applied>| now.catalog.links.get(&link.id).is_some_and(|now| phase(now) != phase(link));
+        let mut watch = self.catalog.watch();
+        tokio::select! {
+            biased;
+            true = async { watch.wait_for(has_changed).await.is_ok() } => {}
+            () = tokio::time::sleep(PASS_INTERVAL) => {}
+        }
+    }
+}
+
+fn ready(promotions: &mut [Promotion]) -> impl Iterator<Item = &mut Promotion> {
+    promotions.iter_mut().filter(|promotion| promotion.is_ready())
+}
+
+fn is_outdated(promotion: &Promotion) -> bool {
+    promotion.reading.as_ref().is_some_and(|reading| reading.received_at.elapsed() > READING_AGE_MAX)
+}

@@ -1,0 +1,111 @@
+//! The reasons why a promotion is not final yet.
+
+use std::fmt;
+use std::sync::Arc;
+
+use catalog::Link;
+use catalog::schemas::SYNC_ENABLE_KEY;
+use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
+
+use crate::clusters::log_offsets::Unreadable;
+use crate::sync::group_offsets::read::Side;
+
+/// The advice that ends every message about unavailable brokers that a promotion needs.
+const NEXT_STEP: &str = "Bring those brokers back, or run 'lockstep mirror failover', which stops the mirror with the \
+                         records that it has";
+
+/// Its text completes the phrase "The mirror waits for".
+#[derive(Clone)]
+pub(super) enum Wait {
+    PausedLink,
+    Prefix,
+    Cluster {
+        side: Side,
+        error: Arc<kafka::Error>,
+    },
+    Topic {
+        side: Side,
+        name: Arc<str>,
+        cause: Unreadable,
+    },
+    Partitions {
+        mirrored: usize,
+        at_source: usize,
+    },
+    SourceLeader {
+        partition: i32,
+        replicas: Vec<i32>,
+    },
+    /// The mirror is behind, or its source is not quiet. `partition` is the first one that is concerned.
+    CatchUp {
+        message: String,
+        partition: u32,
+    },
+    Fillers(String),
+    Cut {
+        obstacle: Option<Arc<str>>,
+    },
+    /// `provider` is the link that syncs the schemas, if that is another one.
+    SchemaPass {
+        provider: Option<Arc<str>>,
+        obstacle: Option<Arc<str>>,
+    },
+    GroupSync(String),
+    RestOfLink,
+    UnconfirmedLeaders {
+        side: Side,
+        cause: String,
+    },
+    UnconfirmedCoordinators(String),
+    FreshReading,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::PausedLink => f.write_str("the link to be resumed"),
+            Self::Prefix => f.write_str("the missing prefix to be filled and durably trimmed"),
+            Self::Cluster { side, error } => write!(f, "the {side} to respond: {error}"),
+            Self::Topic { side: Side::Source, name, cause: cause @ Unreadable::SilentLeader { .. } } => {
+                write!(f, "topic '{name}' at the source: {cause}. {NEXT_STEP}")
+            }
+            Self::Topic { side, name, cause } => write!(f, "topic '{name}' at the {side}: {cause}"),
+            Self::Partitions { mirrored, at_source } => {
+                write!(f, "the mirror's {mirrored} partitions to become {at_source}, as the source has")
+            }
+            Self::SourceLeader { partition, replicas } => {
+                let brokers: Vec<String> = replicas.iter().map(|broker| format!("broker {broker}")).collect();
+                let brokers = brokers.join(", ");
+                write!(
+                    f,
+                    "a leader of partition {partition} at the source, which is stored on {brokers}. {NEXT_STEP}"
+                )
+            }
+            Self::CatchUp { message, .. } | Self::Fillers(message) => f.write_str(message),
+            Self::Cut { obstacle: None } => f.write_str("a current cut"),
+            Self::Cut { obstacle: Some(obstacle) } => {
+                write!(f, "a current cut: {obstacle}; or set {}={}", Link::CONSISTENCY_KEY, Link::ORDERED)
+            }
+            Self::SchemaPass { provider, obstacle } => {
+                f.write_str("the last pass of the schema sync")?;
+                provider.iter().try_for_each(|link| write!(f, " of link '{link}'"))?;
+                obstacle.iter().try_for_each(|why| {
+                    write!(f, ": {why}; to proceed without it, turn {SYNC_ENABLE_KEY} off")
+                })
+            }
+            Self::GroupSync(why) => write!(
+                f,
+                "consumer groups to be synced: {why}; to proceed without them, narrow {OFFSET_GROUP_FILTERS} or turn \
+                 {OFFSET_SYNC_ENABLE} off"
+            ),
+            Self::RestOfLink => f.write_str("the other topics and the groups of the link"),
+            Self::UnconfirmedLeaders { side, cause } => {
+                write!(f, "the {side}'s partition leaders to be confirmed: {cause}. {NEXT_STEP}")
+            }
+            Self::UnconfirmedCoordinators(cause) => {
+                write!(f, "the source's group coordinators to be confirmed: {cause}. {NEXT_STEP}")
+            }
+            Self::FreshReading => f.write_str("a reading of its log ends that no slow broker delays"),
+        }
+    }
+}
