@@ -325,6 +325,23 @@ async fn a_busy_source_topic_delays_no_other_promotion() {
     until_all(&world, MirrorStatus::Stopped, 15 * SECOND).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_destination_that_stalls_and_stays_slow_gets_all_write_grants() {
+    let world = with_source_topics(1).await;
+    mirror_all(&world).await;
+    sleep(10 * SECOND).await;
+    let stalls_until = Instant::now() + 60 * SECOND;
+    world.west.interceptors().add(move |_: &Caller, _: &m::DescribeAclsRequest| {
+        Fault::Delay(stalls_until.duration_since(Instant::now()).max(4 * SECOND))
+    });
+    apply_to_all(&world, |mirror| Action::FailOverMirror { mirror });
+    sleep(30 * SECOND).await;
+    let reason = world.consensus.engine(node(1)).status_registry().waiting_for(&mirror());
+    until_all(&world, MirrorStatus::Stopped, 300 * SECOND).await;
+    assert_writable(&world);
+    assert!(reason.as_ref().is_some_and(|reason| reason.starts_with("its ACLs to be written")), "{reason:?}");
+}
+
 fn group_in_use(request: &m::OffsetCommitRequest) -> m::OffsetCommitResponse {
     use m::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
     const UNKNOWN_MEMBER_ID: i16 = 25;

@@ -249,7 +249,7 @@ impl StopJob {
             remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
             remarks.extend(
                 StopAclWriter { clusters, locks, catalog, key, gate, at_source: acls.as_ref() }
-                    .write()
+                    .write(|reason| self.set_waiting(reason))
                     .await?,
             );
         }

@@ -1,7 +1,6 @@
 //! Writes the ACLs that were withheld for a mirror, after its fence and before it becomes STOPPED. A
 //! promotion uses the source's current ACLs, and a failover uses the recorded ones. The writes are retried
-//! across brokers for a limited time. Whatever remains is reported to the operator, because nothing retries
-//! it later.
+//! across brokers until the destination accepts or refuses them. A refusal is reported to the operator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,6 +15,7 @@ use kafka::authorizer::host;
 use kafka::authorizer::inquiry::{self, OPEN_KEY, Usage};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
+use runtime::backoff::ExponentialBackoff;
 use settings::link_keys;
 use tokio::time::Instant;
 
@@ -36,6 +36,10 @@ use crate::sync::locks::SyncLocks;
 /// The time to wait for one broker before trying the next.
 const BROKER_LIMIT: Duration = Duration::from_secs(3);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
+const RETRY: ExponentialBackoff = ExponentialBackoff { first: RETRY_DELAY, max: Duration::from_secs(5) };
+/// The time for one attempt to write. It starts short, to get past a frozen broker, and grows until a slow one fits.
+const ATTEMPT_LIMIT: ExponentialBackoff =
+    ExponentialBackoff { first: BROKER_LIMIT, max: Duration::from_secs(300) };
 
 /// The maximum number of ACLs that a stop lists in its remarks.
 const NAMED_MAX: usize = 20;
@@ -167,11 +171,11 @@ enum AttemptError {
 
 impl StopAclWriter<'_> {
     /// Writes the withheld ACLs and returns remarks for the operator, such as the ACLs that could not be
-    /// written. The call is idempotent.
+    /// written. The call is idempotent, and passes the reason for each retry to `show_wait`.
     ///
     /// # Errors
     /// Returns a description of what the stop is waiting for, if the gate kept a request from being sent.
-    pub async fn write(&self) -> Result<Vec<String>, String> {
+    pub async fn write(&self, show_wait: impl Fn(String)) -> Result<Vec<String>, String> {
         let catalog = self.catalog.applied();
         if link_and_settings(&catalog.catalog, self.key).is_none() {
             if self.may_be_denied(&RecordedAcls::new())
@@ -183,30 +187,38 @@ impl StopAclWriter<'_> {
             }
             return Ok(self.left_withheld(&catalog.catalog).into_iter().collect());
         }
-        let (mut attempts, mut in_doubt) = (Attempts::begin(self.locks).await, false);
+        let mut attempts = Attempts::shared(self.locks);
+        let mut in_doubt = false;
+        let mut limit = ATTEMPT_LIMIT.first;
+        let mut pause = RETRY.first;
         loop {
-            let failure =
-                match tokio::time::timeout(BROKER_LIMIT, self.attempt(&attempts, &mut in_doubt)).await {
-                    Ok(Ok(mut left)) => {
-                        left.extend(self.failover_age());
-                        return Ok(left);
-                    }
-                    Ok(Err(again)) => again,
-                    Err(_) => AttemptError::Retriable(timeout_message()),
-                };
-            match failure {
-                AttemptError::NotSent => {
-                    return Err("this node to be allowed to write the mirror's ACLs".into());
+            let why = match tokio::time::timeout(limit, self.attempt(&attempts, &mut in_doubt)).await {
+                Ok(Ok(mut left)) => {
+                    left.extend(self.failover_age());
+                    return Ok(left);
                 }
-                AttemptError::Retriable(_) if Instant::now() < attempts.deadline => {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                    attempts.advance().await;
-                }
-                AttemptError::Retriable(why) | AttemptError::Permanent(why) => {
+                Ok(Err(AttemptError::Permanent(why))) => {
                     return Ok(self.manual_action_remark(&why, in_doubt).into_iter().collect());
                 }
+                Ok(Err(AttemptError::NotSent)) => break,
+                Ok(Err(AttemptError::Retriable(why))) => why,
+                Err(_) => {
+                    limit = ATTEMPT_LIMIT.after(limit);
+                    "the destination is slow".to_owned()
+                }
+            };
+            show_wait(format!(
+                "its ACLs to be written: {why}; to stop without them, turn {} off",
+                link_keys::ACL_SYNC_ENABLE
+            ));
+            tokio::time::sleep(pause).await;
+            pause = RETRY.after(pause);
+            attempts.next_broker();
+            if !(self.gate)() {
+                break;
             }
         }
+        Err("this node to be allowed to write the mirror's ACLs".into())
     }
 
     /// Returns true if a round has found or written a DENY that refuses all writes to the topic.
@@ -232,7 +244,7 @@ impl StopAclWriter<'_> {
     /// disabled.
     fn left_withheld(&self, catalog: &Catalog) -> Option<String> {
         let recorded = record::recorded_for(catalog, &self.key.link, &self.key.topic);
-        let withheld = recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
+        let withheld = recorded.iter().filter(|(_, state)| **state != AclState::Written);
         let for_topic: BTreeSet<Acl> =
             withheld.filter_map(|(acl, _)| narrowed(acl, &self.key.topic)).collect();
         let named = listed(&for_topic)?;
@@ -261,10 +273,14 @@ impl StopAclWriter<'_> {
     ) -> Result<Vec<String>, AttemptError> {
         let applied = self.catalog.applied();
         let Some((link, settings)) = link_and_settings(&applied.catalog, self.key) else {
-            return Ok(Vec::new());
+            return Ok(self.left_withheld(&applied.catalog).into_iter().collect());
         };
         let (source, destination) = (self.clusters.source(), self.clusters.destination());
-        let own = own_principals(source, destination, &settings).await;
+        let mut own = own_principals(source, destination, &settings).await;
+        // The source's credentials may be lost with it. The record has no ACL of Lockstep's principal there.
+        if own.is_err() && self.at_source.is_none() {
+            own = own_principals(destination, destination, &settings).await;
+        }
         let own = own.map_err(|error| match error.is_misconfiguration() {
             true => AttemptError::Permanent(error.message),
             false => AttemptError::Retriable(error.message),
@@ -467,7 +483,11 @@ impl StopWrites<'_> {
 fn attempt_error(error: &Error) -> AttemptError {
     match error {
         Error::NotSent { .. } => AttemptError::NotSent,
-        error if is_non_retriable(error.code()) || error.is_beyond_limits() => {
+        error
+            if is_non_retriable(error.code())
+                || error.is_beyond_limits()
+                || matches!(error, Error::Unsupported { .. }) =>
+        {
             AttemptError::Permanent(format!("the destination: {error}"))
         }
         error => AttemptError::Retriable(format!("the destination: {error}")),

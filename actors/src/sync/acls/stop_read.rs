@@ -14,10 +14,13 @@ use super::scope::Scope;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::locks::SyncLocks;
 
-/// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
+/// The time limit for a promotion's final read of the source.
 const LIMIT: Duration = Duration::from_secs(10);
 /// The longest wait for a turn to retry alone. After it, a stop shares the reads of its retries with other stops.
 const TURN_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The number of brokers that a step without a deadline tries in turn.
+const BROKERS_MAX: usize = 12;
 
 struct TopicQuery {
     side: Side,
@@ -48,7 +51,17 @@ pub(super) struct Attempts<'a> {
 impl<'a> Attempts<'a> {
     pub async fn begin(locks: &'a SyncLocks) -> Self {
         let permit = locks.timed_steps.acquire().await.ok();
-        Self { locks, broker: 0, shares_reads: true, deadline: Instant::now() + LIMIT, permit }
+        Self { permit, ..Self::shared(locks) }
+    }
+
+    /// Returns attempts that wait for no turn and always share their reads, for a step that has no deadline.
+    pub fn shared(locks: &'a SyncLocks) -> Self {
+        Self { locks, broker: 0, shares_reads: true, deadline: Instant::now() + LIMIT, permit: None }
+    }
+
+    pub fn next_broker(&mut self) {
+        // Each number has its own queue of shared reads, so the numbers must not grow without limit.
+        self.broker = (self.broker + 1) % BROKERS_MAX;
     }
 
     pub async fn advance(&mut self) {

@@ -165,7 +165,7 @@ impl World {
         let at_source = at_source.map(acls);
         let (clusters, catalog, key) = (&self.sync.clusters, &self.catalog, &self.key);
         StopAclWriter { clusters, locks: &self.sync.locks, catalog, key, gate, at_source: at_source.as_ref() }
-            .write()
+            .write(drop)
             .await
     }
 }

@@ -51,21 +51,20 @@ async fn one_error_of_one_broker_loses_nothing_at_a_stop() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn acls_not_written_in_time_are_reported_for_manual_creation() {
-    let world = world(2, &[]);
+async fn a_stop_retries_its_acls_until_the_operator_turns_the_sync_off() {
+    let world = world(1, &[]);
     world.record(&[(WRITE, Withheld)]);
     world.begin_stop(StopKind::Promote);
-    for broker in [1, 2] {
-        world.destination.inject(broker, ApiKey::CreateAcls, Fault::Close, 99);
-    }
-    let started = Instant::now();
-    let remarks = world.stop(Some(&[WRITE]), &open()).await.expect("something was sent");
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::Close, 999);
+    let gate = open();
+    let mut stop = Box::pin(world.stop(Some(&[WRITE]), &gate));
+    tokio::time::timeout(Duration::from_secs(600), &mut stop).await.expect_err("the stop waits");
+    world.change_link(|link| link.configs.clear());
+    let remarks = stop.await.expect("the stop ends");
     assert!(
-        remarks[0].contains("may still take effect); create the missing ones manually: ALLOW User:a WRITE"),
+        remarks[0].contains("create those that clients need manually: ALLOW User:a WRITE"),
         "{remarks:?}"
     );
-    let took = started.elapsed();
-    assert!((10..15).contains(&took.as_secs()) && remarks.len() == 1, "{took:?}");
 }
 
 #[tokio::test(start_paused = true)]
