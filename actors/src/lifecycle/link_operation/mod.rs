@@ -3,7 +3,7 @@
 //! The Raft leader runs it, because a stopped link has no partition owner. The task keeps only timers, and the
 //! catalog checks each of its steps, so the next leader can take over at any point.
 //!
-//! - `readiness` decides when the mirrors of a promotion may stop.
+//! - `readiness` decides when the mirrors of a promotion may stop, and `unread` finds the groups that it waits for.
 //! - [`failback`] plans the mirrors of the reverse link.
 //! - `registry_mirrors` removes the failed mirror of a schema registry's topic.
 //! - `source_activity` reports the clients that still use the source after a stop.
@@ -12,6 +12,7 @@ pub mod failback;
 mod readiness;
 pub(crate) mod registry_mirrors;
 pub(crate) mod source_activity;
+mod unread;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,10 +10,11 @@ use catalog::write_blocks::BlockState;
 use catalog::{Catalog, Link, MirrorTopic};
 use tokio::time::Instant;
 
+use super::unread::KnownBacklogs;
 use crate::clusters::high_watermarks::{self, TopicEnds};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::stop::catch_up::QUIET;
-use crate::sync::group_offsets::at_stop::unfinished_groups;
+use crate::sync::group_offsets::at_stop::backlogs;
 use crate::sync::group_offsets::settings::OffsetSettings;
 
 const NAMED_MAX: usize = 8;
@@ -22,6 +23,7 @@ const NAMED_MAX: usize = 8;
 pub(super) struct Readiness {
     /// The high watermarks of each mirror's source, and the time at which they were first read.
     sources: BTreeMap<Arc<str>, (Vec<i64>, Instant)>,
+    known_backlogs: KnownBacklogs,
 }
 
 /// What a mirror waits for, the most serious first.
@@ -68,13 +70,16 @@ impl Readiness {
         let at_source = at_source.map_err(|error| format!("the source to respond: {error}"))?;
         self.update(&mirrors, &at_source, &at_destination, Instant::now())?;
         let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(()) };
-        let groups = unfinished_groups(clusters.group_source(), &settings, &at_source).await;
+        let groups = backlogs(clusters.group_source(), &settings, &at_source).await;
         let groups = groups.map_err(|why| format!("the groups at the source to be readable: {why}"))?;
+        let groups = self.known_backlogs.unfinished_groups(clusters.group_source(), groups).await;
+        let groups = groups
+            .map_err(|error| format!("the records after the groups' offsets to be readable: {error}"))?;
         if groups.is_empty() {
             return Ok(());
         }
         Err(format!(
-            "{} at the source to commit the log end or to stop",
+            "{} at the source to commit the last record or to stop",
             text::groups(groups.iter(), NAMED_MAX)
         ))
     }

@@ -141,14 +141,20 @@ async fn members(
     Ok((brokers, found.into_iter().flatten().filter(|(_, subscription)| *subscription != nothing).collect()))
 }
 
-/// Returns the synced groups that have members and have not committed the end of a topic that they consume.
-///
-/// A group without an offset in a partition counts only if the partition has ever had a record.
-pub(crate) async fn unfinished_groups(
+/// The offsets of a partition from a group's commit to the log end. A group without a commit starts at 0.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Backlog {
+    pub at: TopicPartition,
+    pub committed: i64,
+    pub end: i64,
+}
+
+/// Returns the backlogs of the synced groups that have members, in the topics that they consume.
+pub(crate) async fn backlogs(
     source: &Client,
     settings: &OffsetSettings,
     ends: &TopicEnds,
-) -> Result<BTreeSet<String>, String> {
+) -> Result<BTreeMap<String, Vec<Backlog>>, String> {
     let mut wanted = Wanted::new();
     for (topic, groups) in consumers(source, settings).await? {
         let Some(ends) = ends.get(&topic) else { continue };
@@ -160,12 +166,18 @@ pub(crate) async fn unfinished_groups(
     }
     let (found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
     first_error(errors)?;
-    wanted.retain(|group, partitions| {
-        let committed =
-            |at| found.get(group).and_then(|offsets| offsets.get(at)).map_or(0, |found| found.offset);
-        partitions.iter().any(|at| committed(at) < ends[&at.topic][at.partition as usize])
-    });
-    Ok(wanted.into_keys().collect())
+    let mut backlogs: BTreeMap<String, Vec<Backlog>> = BTreeMap::new();
+    for (group, partitions) in wanted {
+        for at in partitions {
+            let committed =
+                found.get(&group).and_then(|offsets| offsets.get(&at)).map_or(0, |found| found.offset);
+            let end = ends[&at.topic][at.partition as usize];
+            if committed < end {
+                backlogs.entry(group.clone()).or_default().push(Backlog { at, committed, end });
+            }
+        }
+    }
+    Ok(backlogs)
 }
 
 async fn consumers(source: &Client, settings: &OffsetSettings) -> Consumers {

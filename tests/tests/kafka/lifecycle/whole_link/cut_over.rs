@@ -1,9 +1,11 @@
 //! Tests `link promote --block-writes`, its cancellation, and the link after the promotion.
 
 use std::fs;
+use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
 use tests::kafka::acls::{self, Acls};
+use tests::kafka::client::{delete_records, write_transaction};
 use tests::kafka::groups::{Member, commit_offsets, committed_offsets};
 use tests::load::create_topic;
 use tests::lockstep::rounds::{Task, wait_rounds};
@@ -31,7 +33,7 @@ const STEPS: [(&str, Step); 6] = [
     ("all topics are mirrored", protect),
     ("a topic without ACLs is not blocked", refuse_open_topic),
     ("a cancellation removes only Lockstep's DENY, also after a crash", cancel),
-    ("a promotion blocks producers and waits for a group", promote),
+    ("a promotion blocks producers and waits only for a group with unread records", promote),
     ("a group at the old cluster is reported", report_active_group),
     ("`apply` does not restart auto-create", apply_again),
 ];
@@ -103,9 +105,20 @@ fn cancel(fixture: &mut Fixture) -> Result<()> {
     wait_acls(&fixture.west, "DENY", &blocks(&[]))
 }
 
+/// Starts a member that has nothing left to read, although its group has committed no log end. A marker follows its
+/// offset in one partition. In the other it has no offset, and all records are deleted.
+fn join_finished_group(east: &str) -> Result<Member> {
+    let ends = RawReader::new(east)?.ends(ARCHIVE)?;
+    write_transaction(east, ARCHIVE, 0, &[b"last"], UNIX_EPOCH.elapsed()?.as_millis() as i64)?;
+    commit_offsets(east, "finished", ARCHIVE, &[(0, ends[&0].1 + 1)])?;
+    delete_records(east, ARCHIVE, &[(1, ends[&1].1)])?;
+    Member::join(east, "finished", ARCHIVE, &[])
+}
+
 fn promote(fixture: &mut Fixture) -> Result<()> {
     let (east, west) = (fixture.east.cluster.bootstrap(), fixture.west.cluster.bootstrap());
     let mut written = read(&fixture.east, ORDERS)?;
+    let finished = join_finished_group(&east)?;
     let load = Load::start(&fixture.east, ORDERS)?;
     let member = Member::join(&east, GROUP, ORDERS, &[])?;
     fixture.cli(&PROMOTE)?;
@@ -125,6 +138,7 @@ fn promote(fixture: &mut Fixture) -> Result<()> {
     member.start_committing();
     check_outcome(&fixture.wait_ended(FORWARD, "DONE")?, "STOPPED", &TOPICS)?;
     member.leave()?;
+    finished.leave()?;
     ensure!(read(&fixture.west, ORDERS)? == written, "west does not have exactly the acknowledged records");
     let ends = RawReader::new(&east)?.ends(ORDERS)?.into_iter().map(|(index, (_, end))| (index, end));
     let positions = committed_offsets(&west, GROUP, ORDERS, PARTITIONS)?;
