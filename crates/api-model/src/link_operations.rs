@@ -46,6 +46,9 @@ open_enums! {
 pub struct PromoteLink {
     /// Denies all writes to the source topics first. The DENY stays after the promotion, unless `reverse` is set.
     pub block_writes: bool,
+    /// With `block_writes`, cancels the promotion if no stop is final after this time, from 15 seconds to 24 hours.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub block_timeout_ms: Option<u64>,
     /// Makes the source follow the destination afterwards.
     pub reverse: bool,
     /// With `reverse`, the name of the reverse link. It is created if it is missing.
@@ -112,6 +115,12 @@ pub struct OperationSummary {
     pub started_at: Option<String>,
     #[schema(required = true)]
     pub ended_at: Option<String>,
+    /// True while a running promotion refuses the producers at the source.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_writes: bool,
+    /// The time at which the block timeout cancels the promotion.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancels_at: Option<String>,
 }
 
 /// Topics with the same outcome.

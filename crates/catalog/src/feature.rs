@@ -91,6 +91,8 @@ pub enum Feature {
     OffsetsOutsideLink,
     /// Every node knows the risk `ACCESS_NOT_COPIED`, `acl.sync.accepted.readers` and `acl.sync.destination.closed`.
     AccessChecks,
+    /// A promotion can limit the time for which it blocks writes.
+    BlockTimeout,
 }
 
 impl Feature {
@@ -134,7 +136,7 @@ impl Feature {
             | Self::Risks
             | Self::Schemas => 19,
             Self::OffsetsOutsideLink | Self::OverridesCleared => 20,
-            Self::AccessChecks => 20,
+            Self::AccessChecks | Self::BlockTimeout => 20,
         }
     }
 }

@@ -71,6 +71,16 @@ pub struct LinkOperation {
     pub may_miss_topics: bool,
     /// The value of [`Operations::has_ended_auto_create`] that a cancellation restores.
     pub had_ended_auto_create: bool,
+    pub block_timeout: Option<BlockTimeout>,
+}
+
+/// The time after which a promotion that blocks writes cancels itself, unless a mirror's stop is final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockTimeout {
+    /// The time since the start of the operation.
+    pub ms: u32,
+    /// True if the timeout has cancelled the promotion.
+    pub has_expired: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -148,9 +158,20 @@ impl ReverseLink {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationRequest {
     FailOver,
-    Promote { blocks_writes: bool, back: Option<ReverseLink> },
+    Promote {
+        blocks_writes: bool,
+        back: Option<ReverseLink>,
+    },
     CancelPromotion,
-    FailBack { back: ReverseLink, topics: BTreeMap<Arc<str>, TopicFailback> },
+    FailBack {
+        back: ReverseLink,
+        topics: BTreeMap<Arc<str>, TopicFailback>,
+    },
+    /// A promotion that blocks writes for a limited time.
+    PromoteWithin {
+        block_timeout_ms: u32,
+        back: Option<ReverseLink>,
+    },
 }
 
 impl fmt::Display for OperationRequest {
@@ -162,6 +183,10 @@ impl fmt::Display for OperationRequest {
                 let reversal = if back.is_some() { " and reversal" } else { "" };
                 let block = if *blocks_writes { " with a write block" } else { "" };
                 write!(f, "promotion{reversal}{block}")
+            }
+            Self::PromoteWithin { block_timeout_ms, back } => {
+                let promotion = Self::Promote { blocks_writes: true, back: back.clone() };
+                write!(f, "{promotion} of at most {} s", block_timeout_ms / 1_000)
             }
             Self::FailBack { topics, .. } => {
                 let lost = topics.values().map(TopicFailback::lost).fold(0, i64::saturating_add);
@@ -180,6 +205,8 @@ pub enum OperationStep {
     FailBack(Vec<(Arc<str>, ReverseMirror)>),
     /// Ends the operation. `unmirrored` is `None` if the source's topics were not listed.
     End { unmirrored: Option<Names> },
+    /// Cancels a promotion whose [`Link::block_deadline_ms`] has passed.
+    ExpireBlock,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,6 +237,20 @@ impl Link {
     pub fn holds_promotion(&self, topic: &str) -> bool {
         self.running_operation()
             .is_some_and(|operation| operation.phase == Phase::Held && operation.topics.contains_key(topic))
+    }
+
+    /// Returns the time at which the running promotion cancels itself. Once one of its stops is final there is none,
+    /// because a cancellation would leave the link's topics writable in different clusters.
+    pub fn block_deadline_ms(&self) -> Option<i64> {
+        let operation = self.running_operation()?;
+        let deadline_ms = operation.started_at_ms.saturating_add(operation.block_timeout?.ms.into());
+        let mut stops = operation
+            .topics
+            .iter()
+            .filter_map(|(name, topic)| topic.promoted.as_ref().or(self.mirrors.get(name))?.stop.as_ref());
+        let is_final = operation.phase != Phase::Held
+            && stops.any(|stop| stop.fenced_at_ms >= Some(operation.started_at_ms));
+        (!is_final).then_some(deadline_ms)
     }
 
     /// Returns true if the latest operation is of this kind, and is running or has left nothing to do.

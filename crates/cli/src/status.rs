@@ -7,6 +7,7 @@ use super::Remote;
 use super::client::Received;
 use super::failure::Failure;
 use super::link::health_counts;
+use super::link::operation::block;
 use super::output::{self, or_unknown};
 
 #[derive(Debug, Args)]
@@ -24,6 +25,10 @@ impl StatusCommand {
 }
 
 fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
+    let blocks = links.iter().filter_map(|link| {
+        block::notice(&link.link_name, &link.destination_cluster, link.operation.as_ref()?)
+    });
+    let blocks: String = blocks.map(|notice| notice + "\n\n").collect();
     let protection =
         if links.is_empty() { String::new() } else { super::protection::of_links(links) + "\n\n" };
     let mut fields = vec![
@@ -57,5 +62,5 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
         output::table(&["LINK", "CLUSTER", "STATE", "MIRROR TOPICS", "TOPIC HEALTH", "HEALTH"], links);
     let relays =
         if fleet.relays.is_empty() { String::new() } else { super::relay::table(&fleet.relays) + "\n\n" };
-    format!("{protection}{}\n\n{nodes}\n\n{relays}{links}", output::fields(&fields))
+    format!("{blocks}{protection}{}\n\n{nodes}\n\n{relays}{links}", output::fields(&fields))
 }

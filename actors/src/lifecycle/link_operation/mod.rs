@@ -66,6 +66,7 @@ impl OperationRunner {
                 let waiting = tokio::select! {
                     biased;
                     _ = self.wait_for(is_replaced) => break,
+                    () = self.block_deadline(&link) => self.expire_block(&link).await.err(),
                     round = Box::pin(self.round(&link, operation, &mut readiness)) => round.err(),
                 };
                 let pause = if waiting.is_some() { WAIT_INTERVAL } else { STEP_INTERVAL };
@@ -75,6 +76,20 @@ impl OperationRunner {
             self.set_remark(TASK, None);
             tokio::time::sleep(STEP_INTERVAL).await;
         }
+    }
+
+    /// Returns at the end of the promotion's block timeout, or never if it has none.
+    async fn block_deadline(&self, link: &Link) {
+        let Some(deadline_ms) = link.block_deadline_ms() else { return std::future::pending().await };
+        if let Ok(left_ms @ 1..) = u64::try_from(deadline_ms - self.clusters.now_ms()) {
+            tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        }
+    }
+
+    async fn expire_block(&self, link: &Link) -> Result<(), String> {
+        self.submit(link, OperationStep::ExpireBlock).await?;
+        tracing::warn!(link = %link.name, "the promotion has reached its block timeout, and is cancelled");
+        Ok(())
     }
 
     /// Creates and deletes the link's write blocks at both clusters until the task is aborted.

@@ -7,8 +7,8 @@ use super::ApplyResult;
 use super::events::Cause;
 use crate::command::{Action, CommandError, Outcome};
 use crate::link_operation::{
-    LinkOperation, OperationKind, OperationRequest, OperationStep, OperationTopic, Phase, ReverseLink,
-    ReverseMirror, TopicFailback, TopicState,
+    BlockTimeout, LinkOperation, OperationKind, OperationRequest, OperationStep, OperationTopic, Phase,
+    ReverseLink, ReverseMirror, TopicFailback, TopicState,
 };
 use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, is_enabled};
 use crate::relays::write_refused;
@@ -31,6 +31,14 @@ impl Catalog {
             OperationRequest::FailOver => changed.fail_over_link(&link, cause),
             OperationRequest::Promote { blocks_writes, back } => {
                 changed.promote_link(&link, blocks_writes, back, cause)
+            }
+            OperationRequest::PromoteWithin { block_timeout_ms, back } => {
+                let outcome = changed.promote_link(&link, true, back, cause)?;
+                if outcome == Outcome::Done {
+                    changed.operation_mut(&link)?.block_timeout =
+                        Some(BlockTimeout { ms: block_timeout_ms, has_expired: false });
+                }
+                Ok(outcome)
             }
             OperationRequest::CancelPromotion => changed.cancel_link_promotion(&link, cause),
             OperationRequest::FailBack { back, topics } => changed.fail_back_link(&link, back, topics, cause),
@@ -214,6 +222,7 @@ impl Catalog {
             may_miss_topics: kind != OperationKind::Failback
                 && is_enabled(&link.configs, Link::AUTO_CREATE_KEY),
             had_ended_auto_create: link.operations.has_ended_auto_create,
+            block_timeout: None,
         };
         let operations = &mut self.link_mut(&link.id)?.operations;
         operations.number += 1;
@@ -306,6 +315,17 @@ impl Catalog {
                 if self.count_blocks(&link, &[BlockState::Requested, BlockState::Intended]) == 0 =>
             {
                 self.operation_mut(&link)?.phase = Phase::Running;
+            }
+            (_, OperationStep::ExpireBlock)
+                if link.block_deadline_ms().is_some_and(|deadline_ms| deadline_ms <= at_ms) =>
+            {
+                // No stop is final, so even a released promotion can be cancelled as a whole.
+                let expired = self.operation_mut(&link)?;
+                expired.phase = Phase::Held;
+                expired.block_timeout =
+                    expired.block_timeout.map(|timeout| BlockTimeout { has_expired: true, ..timeout });
+                let held = self.link_before_change(id)?;
+                self.cancel_link_promotion(&held, &Cause::of_link(at_ms))?;
             }
             (Phase::Running, OperationStep::FailBack(mirrors)) => {
                 for (name, mirror) in mirrors {

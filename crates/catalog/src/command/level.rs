@@ -7,6 +7,7 @@ use super::{Action, NewLink};
 use crate::Feature;
 use crate::audit::Change;
 use crate::fillers::FIRST_COPY;
+use crate::link_operation::{OperationRequest, OperationStep};
 use crate::model::{Link, is_enabled};
 
 impl Action {
@@ -102,6 +103,10 @@ impl Action {
             Self::RecordCapabilities { .. } => Feature::Capabilities.level(),
             Self::CreateRelay { .. } | Self::DeleteRelay { .. } | Self::SetRelayAddress { .. } => {
                 Feature::Relays.level()
+            }
+            Self::RequestOperation { request: OperationRequest::PromoteWithin { .. }, .. }
+            | Self::AdvanceOperation { step: OperationStep::ExpireBlock, .. } => {
+                Feature::BlockTimeout.level()
             }
             Self::RequestOperation { .. }
             | Self::AdvanceOperation { .. }

@@ -266,3 +266,26 @@ fn a_failover_of_the_reverse_link_ends_the_failback_and_names_its_topics() {
     assert_eq!(failover.topics["a"].state, TopicState::Lost { had_topic: true });
     assert_eq!(case.blocks(), [Lifting; 2], "the clients now return to these topics");
 }
+
+#[test]
+fn a_block_timeout_cancels_a_promotion_only_while_no_stop_is_final() {
+    let limited = request(OperationRequest::PromoteWithin { block_timeout_ms: 30_000, back: None });
+    let expire = step(1, OperationStep::ExpireBlock);
+    assert_eq!([limited.level(), expire.level()], [20, 20]);
+    for steps in 0..3 {
+        let mut case = Case::new();
+        case.ok(limited.clone());
+        case.move_blocks(Requested, Placed);
+        let at_ms = case.link().block_deadline_ms().expect("a deadline");
+        [step(1, OperationStep::Release), fence("a")]
+            .into_iter()
+            .take(steps)
+            .for_each(|action| case.ok(action));
+        case.0.apply(catalog::Command { at_ms: at_ms - 1, action: expire.clone() }).expect_err("too early");
+        let is_cancelled = case.0.apply(catalog::Command { at_ms, action: expire.clone() }).is_ok();
+        assert_eq!(is_cancelled, steps < 2);
+        assert_eq!(case.blocks(), [if is_cancelled { BlockState::Lifting } else { Placed }; 2]);
+        assert_eq!(case.link().mirrors["b"].stop.is_none(), is_cancelled);
+        assert_eq!(case.link().auto_creates_mirrors(), is_cancelled);
+    }
+}

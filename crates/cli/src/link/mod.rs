@@ -2,7 +2,7 @@
 
 mod create;
 pub mod delete;
-mod operation;
+pub(crate) mod operation;
 mod pause;
 mod selection;
 mod sync_offsets;

@@ -1,6 +1,7 @@
 //! Checks, starts and cancels the promotion of a whole link.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use actors::config::client::client_configs;
@@ -21,6 +22,8 @@ use crate::operations::{reverse_link, stop_forecast};
 use crate::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_stop_final};
 
 const BLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
+/// A shorter timeout would always end within the quiet time and the steps around it.
+const BLOCK_TIMEOUTS_MS: RangeInclusive<u32> = 15_000..=86_400_000;
 
 /// Stops all mirrors together, once they have caught up.
 pub async fn promote(
@@ -30,7 +33,9 @@ pub async fn promote(
     body: PromoteLink,
     validate_only: bool,
 ) -> ApiResult<LinkOperationRow> {
-    let PromoteLink { block_writes: blocks_writes, reverse, back_link, cancel: cancels } = body;
+    let PromoteLink { block_writes: blocks_writes, block_timeout_ms, reverse, back_link, cancel: cancels } =
+        body;
+    let block_timeout_ms = block_timeout_ms.map(|ms| check_block_timeout(ms, blocks_writes)).transpose()?;
     if cancels && (blocks_writes || reverse) {
         return Err(ApiError::invalid("cancel", "excludes block_writes and reverse; set it alone"));
     }
@@ -48,6 +53,13 @@ pub async fn promote(
     }
     let kind = OperationKind::Promotion { blocks_writes };
     if link.has_operation(kind, reverse) {
+        let running_ms =
+            link.running_operation().map(|running| running.block_timeout.map(|timeout| timeout.ms));
+        if block_timeout_ms.is_some() && running_ms.is_some_and(|ms| ms != block_timeout_ms) {
+            return Err(ApiError::conflict(
+                "the running promotion does not have this block timeout; to set one, cancel the promotion and start it again",
+            ));
+        }
         return describe(api, cluster, name).await;
     }
     catalog.check_operation_start(link, kind)?;
@@ -79,7 +91,24 @@ pub async fn promote(
         }
         plan.deletions.clear();
     }
-    rest.start(api, plan, OperationRequest::Promote { blocks_writes, back }, validate_only).await
+    let request = match block_timeout_ms {
+        Some(block_timeout_ms) => OperationRequest::PromoteWithin { block_timeout_ms, back },
+        None => OperationRequest::Promote { blocks_writes, back },
+    };
+    rest.start(api, plan, request, validate_only).await
+}
+
+fn check_block_timeout(ms: u64, blocks_writes: bool) -> ApiResult<u32> {
+    const FIELD: &str = "block_timeout_ms";
+    if !blocks_writes {
+        return Err(ApiError::invalid(FIELD, "needs block_writes; set both, or leave the timeout out"));
+    }
+    u32::try_from(ms).ok().filter(|ms| BLOCK_TIMEOUTS_MS.contains(ms)).ok_or_else(|| {
+        ApiError::invalid(
+            FIELD,
+            "must be between 15 seconds and 24 hours, because a promotion waits for ten quiet seconds",
+        )
+    })
 }
 
 async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOperationRow> {

@@ -388,6 +388,7 @@ fn the_total_of_a_link_stop_names_what_its_count_leaves_out() {
         let topic =
             OperationTopic { source_topic: "a".into(), failback: None, state: TopicState::Done, promoted };
         let operation = LinkOperation {
+            block_timeout: None,
             kind: OperationKind::Promotion { blocks_writes: false },
             phase: Phase::Ended { at_ms: 2 },
             started_at_ms: 1,

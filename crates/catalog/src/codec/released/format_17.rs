@@ -195,6 +195,7 @@ impl From<LinkOperation> for link_operation::LinkOperation {
             unmirrored: old.unmirrored,
             may_miss_topics: old.may_miss_topics,
             had_ended_auto_create: old.had_ended_auto_create,
+            block_timeout: None,
         }
     }
 }

@@ -202,6 +202,7 @@ fn operation(mut promoted: Option<Arc<MirrorTopic>>) -> LinkOperation {
         unmirrored: ["unmirrored"].iter().collect(),
         may_miss_topics: true,
         had_ended_auto_create: false,
+        block_timeout: None,
     }
 }
 

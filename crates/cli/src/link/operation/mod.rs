@@ -1,6 +1,7 @@
 //! `lockstep link failover`, `promote` and `failback`. Each command shows the node's plan, asks for confirmation and
 //! starts the operation, which then runs in the fleet. `report` formats it, and `wait` follows it.
 
+pub mod block;
 mod export;
 mod report;
 #[cfg(test)]
@@ -48,6 +49,9 @@ pub struct Promote {
     /// First deny all writes to the source topics with an ACL. The ACL stays, unless you reverse, cancel or fail back
     #[arg(long)]
     block_writes: bool,
+    /// Cancel the promotion and allow writes again if no topic has stopped after this time, such as 2min
+    #[arg(long, value_name = "TIME", requires = "block_writes", value_parser = humantime::parse_duration)]
+    block_timeout: Option<Duration>,
     /// Afterwards, make the source follow the destination
     #[arg(long)]
     reverse: bool,
@@ -83,8 +87,15 @@ impl OperationFlags {
 
 impl Promote {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { flags, block_writes, reverse, back_link, cancel } = self;
-        let operation = LinkOperation::Promote(PromoteLink { block_writes, reverse, back_link, cancel });
+        let Self { flags, block_writes, block_timeout, reverse, back_link, cancel } = self;
+        let block_timeout_ms = block_timeout.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        let operation = LinkOperation::Promote(PromoteLink {
+            block_writes,
+            block_timeout_ms,
+            reverse,
+            back_link,
+            cancel,
+        });
         let mut invocation = Invocation::new(flags, remote, client)?;
         if cancel {
             invocation.goal = OperationState::Cancelled;
@@ -199,6 +210,10 @@ impl<'a> Invocation<'a> {
 
     fn follow(mut self, mut row: Received<LinkOperationRow>) -> Result<(), Failure> {
         if let Some(limit) = self.flags.wait {
+            if let Some(notice) = block::notice(&self.link.name, &row.destination_cluster, &row.operation) {
+                block::print_at_interrupt(format!("The operation continues. {notice}"));
+                print(&[notice]);
+            }
             print(&self.report.warnings(&row));
             row = wait::follow(row, limit, || self.client.operation(&self.link))?;
         }

@@ -39,6 +39,9 @@ pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> Ope
         back_link: operation.back.as_ref().and_then(|back| Some(catalog.links.get(back)?.name.to_string())),
         started_at: rfc3339(operation.started_at_ms),
         ended_at: ended_at_ms.and_then(rfc3339),
+        blocks_writes: operation.kind == OperationKind::Promotion { blocks_writes: true }
+            && operation.is_running(),
+        cancels_at: link.block_deadline_ms().and_then(rfc3339),
     }
 }
 

@@ -200,6 +200,12 @@ fn next_steps(
         OperationState::Failed => {
             steps.push("Resolve the topics that are failed or lost, and repeat the command.".to_owned())
         }
+        OperationState::Cancelled if operation.block_timeout.is_some_and(|timeout| timeout.has_expired) => {
+            return vec![format!(
+                "The block timeout has cancelled the promotion, and producers can write to '{source}' again. Stop the \
+                 clients that it waited for, or allow it more time."
+            )];
+        }
         OperationState::Done => {}
         _ => return steps,
     }

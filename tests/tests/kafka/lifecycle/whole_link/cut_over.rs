@@ -1,9 +1,12 @@
 //! Tests `link promote --block-writes`, its cancellation, and the link after the promotion.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 use std::time::UNIX_EPOCH;
 
 use anyhow::{Context, Result, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use tests::kafka::acls::{self, Acls};
 use tests::kafka::client::{delete_records, write_transaction};
 use tests::kafka::groups::{Member, commit_offsets, committed_offsets};
@@ -29,10 +32,11 @@ const PROMOTE: [&str; 5] = ["link", "promote", FORWARD.name, "--block-writes", "
 type Step = fn(&mut Fixture) -> Result<()>;
 
 /// The steps with the property that each one checks. A step continues from the state that the last one left.
-const STEPS: [(&str, Step); 6] = [
+const STEPS: [(&str, Step); 7] = [
     ("all topics are mirrored", protect),
     ("a topic without ACLs is not blocked", refuse_open_topic),
     ("a cancellation removes only Lockstep's DENY, also after a crash", cancel),
+    ("the block is shown, and ends at its timeout without the terminal", time_out),
     ("a promotion blocks producers and waits only for a group with unread records", promote),
     ("a group at the old cluster is reported", report_active_group),
     ("`apply` does not restart auto-create", apply_again),
@@ -103,6 +107,33 @@ fn cancel(fixture: &mut Fixture) -> Result<()> {
     member.leave()?;
     acls::delete(&east, &[&block(ARCHIVE)])?;
     wait_acls(&fixture.west, "DENY", &blocks(&[]))
+}
+
+fn time_out(fixture: &mut Fixture) -> Result<()> {
+    const BLOCKED: &str = "Production is blocked";
+    fixture.check_refused(&[&PROMOTE[..], &["--block-timeout", "5s"]].concat(), &["15 seconds"])?;
+    let member = Member::join(&fixture.east.cluster.bootstrap(), GROUP, ORDERS, &[])?;
+    let node = fixture.fleet.any()?;
+    let mut command = Command::new(node.binary());
+    command.args(PROMOTE).args(["--block-timeout", "20s", "--wait"]).env("LOCKSTEP_URL", node.url());
+    let mut terminal = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    let mut lines = BufReader::new(terminal.stderr.take().context("no pipe")?).lines().map_while(Result::ok);
+    ensure!(lines.any(|line| line.contains(BLOCKED)), "the wait does not mention the block");
+    kill_process(Pid::from_child(&terminal), Signal::INT)?;
+    ensure!(
+        lines.any(|line| line.contains(BLOCKED) && line.contains("--cancel")),
+        "Ctrl-C does not mention the block"
+    );
+    ensure!(!terminal.wait()?.success(), "the interrupted command has succeeded");
+    ensure!(fixture.cli(&["status"])?.starts_with(BLOCKED), "the status does not mention the block");
+    wait_acls(&fixture.east, "DENY", &blocks(&TOPICS))?;
+
+    let row = fixture.wait_ended(FORWARD, "CANCELLED")?;
+    ensure!(row["next_steps"].to_string().contains("block timeout"), "{row:#}");
+    write(&fixture.east, ORDERS)?;
+    ensure!(!fixture.cli(&["status"])?.contains(BLOCKED), "the status still mentions the block");
+    member.leave()?;
+    fixture.wait_active(FORWARD, &TOPICS)
 }
 
 /// Starts a member that has nothing left to read, although its group has committed no log end. A marker follows its
