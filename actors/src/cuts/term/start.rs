@@ -16,7 +16,7 @@ use crate::clusters::high_watermarks::is_same_topic;
 use crate::clusters::link_clusters::LinkMetadata;
 use crate::clusters::log::idle_tail::{CONCURRENT_COMPARISONS_MAX, matches_source};
 use crate::config::timeouts::FORMER_OWNER_WRITE_WINDOW;
-use crate::config::topic::is_compacted;
+use crate::config::topic::may_be_compacted;
 use crate::cuts::context::Context;
 use crate::cuts::leaders::{Ends, Leaders};
 use crate::cuts::plan::{Commit, Planner};
@@ -138,7 +138,9 @@ fn may_miss_tombstones(mirror: &MirrorTopic, cut_age_ms: i64) -> bool {
     const AGE_MIN_MS: i64 = 60_000;
     let retention_ms =
         mirror.configs.get("delete.retention.ms").and_then(|ms| ms.parse().ok()).unwrap_or(DEFAULT_MS);
-    mirror.cut.sealed.is_some() && is_compacted(&mirror.configs) && cut_age_ms > retention_ms.max(AGE_MIN_MS)
+    mirror.cut.sealed.is_some()
+        && may_be_compacted(&mirror.configs)
+        && cut_age_ms > retention_ms.max(AGE_MIN_MS)
 }
 
 /// Releases a mirror that ends beyond its limit. The link must be at least as new as `ends`.
