@@ -10,7 +10,7 @@ use kafka::authorizer::{Authorizer, Requester, Resource, concerns, host};
 
 use super::holds::{Hold, Holds};
 use super::needs::covered;
-use super::{AccessInput, topic};
+use super::{AccessInput, is_public, topic};
 use crate::sync::acls::mirrors::grants_write;
 use crate::sync::acls::plan::AclPlan;
 use crate::sync::acls::settings::WriteOnMirrors;
@@ -62,8 +62,7 @@ pub(super) fn still_needed(input: AccessInput<'_>) -> BTreeSet<Acl> {
             return input.sync.mirrors.has_staging;
         }
         // The topic keeps its records when its mirror is deleted, so the placeholder outlasts the mirror.
-        source.allows(Requester::STRANGER, Operation::Read, &resource) != Some(true)
-            && !input.sync.settings.accepts_everybody()
+        is_public(&source, &resource) != Some(true) && !input.sync.settings.accepts_everybody()
     };
     let recorded = input.sync.recorded.keys().filter(|acl| acl.resource_type == ResourceType::Topic);
     let present = recorded.filter(|acl| input.sync.at_destination.contains(*acl));
@@ -129,7 +128,7 @@ pub(super) fn placeholders(input: AccessInput<'_>, destination: &Authorizer<'_>)
     let mut open = Vec::from_iter(input.link.is_transactional().then(staging::topics));
     for mirror in input.running_mirrors() {
         let origin = topic(&mirror.source_topic);
-        let is_closed = input.source.allows(Requester::STRANGER, Operation::Read, &origin) == Some(false);
+        let is_closed = is_public(input.source, &origin) == Some(false);
         // A topic whose grants the sync does not copy would stay closed to its own applications.
         let is_copied =
             |acl: &Acl| settings.filters.includes(acl) || input.sync.own_principals.contains(&*acl.principal);

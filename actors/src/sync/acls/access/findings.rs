@@ -10,7 +10,7 @@ use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concer
 use settings::link_keys::{ACL_ACCEPTED_READERS, ACL_DESTINATION_CLOSED};
 
 use super::holds::{Hold, Holds};
-use super::{AccessInput, needs, topic};
+use super::{AccessInput, is_public, needs, topic};
 use crate::sync::acls::deny_overlap::MissingDenies;
 use crate::sync::acls::mirrors::is_literal_for;
 use crate::sync::acls::plan::AclPlan;
@@ -151,7 +151,7 @@ fn add_open_topics(found: &mut AccessFindings, input: AccessInput<'_>, destinati
         let own = mirror.former_source.is_none().then(|| topic(&mirror.name));
         let copies = own.into_iter().chain(input.link.is_transactional().then(staging::topics));
         let open = copies.filter(|copy| !destination.has_acl(copy));
-        match input.source.allows(Requester::STRANGER, Read, &topic(&mirror.source_topic)) {
+        match is_public(input.source, &topic(&mirror.source_topic)) {
             Some(true) => {}
             Some(false) if found.is_open => exposed.extend(open),
             _ => doubtful.extend(open),

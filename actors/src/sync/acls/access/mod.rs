@@ -19,8 +19,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 use catalog::{Catalog, Link, MirrorTopic};
-use kafka::api::acls::{Acl, Permission, ResourceType};
-use kafka::authorizer::{Authorizer, Resource, host};
+use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
+use kafka::authorizer::{Authorizer, Requester, Resource, host};
 
 use self::facts::AccessFacts;
 use self::holds::Holds;
@@ -102,6 +102,14 @@ impl<'a> AccessInput<'a> {
             && !self.sync.written_by_others.contains(acl)
             && !self.sync.own_principals.contains(&*acl.principal)
     }
+}
+
+/// Returns whether every user may read the topic from every address, or `None` if the brokers hide that.
+fn is_public(cluster: &Authorizer<'_>, topic: &Resource) -> Option<bool> {
+    let mut denied =
+        cluster.applying(topic).filter(|acl| acl.permission == Permission::Deny).map(Requester::of);
+    let refuses = |reader: Requester<'_>| cluster.allows(reader, Operation::Read, topic) == Some(false);
+    Some(cluster.allows(Requester::STRANGER, Operation::Read, topic)? && !denied.any(refuses))
 }
 
 fn topic(name: &str) -> Resource {

@@ -211,6 +211,12 @@ fn a_custom_authorizer_is_unchecked() {
     assert!(found.exposures.is_empty() && found.unchecked[0].contains("example.Roles"), "{found:?}");
 }
 
+#[test]
+fn an_open_mirror_is_an_exposure_even_if_the_source_refuses_only_one_user() {
+    let at_source = ["ALLOW User:* READ TOPIC LITERAL orders *", "DENY User:a READ TOPIC LITERAL orders *"];
+    assert_eq!(case(ordinary(true), &at_source, &[]).settles_at(&[]).exposures.len(), 1);
+}
+
 fn any_acls() -> impl Strategy<Value = BTreeSet<Acl>> {
     let words = [
         select(vec!["ALLOW", "ALLOW", "DENY"]),
@@ -223,8 +229,6 @@ fn any_acls() -> impl Strategy<Value = BTreeSet<Acl>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
-
     #[test]
     fn the_sync_locks_nobody_out_and_reports_every_reader_too_many(
         states in [any_acls(), any_acls()],

@@ -23,7 +23,8 @@ async fn a_deny_outside_the_filters_still_holds_back_an_allow() {
 async fn a_deny_that_is_created_between_two_queries_is_not_missed() {
     let mut world = world(1, &[ONLY_ORDERS]);
     world.source.inject(1, ApiKey::DescribeAcls, Fault::ThenSet(&[READ, WIDE_DENY]), 1);
-    assert_eq!(world.round().await.remarks.len(), 1);
+    let remarks = world.round().await.remarks;
+    assert!(remarks[&*acl(READ).to_string()].contains(&acl(WIDE_DENY).to_string()), "{remarks:?}");
     assert_eq!(world.destination.acls(), acls(&[]));
 }
 
