@@ -135,8 +135,7 @@ impl Feature {
             | Self::RestoredOffsets
             | Self::Risks
             | Self::Schemas => 19,
-            Self::OffsetsOutsideLink | Self::OverridesCleared => 20,
-            Self::AccessChecks | Self::BlockTimeout => 20,
+            Self::AccessChecks | Self::BlockTimeout | Self::OffsetsOutsideLink | Self::OverridesCleared => 20,
         }
     }
 }
