@@ -44,7 +44,15 @@ pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Res
         own.extend(principals_of_others(&dial, catalog, link, settings.mode).await?);
         let scopes = Scopes::of(&settings, &record::recorded(catalog, &link.id));
         let clusters = Clusters { source: &source, destination: &destination };
-        let mut snapshot = read_with_rules(clusters, &LinkRules::default(), &settings, &scopes, &own).await?;
+        let rules = LinkRules::default();
+        // A preview runs only on request, so it can afford the whole lists, which show every reader.
+        let mut snapshot =
+            match Box::pin(read_with_rules(clusters, &rules, &settings, &Scopes::ALL, &own)).await {
+                Err(error) if error.is_misconfiguration() => {
+                    Box::pin(read_with_rules(clusters, &rules, &settings, &scopes, &own)).await?
+                }
+                whole => whole?,
+            };
         plan_with_local(clusters, catalog, link, &settings, &mut snapshot.lists).await
     };
     let mut plan = Box::pin(planned).await.map_err(|error| error.message)?;

@@ -160,11 +160,21 @@ pub(super) async fn plan_with_local(
     lists.facts.local.clear();
     let draft = plan_link(catalog, link, settings, lists);
     let mirrors = DestinationMirrors::of(catalog, link);
-    if !dependent_on_local(ResourceType::Topic, lists, &mirrors, &draft).is_empty() {
+    // The advice to grant Lockstep a pattern names the local resources that the grant would close.
+    let advises_pattern = |kind| {
+        draft.findings.needed_grants.iter().any(|grant| grant.kind == kind && grant.prefix().is_some())
+    };
+    if advises_pattern(ResourceType::Topic)
+        || !dependent_on_local(ResourceType::Topic, lists, &mirrors, &draft).is_empty()
+    {
         lists.facts.local.extend(clusters.local_topics(&mirrors).await?);
     }
     let on_groups = dependent_on_local(ResourceType::Group, lists, &mirrors, &draft);
-    let groups = if on_groups.is_empty() { Ok(Vec::new()) } else { clusters.local_groups(link).await };
+    let groups = if on_groups.is_empty() && !advises_pattern(ResourceType::Group) {
+        Ok(Vec::new())
+    } else {
+        clusters.local_groups(link).await
+    };
     lists.facts.local.extend(groups.iter().flatten().cloned());
     let mut plan =
         if lists.facts.local.is_empty() { draft } else { plan_link(catalog, link, settings, lists) };

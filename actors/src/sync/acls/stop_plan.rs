@@ -110,7 +110,7 @@ impl StopPlanInput<'_> {
         let copies = self.at_source.into_iter().flatten().filter(|acl| self.from_destination.contains(*acl));
         let allows =
             copies.filter(|acl| acl.permission == Permission::Allow && is_literal_for(acl, self.topic));
-        allows.filter(|acl| !at_destination.contains(*acl) && !granted.contains(*acl)).cloned().collect()
+        allows.filter(|acl| !is_derived(acl, at_destination) && !granted.contains(*acl)).cloned().collect()
     }
 
     /// Splits the missing ALLOW ACLs into those that may be written and those that a missing DENY blocks,
@@ -132,8 +132,9 @@ impl StopPlanInput<'_> {
     }
 }
 
-fn is_derived(acl: &Acl, at_source: &BTreeSet<Acl>) -> bool {
-    is_placeholder(acl) || at_source.iter().any(|wider| is_part_of(acl, wider))
+/// Returns true if the ACL is a placeholder, or grants no more than one of `origins`.
+fn is_derived(acl: &Acl, origins: &BTreeSet<Acl>) -> bool {
+    is_placeholder(acl) || origins.iter().any(|wider| is_part_of(acl, wider))
 }
 
 #[cfg(test)]

@@ -207,6 +207,15 @@ pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(pending);
     findings.extend(needed_grants(&facts.destination, access));
     findings.extend(access.unchecked.iter().map(|what| NotChecked.of(ACLS, what)));
+    // With narrow filters, the task does not see every reader.
+    let errors = || facts.observed.iter().flat_map(|link| link.tasks.values()).flat_map(BTreeMap::values);
+    let unreported =
+        access.exposures.iter().filter(|text| !errors().any(|error| error.error_message.contains(*text)));
+    findings.extend(
+        unreported.map(|text| {
+            Warning.of(ACLS, text).fix("Change the destination's ACLs, or accept the reader.", [])
+        }),
+    );
     // The task's errors and the link's risks name the other differences, and they rule out an OK.
     if !access.exposures.is_empty() || !access.not_copied.is_empty() {
         return findings;

@@ -29,6 +29,8 @@ pub struct AccessFindings {
     pub exposures: Vec<String>,
     /// The resources that stay without an ACL until Lockstep has a grant on them.
     pub needed_grants: BTreeSet<Resource>,
+    /// The destination's own topics and groups that those grants would close to their users.
+    pub closed_by_grants: BTreeSet<Resource>,
     /// True if the destination is known to admit everybody to those resources.
     pub is_open: bool,
     /// Clients will have other permissions after a move.
@@ -61,6 +63,12 @@ impl AccessFindings {
         );
         if self.needed_grants.contains(&Resource::cluster()) {
             message.push_str(". First allow ALL on the cluster to your administrators, and to brokers that are no super users");
+        }
+        if !self.closed_by_grants.is_empty() {
+            let local = named(&Vec::from_iter(&self.closed_by_grants));
+            message.push_str(&format!(
+                ". These grants also close the destination's own {local}, so first grant their users access"
+            ));
         }
         Some(message)
     }
@@ -117,6 +125,11 @@ fn add_holds(found: &mut AccessFindings, input: AccessInput<'_>, held: &Holds) {
             Hold::ClosesToLockstep(resource) => drop(found.needed_grants.insert(resource.clone())),
             _ => others.push((acl, hold)),
         }
+    }
+    if !found.needed_grants.is_empty() {
+        let destination = Authorizer::new(&input.facts.destination, input.sync.at_destination);
+        let local = found.needed_grants.iter().flat_map(|grant| needs::covered(&input.facts.local, grant));
+        found.closed_by_grants = local.filter(|resource| !destination.has_acl(resource)).cloned().collect();
     }
     if let Some((acl, hold)) = others.first() {
         let count = others.len();

@@ -217,6 +217,15 @@ fn an_open_mirror_is_an_exposure_even_if_the_source_refuses_only_one_user() {
     assert_eq!(case(ordinary(true), &at_source, &[]).settles_at(&[]).exposures.len(), 1);
 }
 
+#[test]
+fn the_advice_names_the_local_topics_that_its_grant_would_close() {
+    let mut case = case(ordinary(true), &[READ_ALL], &[])
+        .with("auto.create.mirror.topics.enable", "true")
+        .with("auto.create.mirror.topics.filters", settings::filters::EVERY_TOPIC);
+    let advice = case.settles_at(&[]).grants_message().expect("a grant is needed");
+    assert!(advice.contains("all topics") && advice.contains("own topic 'local'"), "{advice}");
+}
+
 fn any_acls() -> impl Strategy<Value = BTreeSet<Acl>> {
     let words = [
         select(vec!["ALLOW", "ALLOW", "DENY"]),

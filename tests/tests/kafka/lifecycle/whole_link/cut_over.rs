@@ -27,6 +27,8 @@ const ORDERS: &str = "orders";
 const ARCHIVE: &str = "archive";
 const TOPICS: [&str; 2] = [ORDERS, ARCHIVE];
 const GROUP: &str = "billing";
+/// West is open, so it also has the DENY for nobody that closes a mirror without other ACLs.
+const DENIES_EVERYBODY: &str = "DENY User:*";
 const PROMOTE: [&str; 5] = ["link", "promote", FORWARD.name, "--block-writes", "--yes"];
 
 type Step = fn(&mut Fixture) -> Result<()>;
@@ -83,7 +85,7 @@ fn refuse_open_topic(fixture: &mut Fixture) -> Result<()> {
 fn cancel(fixture: &mut Fixture) -> Result<()> {
     let east = fixture.east.cluster.bootstrap();
     acls::create(&east, &[&write_access(ARCHIVE), &block(ARCHIVE)])?;
-    wait_acls(&fixture.west, "DENY", &blocks(&[ARCHIVE]))?;
+    wait_acls(&fixture.west, DENIES_EVERYBODY, &blocks(&[ARCHIVE]))?;
     // The member keeps the promotion from finishing.
     let member = Member::join(&east, GROUP, ORDERS, &[])?;
     fixture.cli(&PROMOTE)?;
@@ -94,7 +96,7 @@ fn cancel(fixture: &mut Fixture) -> Result<()> {
     fixture.fleet.kill_all()?;
     fixture.fleet.restart_all()?;
     wait_rounds(fixture.fleet.any()?, FORWARD.name, Task::Acls, 2)?;
-    check_acls(&fixture.west, "DENY", &blocks(&[ARCHIVE]))?;
+    check_acls(&fixture.west, DENIES_EVERYBODY, &blocks(&[ARCHIVE]))?;
     fixture.cli(&["link", "promote", FORWARD.name, "--cancel", "--yes"])?;
     fixture.fleet.kill_all()?;
     fixture.fleet.restart_all()?;
@@ -106,7 +108,7 @@ fn cancel(fixture: &mut Fixture) -> Result<()> {
     write(&fixture.east, ORDERS)?;
     member.leave()?;
     acls::delete(&east, &[&block(ARCHIVE)])?;
-    wait_acls(&fixture.west, "DENY", &blocks(&[]))
+    wait_acls(&fixture.west, DENIES_EVERYBODY, &blocks(&[]))
 }
 
 fn time_out(fixture: &mut Fixture) -> Result<()> {
@@ -160,7 +162,7 @@ fn promote(fixture: &mut Fixture) -> Result<()> {
     })?;
     wait_rounds(fixture.fleet.any()?, FORWARD.name, Task::Acls, 2)?;
     fixture.check_mirrors(FORWARD, &TOPICS, "PENDING_STOPPED")?;
-    check_acls(&fixture.west, "DENY", &blocks(&[]))?;
+    check_acls(&fixture.west, DENIES_EVERYBODY, &blocks(&[]))?;
     let deliveries = load.finish()?;
     ensure!(deliveries.has_denial(), "the running producer was not refused");
     written.extend(deliveries.acknowledged);
@@ -196,5 +198,5 @@ fn apply_again(fixture: &mut Fixture) -> Result<()> {
     );
     fixture.check_mirrors(FORWARD, &TOPICS, "STOPPED")?;
     check_acls(&fixture.east, "DENY", &blocks(&TOPICS))?;
-    check_acls(&fixture.west, "DENY", &blocks(&[]))
+    check_acls(&fixture.west, DENIES_EVERYBODY, &blocks(&[]))
 }
