@@ -40,7 +40,9 @@ pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> Ope
         started_at: rfc3339(operation.started_at_ms),
         ended_at: ended_at_ms.and_then(rfc3339),
         blocks_writes: operation.kind == OperationKind::Promotion { blocks_writes: true }
-            && operation.is_running(),
+            && operation.is_running()
+            && catalog.count_blocks(link, &[BlockState::Requested, BlockState::Intended, BlockState::Placed])
+                > 0,
         cancels_at: link.block_deadline_ms().and_then(rfc3339),
     }
 }
