@@ -71,7 +71,7 @@ impl PromotionLoop {
         self.check_group_sync(promotions);
         if ready(promotions).any(|promotion| is_outdated(promotion)) {
             self.read_log_ends(promotions).await;
-            // A topic that has waited for a slower broker goes in the next pass, without that broker's topics.
+            // This reading has aged while a slower broker responded for other topics. The next pass repeats it.
             for promotion in ready(promotions).filter(|promotion| is_outdated(promotion)) {
                 promotion.waits.push(Wait::FreshReading);
             }
@@ -140,7 +140,8 @@ impl PromotionLoop {
         }
     }
 
-    /// Submits each fence only once, because its reading would be stale at a retry. Consensus joins the commands.
+    /// Submits each fence only once, because its reading would be stale at a retry.
+    /// The commands are submitted concurrently, so that they share Raft log entries.
     async fn submit_fences(&self, promotions: &mut [Promotion]) {
         let applied = self.catalog.applied();
         // The pass may have waited for a broker, and a pause since then would make the stop skip its final syncs.

@@ -105,7 +105,9 @@ impl fmt::Display for Wait {
             Self::UnconfirmedCoordinators(cause) => {
                 write!(f, "the source's group coordinators to be confirmed: {cause}. {NEXT_STEP}")
             }
-            Self::FreshReading => f.write_str("a reading of its log ends that no slow broker delays"),
+            Self::FreshReading => {
+                f.write_str("its log end offsets to be read again, because a broker was slow")
+            }
         }
     }
 }

@@ -45,7 +45,7 @@ mod record;
 mod round;
 mod scope;
 pub mod settings;
-mod staging;
+pub mod staging;
 mod stop_plan;
 mod stop_read;
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors::sync::acls::access::needs::covered;
+use actors::sync::acls::staging;
 use api_model::Finding;
 use api_model::Severity::{NotChecked, Warning};
-use catalog::cuts::STAGING_PREFIX;
 use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
@@ -159,8 +159,7 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
     let findings = by_principal
         .into_iter()
         .map(|(who, (acls, topics))| writer(cluster, who, &acls, &Vec::from_iter(topics)));
-    let staging =
-        scope.link.is_transactional().then(|| Resource::prefixed(ResourceType::Topic, STAGING_PREFIX));
+    let staging = scope.link.is_transactional().then(staging::topics);
     let findings = findings
         .chain(without_acl(cluster, &authorizer, topics.iter()))
         .chain(without_acl(cluster, &authorizer, staging.iter()))
