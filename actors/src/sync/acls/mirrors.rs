@@ -170,6 +170,11 @@ pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
     mirror.first_assignment().map(|assignment| assignment.node)
 }
 
+/// Returns true if the link has a mirror whose name it did not have before.
+pub(super) fn has_new_mirror(now: &Link, before: &Link) -> bool {
+    now.mirrors.keys().any(|name| !before.mirrors.contains_key(name))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -306,5 +311,19 @@ mod tests {
             [false, true, true]
         );
         assert_eq!(by(&fixture::link(&[]), "READ TOPIC LITERAL b"), 1);
+    }
+
+    #[test]
+    fn a_deleted_mirror_does_not_hide_a_new_one() {
+        let link = |names: &[&str]| Link {
+            mirrors: names
+                .iter()
+                .map(|name| (Arc::<str>::from(*name), Arc::<catalog::MirrorTopic>::default()))
+                .collect(),
+            ..Link::default()
+        };
+        let before = link(&["orders", "refunds"]);
+        assert!(has_new_mirror(&link(&["orders", "payments"]), &before));
+        assert!(!has_new_mirror(&link(&["orders"]), &before));
     }
 }

@@ -105,7 +105,7 @@ impl AclSync {
     pub async fn run(self) {
         let mut state = AclSyncState::default();
         let mut last: Option<Instant> = None;
-        let mut known_mirrors = 0;
+        let mut link_of_last_round: Option<Arc<catalog::Link>> = None;
         let mut logged = BTreeMap::new();
         let mut rechecked_at = Instant::now();
         loop {
@@ -126,14 +126,17 @@ impl AclSync {
                 continue;
             };
             // A new mirror at an open destination must not wait a whole interval for its first ACL.
-            let mirrors = link.map_or(0, |link| link.mirrors.len());
             let may_be_open =
                 self.locks.authorizers.destination.last().is_some_and(|rules| rules.may_be_open());
-            let is_urgent = mirrors > known_mirrors && may_be_open;
+            let is_urgent = may_be_open
+                && link
+                    .as_deref()
+                    .zip(link_of_last_round.as_deref())
+                    .is_some_and(|(now, before)| mirrors::has_new_mirror(now, before));
             if !is_urgent && last.is_some_and(|at| at.elapsed() < settings.interval) {
                 continue;
             }
-            known_mirrors = mirrors;
+            link_of_last_round = link;
             last = Some(Instant::now());
             let mut found = RoundReport::default();
             if let Err(error) = self.round(&settings, &mut state, &mut found).await {
