@@ -32,7 +32,7 @@ pub(crate) struct TopicOffsets {
 
 /// The reason why a topic has no offsets.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum Unreadable {
+pub enum Unreadable {
     #[error("{0}")]
     Refused(ErrorCode),
     #[error("it is not in the metadata")]

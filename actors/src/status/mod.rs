@@ -12,6 +12,7 @@ pub mod link_metrics;
 pub(crate) mod metrics;
 pub(crate) mod outages;
 pub(crate) mod partition;
+pub mod problem;
 pub(crate) mod progress;
 pub mod registry;
 pub(crate) mod source_ends;

@@ -144,6 +144,12 @@ impl dyn CatalogPort + '_ {
         Ok(())
     }
 
+    /// Submits the commands together, so that they share Raft entries, until the catalog has accepted or rejected each.
+    /// The results have the order of the commands, but the catalog may apply them in any order.
+    pub async fn submit_all(&self, actions: Vec<Action>) -> Vec<Result<Outcome, CommandError>> {
+        futures_util::future::join_all(actions.into_iter().map(|action| self.submit_with_retry(action))).await
+    }
+
     /// Submits a command repeatedly until the catalog accepts or rejects it. Each command carries its
     /// preconditions, so applying it twice has no further effect.
     ///

@@ -6,9 +6,11 @@
 //! - [`log_starts`] trims the records that the source has deleted.
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
-//! - `locks` holds what the syncs share with stops and partitions.
+//! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
+//! - [`stop_set`] and [`wait`] are the interface between a stop and the syncs.
 
 pub mod acls;
+pub mod context;
 pub(crate) mod early_deletions;
 pub mod group_offsets;
 pub(crate) mod locks;
@@ -16,7 +18,9 @@ pub mod log_starts;
 pub(crate) mod missed_tombstones;
 pub mod restored_offsets;
 pub(crate) mod round_report;
+pub mod stop_set;
 pub mod topic_configs;
+pub mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -93,6 +93,8 @@ pub enum Feature {
     AccessChecks,
     /// A promotion can limit the time for which it blocks writes.
     BlockTimeout,
+    /// The catalog keeps what a stop still owes its topic.
+    UnfinishedStops,
 }
 
 impl Feature {
@@ -135,7 +137,11 @@ impl Feature {
             | Self::RestoredOffsets
             | Self::Risks
             | Self::Schemas => 19,
-            Self::AccessChecks | Self::BlockTimeout | Self::OffsetsOutsideLink | Self::OverridesCleared => 20,
+            Self::AccessChecks
+            | Self::BlockTimeout
+            | Self::OffsetsOutsideLink
+            | Self::OverridesCleared
+            | Self::UnfinishedStops => 20,
         }
     }
 }

@@ -9,6 +9,7 @@
 //! - [`events`]: the history of changes, with their causes and initiators.
 //! - [`audit`]: the changes that callers of the API requested, and the attempts that the API refused.
 //! - [`stop`]: promotion and failover.
+//! - [`unfinished`]: the ACLs, configs and offsets that a stop still owes its topic.
 //! - [`fail_back`], [`adoption`]: how a topic that already holds records becomes a mirror.
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
 //! - [`fillers`]: the filler records that the destination's log cleaner has yet to remove.
@@ -61,6 +62,7 @@ pub mod schemas;
 pub mod secret_keys;
 pub mod stop;
 pub mod topic_checks;
+pub mod unfinished;
 pub mod voters;
 pub mod write_blocks;
 pub mod writers;

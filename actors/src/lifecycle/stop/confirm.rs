@@ -13,11 +13,11 @@ use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Client, TopicMetadata};
 
 use super::log_ends::LogEndReading;
-use super::wait::Wait;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::sync::group_offsets::coordinators;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::group_offsets::settings::OffsetSettings;
+use crate::sync::wait::Wait;
 
 /// A failover does not wait for the source, and reports unconfirmed log ends as unknown.
 const BRIEF: ConfirmTimeouts =

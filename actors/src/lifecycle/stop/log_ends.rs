@@ -8,11 +8,11 @@ use kafka::TopicMetadata;
 use tokio::time::Instant;
 
 use super::catch_up::LogEndPair;
-use super::wait::Wait;
 use super::{StopJob, confirm};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
 use crate::sync::group_offsets::read::Side;
+use crate::sync::wait::Wait;
 
 /// The log ends of a mirror and its source, and the metadata that was used to read them.
 pub(super) struct LogEndReading {

@@ -34,7 +34,6 @@ pub mod reports;
 mod risks;
 mod schema_pass;
 mod source_producers;
-mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,6 +70,7 @@ const SOURCE_LIMIT: Duration = Duration::from_secs(2);
 /// The job that completes the stop of one mirror, with the services that it needs.
 #[derive(Clone)]
 pub struct StopJob {
+    pub context: sync::context::LinkContext,
     pub clusters: Arc<LinkClusters>,
     pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,

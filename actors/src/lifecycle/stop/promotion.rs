@@ -8,9 +8,9 @@ use super::catch_up::{CatchUp, CatchUpProgress};
 use super::log_ends::LogEndReading;
 use super::schema_pass::WantedPass;
 use super::source_producers::SourceProducers;
-use super::wait::Wait;
 use crate::config::topic::is_compacted;
 use crate::status::fillers;
+use crate::sync::wait::Wait;
 
 #[derive(Default)]
 pub(super) struct Promotion {

@@ -16,12 +16,12 @@ use super::log_ends::LogEnds;
 use super::promotion::Promotion;
 use super::schema_pass::{self, WantedPass};
 use super::source_producers::ProducerReads;
-use super::wait::Wait;
 use super::{confirm, is_stopped_by};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
+use crate::sync::wait::Wait;
 
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// An older reading decides nothing, because a producer may have written meanwhile.

@@ -3,8 +3,8 @@
 use catalog::schemas::SchemaStep;
 use catalog::{Action, Link, LinkId};
 
-use super::wait::Wait;
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::wait::Wait;
 
 /// The pass that a promotion has asked for, and the sum of the source's log end offsets at that time.
 pub(super) struct WantedPass {

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::catch_up::QUIET;
 use super::promotion::Promotion;
-use super::wait::Wait;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::sync::wait::Wait;
 
 /// The interval between DescribeProducers requests for one topic. They use separate connections, because a partition
 /// may have state for tens of thousands of producers.

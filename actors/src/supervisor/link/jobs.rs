@@ -12,10 +12,25 @@ use crate::lifecycle::stop::promotions::{PromotionLoop, is_catching_up};
 use crate::status::registry::TaskError;
 use crate::supervisor::plan::TopicJob;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
+use crate::sync::context::LinkContext;
 
 const CATCH_UP_TASK: &str = "MirrorCatchUp";
 
 impl LinkSupervisorState {
+    pub(super) fn link_context(&self) -> LinkContext {
+        let NodeContext { node, catalog, status_registry, dial, .. } = self.node_context.clone();
+        LinkContext {
+            link: self.link.id.clone(),
+            link_name: self.link.name.clone(),
+            node,
+            clusters: self.clusters.clone(),
+            locks: self.locks.clone(),
+            catalog,
+            registry: status_registry,
+            dial,
+        }
+    }
+
     /// Runs the loop of the link's promotions for as long as this node has any.
     pub(super) fn reconcile_promotions(&mut self) {
         let NodeContext { node, catalog, status_registry, .. } = self.node_context.clone();
@@ -69,7 +84,9 @@ impl LinkSupervisorState {
         // Clear the wait reason of the previous job.
         status_registry.set_waiting(&key, None);
         let (health_registry, health_key) = (status_registry.clone(), key.clone());
+        let context = self.link_context();
         let start = move || {
+            let context = context.clone();
             let (clusters, catalog, node_status) =
                 (clusters.clone(), catalog.clone(), status_registry.clone());
             let (locks, reports, key, mirror) = (locks.clone(), reports.clone(), key.clone(), mirror.clone());
@@ -77,10 +94,13 @@ impl LinkSupervisorState {
                 match job {
                     TopicJob::SetUp => create::run(clusters, locks, catalog, node_status, key, mirror).await,
                     TopicJob::Land => {
-                        Box::pin(StopJob { clusters, locks, catalog, node_status, reports, key }.land()).await
+                        Box::pin(
+                            StopJob { context, clusters, locks, catalog, node_status, reports, key }.land(),
+                        )
+                        .await
                     }
                     TopicJob::Fence => {
-                        StopJob { clusters, locks, catalog, node_status, reports, key }.fence().await
+                        StopJob { context, clusters, locks, catalog, node_status, reports, key }.fence().await
                     }
                 }
             }

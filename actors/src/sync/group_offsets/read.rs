@@ -34,7 +34,7 @@ pub const GROUP_ID_NOT_FOUND: ErrorCode = ErrorCode(69);
 
 type Positions = BTreeMap<String, Result<GroupOffsets, ErrorCode>>;
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub enum Side {
     Source,
     Destination,

@@ -73,6 +73,7 @@ impl Catalog {
         mirror.release();
         let was_promoting = mirror.stop.is_some();
         mirror.set_failed(at_ms);
+        self.forget_unfinished(key);
         if was_promoting { self.on_promotion_dropped(key, at_ms) } else { Ok(Outcome::Done) }
     }
 
@@ -176,6 +177,7 @@ impl Catalog {
         link.mirrors.remove(&key.topic);
         link.change_scope();
         self.restored_offsets.remove(key);
+        self.forget_unfinished(key);
         if let Some(kind) = stopped {
             self.remember_stopped(key, kind);
         } else if is_pending_failback {
@@ -220,6 +222,7 @@ impl Catalog {
                 let before = *before;
                 mirror.stop = None;
                 mirror.set_status(before, at_ms);
+                self.forget_unfinished(key);
                 self.on_promotion_dropped(key, at_ms)
             }
             Some(_) if mirror.status == MirrorStatus::Stopped => {
@@ -308,6 +311,7 @@ impl Catalog {
         stop.remarks = remarks;
         mirror.set_status(MirrorStatus::Stopped, at_ms);
         self.link_mut(&key.link)?.check_landed_ends(&key.topic);
+        self.mark_unfinished_as_stopped(key);
         self.unassign_all(key)?;
         Ok(Outcome::Done)
     }

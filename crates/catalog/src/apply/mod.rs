@@ -18,6 +18,7 @@ mod overrides;
 mod ownership;
 mod risks;
 mod schemas;
+mod unfinished;
 mod write_blocks;
 mod writers;
 
@@ -194,6 +195,13 @@ impl Catalog {
             Action::RecordRisks { link, changes } => self.record_risks(&link, changes, at_ms),
             Action::RecordTopicChecks { link, checks } => self.record_topic_checks(&link, checks, at_ms),
             Action::ClearOverrides { mirror, key } => self.clear_overrides(&mirror, key.as_deref()),
+            Action::RecordUnfinished { mirror, producer, assignment_epoch, steps } => {
+                self.record_unfinished(&mirror, producer, assignment_epoch, steps)
+            }
+            Action::AdvanceUnfinished { mirror, revision, steps } => {
+                self.advance_unfinished(&mirror, revision, steps)
+            }
+            Action::RetryUnfinished { link, topic } => Ok(self.retry_unfinished(&link, topic)),
             Action::DismissForeignConfig { mirror } => self.dismiss_foreign_config(&mirror),
             Action::RequestOperation { link, request } => self.request_operation(&link, request, cause),
             Action::AdvanceOperation { link, number, step } => {
@@ -433,6 +441,7 @@ impl Catalog {
         link.check_schemas_released()?;
         self.links.remove(id);
         self.acls.remove(id);
+        self.unfinished.remove(id);
         self.forget_blocks_without_acl(id);
         self.deleted_mirrors.remove(id);
         Ok(Outcome::Done)
@@ -478,6 +487,7 @@ impl Catalog {
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
         self.forget_stopped(&new.mirror);
+        self.forget_unfinished_of_topic(&new.mirror);
         self.unblock_destination(&new.mirror);
         Ok(Outcome::Done)
     }

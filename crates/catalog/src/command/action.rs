@@ -490,6 +490,24 @@ pub enum Action {
         mirror: MirrorKey,
         key: Option<String>,
     },
+    /// Replaces what the stop of a PENDING_STOPPED mirror owes its topic.
+    RecordUnfinished {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+        assignment_epoch: u64,
+        steps: crate::unfinished::Unfinished,
+    },
+    /// Records the steps that remain after an attempt on this revision of a stopped topic's record.
+    AdvanceUnfinished {
+        mirror: MirrorKey,
+        revision: u64,
+        steps: crate::unfinished::Unfinished,
+    },
+    /// Makes the refused steps of one stopped topic pending again, or those of the whole link.
+    RetryUnfinished {
+        link: LinkId,
+        topic: Option<Arc<str>>,
+    },
 }
 
 impl Action {

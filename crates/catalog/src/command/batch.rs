@@ -33,6 +33,11 @@ impl Action {
                 | Self::FenceMirror { .. }
                 | Self::DecideFence { .. }
                 | Self::MirrorStopped { .. }
+                | Self::MirrorReachedCut { .. }
+                | Self::MirrorLanded { .. }
+                | Self::RecordUnfinished { .. }
+                | Self::AdvanceUnfinished { .. }
+                | Self::RetryUnfinished { .. }
                 | Self::RecordAcls { .. }
                 | Self::RecordRisks { .. }
                 | Self::RecordTopicChecks { .. }

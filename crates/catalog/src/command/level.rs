@@ -118,6 +118,9 @@ impl Action {
             | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
             Self::AdvanceSchemas { .. } => Feature::Schemas.level(),
             Self::AdvanceFirstCopy { .. } => Feature::FirstCopy.level(),
+            Self::RecordUnfinished { .. } | Self::AdvanceUnfinished { .. } | Self::RetryUnfinished { .. } => {
+                Feature::UnfinishedStops.level()
+            }
             Self::ClearOverrides { .. } => Feature::OverridesCleared.level(),
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),

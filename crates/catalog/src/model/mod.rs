@@ -52,6 +52,7 @@ pub struct Catalog {
     pub relays: Arc<crate::relays::Relays>,
     pub restored_offsets: crate::restored_offsets::PendingOffsets,
     pub write_blocks: crate::write_blocks::WriteBlocks,
+    pub unfinished: BTreeMap<LinkId, Arc<crate::unfinished::UnfinishedStops>>,
 }
 
 impl Catalog {

@@ -1,4 +1,4 @@
-//! The reasons why a promotion is not final yet.
+//! The reasons why a set-up or a stop has not ended yet.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,8 +15,15 @@ const NEXT_STEP: &str = "Bring those brokers back, or run 'lockstep mirror failo
                          records that it has";
 
 /// Its text completes the phrase "The mirror waits for".
-#[derive(Clone)]
-pub(super) enum Wait {
+#[derive(Clone, Debug)]
+pub enum Wait {
+    /// A request has exceeded its time limit. `step` completes the phrase.
+    Slow {
+        side: Side,
+        step: &'static str,
+    },
+    /// A gate has kept a request from being sent.
+    Gate,
     PausedLink,
     Prefix,
     Cluster {
@@ -60,9 +67,20 @@ pub(super) enum Wait {
     FreshReading,
 }
 
+impl Wait {
+    pub fn for_cluster(side: Side, error: kafka::Error) -> Self {
+        match error {
+            kafka::Error::NotSent { .. } => Self::Gate,
+            error => Self::Cluster { side, error: Arc::new(error) },
+        }
+    }
+}
+
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Slow { side, step } => write!(f, "{step}: the {side} is slow"),
+            Self::Gate => f.write_str("its node to hold a lease: the Raft leader does not respond"),
             Self::PausedLink => f.write_str("the link to be resumed"),
             Self::Prefix => f.write_str("the missing prefix to be filled and durably trimmed"),
             Self::Cluster { side, error } => write!(f, "the {side} to respond: {error}"),

@@ -1,0 +1,34 @@
+//! The services that every task of a link starts from.
+
+use std::sync::Arc;
+
+use catalog::{Link, LinkId, MirrorKey, NodeId};
+use kafka::client::Dial;
+
+use crate::clusters::link_clusters::LinkClusters;
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
+
+#[derive(Clone)]
+pub struct LinkContext {
+    pub link: LinkId,
+    pub link_name: Arc<str>,
+    pub node: NodeId,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub registry: Arc<StatusRegistry>,
+    pub dial: Arc<dyn Dial>,
+}
+
+impl LinkContext {
+    /// Returns the link as this node has applied it, or `None` once it is deleted.
+    pub fn applied_link(&self) -> Option<Arc<Link>> {
+        self.catalog.applied().catalog.links.get(&self.link).cloned()
+    }
+
+    pub fn key(&self, topic: &Arc<str>) -> MirrorKey {
+        MirrorKey { link: self.link.clone(), topic: topic.clone() }
+    }
+}
