@@ -100,20 +100,26 @@ async fn forward_with_delay(
     tokio::join!(leaves, arrives);
 }
 
-fn cluster(name: &'static str, began: Instant) -> Cluster {
+fn cluster(name: &'static str, brokers: i32, began: Instant) -> Cluster {
     let endpoint = |id: i32| Endpoint { id, host: name.to_owned(), port: 9_090 + id as u16 };
-    let settings = Settings::new(name, (1..=BROKERS).map(endpoint).collect(), 7);
+    let settings = Settings::new(name, (1..=brokers).map(endpoint).collect(), 7);
     Cluster::new(settings, Arc::new(move || START_MS + began.elapsed().as_millis() as i64))
 }
 
 impl Clusters {
-    pub fn new(partitions: u32, delay: Duration) -> Self {
+    pub fn without_topics(brokers: i32) -> Self {
         let began = Instant::now();
-        let (east, west) = (cluster("east", began), cluster("west", began));
+        let east = cluster("east", brokers, began);
+        let west = cluster("west", brokers, began);
+        Self { east, west, partitions: 0, delay: Duration::ZERO, began }
+    }
+
+    pub fn new(partitions: u32, delay: Duration) -> Self {
+        let clusters = Self::without_topics(BROKERS);
         let mut configs = TopicConfigs::default();
         configs.set("retention.ms", "-1").expect("a valid Kafka config");
-        east.with(|state| state.create_topic(TOPIC, partitions as i32, 1, configs));
-        Self { east, west, partitions, delay, began }
+        clusters.east.with(|state| state.create_topic(TOPIC, partitions as i32, 1, configs));
+        Self { partitions, delay, ..clusters }
     }
 
     pub fn clocks(&self) -> Clocks {

@@ -2,7 +2,7 @@
 //! off from the catalog and from each other.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use actors::supervisor::engine::Engine;
@@ -12,6 +12,8 @@ use catalog::voters::{MembershipChange, RaftMembers};
 use catalog::{Action, Command, NodeId};
 use consensus::{Applied, Status, SubmitError};
 use peers::{Call, CallError, CallFuture, Service};
+use runtime::batch::{Batched, Batcher};
+use runtime::clock::WallClock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -24,6 +26,30 @@ const NETWORK_DELAY: Duration = Duration::from_micros(500);
 pub struct FakeConsensus {
     inner: Mutex<Inner>,
     pub panics: Panics,
+    /// Without a clock, each command has the time 0.
+    pub clock: OnceLock<WallClock>,
+    /// Without a batcher, each command is an entry of its own.
+    pub batcher: OnceLock<Batcher>,
+}
+
+/// A command that shares an entry with the concurrent commands of its node, within the limits of the crate `consensus`.
+struct Proposal {
+    node: NodeId,
+    action: Action,
+}
+
+impl Batched for Proposal {
+    type Response = Result<catalog::Outcome, SubmitError>;
+    const WEIGHT_MAX: usize = 64 * 1024;
+    const WAIT_MAX: Duration = Duration::MAX;
+
+    fn weight(&self) -> usize {
+        catalog::codec::encode(&self.action).len().max(Self::WEIGHT_MAX / 512)
+    }
+
+    fn queue(&self) -> i64 {
+        self.node.0 as i64
+    }
 }
 
 struct Inner {
@@ -60,7 +86,7 @@ impl FakeConsensus {
         let (cut, behind, mute) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (applied, engines) = (Applied::default(), BTreeMap::new());
         let inner = Mutex::new(Inner { applied, leader, term: 1, cut, behind, mute, watchers, engines });
-        Arc::new(Self { inner, panics: Panics::default() })
+        Arc::new(Self { inner, panics: Panics::default(), clock: OnceLock::new(), batcher: OnceLock::new() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -70,7 +96,8 @@ impl FakeConsensus {
     pub fn apply(&self, action: Action) -> Result<catalog::Outcome, catalog::CommandError> {
         let mut inner = self.lock();
         inner.applied.index += 1;
-        let outcome = inner.applied.catalog.apply(Command { at_ms: 0, action });
+        let at_ms = self.clock.get().map_or(0, WallClock::now_ms);
+        let outcome = inner.applied.catalog.apply(Command { at_ms, action });
         inner.publish();
         outcome
     }
@@ -128,12 +155,22 @@ impl FakeConsensus {
     }
 }
 
+#[derive(Clone)]
 pub struct FakeCatalogPort {
     pub group: Arc<FakeConsensus>,
     pub node: NodeId,
 }
 
 impl FakeCatalogPort {
+    async fn commit(&self, action: Action) -> Result<catalog::Outcome, SubmitError> {
+        tokio::time::sleep(COMMIT_LATENCY).await;
+        self.available()?;
+        if self.group.lock().mute.contains(&self.node) {
+            return Err(SubmitError::NoLeader { leader: None });
+        }
+        Ok(self.group.apply(action)?)
+    }
+
     fn available(&self) -> Result<(), SubmitError> {
         let inner = self.group.lock();
         if inner.leader.is_none() || inner.is_cut(self.node) {
@@ -151,12 +188,19 @@ impl CatalogPort for FakeCatalogPort {
     fn submit(&self, action: Action) -> SubmitFuture<'_> {
         self.group.panics.maybe_panic(InjectionPoint::Submit);
         Box::pin(async move {
-            tokio::time::sleep(COMMIT_LATENCY).await;
-            self.available()?;
-            if self.group.lock().mute.contains(&self.node) {
-                return Err(SubmitError::NoLeader { leader: None });
-            }
-            Ok(self.group.apply(action)?)
+            let batcher = match self.group.batcher.get() {
+                Some(batcher) if action.is_batchable() => batcher,
+                _ => return self.commit(action).await,
+            };
+            let port = self.clone();
+            let send = move |batch: Vec<Proposal>| async move {
+                let actions = batch.into_iter().map(|proposal| proposal.action).collect();
+                port.commit(Action::Batch { actions }).await
+            };
+            let reply = batcher.join(Proposal { node: self.node, action }, send).await;
+            let (result, position) = reply.ok_or(SubmitError::Deadline)?;
+            let outcome = (*result).as_ref().map_err(SubmitError::clone)?;
+            Ok(outcome.of_action(position).expect("each action has a result")?)
         })
     }
 

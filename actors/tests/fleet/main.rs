@@ -2,6 +2,7 @@
 //! owners and stop nodes, and verify that the mirror stays an exact copy of the source.
 
 mod balancing;
+mod budgets;
 mod clusters;
 mod fake_consensus;
 mod foreign_configs;

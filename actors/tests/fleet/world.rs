@@ -9,6 +9,7 @@ use actors::support::clock::Clocks;
 use catalog::command::{Move, NodeDescription};
 use catalog::fleet::LEVEL;
 use catalog::{Action, Assignment, NodeId};
+use kafka::client::Dial;
 use runtime::clock::WallClock;
 
 use crate::clusters::{Clusters, POLL_INTERVAL, mirror};
@@ -32,11 +33,11 @@ pub fn node(id: u64) -> NodeId {
     NodeId(id)
 }
 
-fn description(id: u64) -> NodeDescription {
+fn description(id: u64, level: u32) -> NodeDescription {
     NodeDescription {
         name: format!("n{id}").into(),
         address: Some(format!("n{id}:9000").into()),
-        level: LEVEL,
+        level,
         version: "test".into(),
     }
 }
@@ -51,12 +52,7 @@ impl TestFleet {
     pub async fn start_with_delay(nodes: u64, partitions: u32, delay: Duration) -> Self {
         let clusters = Clusters::new(partitions, delay);
         let world = Self { consensus: FakeConsensus::new((1..=nodes).map(node)), clusters };
-        for id in 1..=nodes {
-            let (node, description) = (node(id), description(id));
-            let admit = Action::AdmitNode { node, description: description.clone(), token: None };
-            world.consensus.apply(admit).expect("admitted");
-            world.consensus.apply(Action::RecordStart { node, description }).expect("started");
-        }
+        world.admit_nodes(nodes, LEVEL);
         for command in world.commands() {
             world.consensus.apply(command).expect("accepted");
         }
@@ -68,12 +64,22 @@ impl TestFleet {
         });
         world.consensus.apply(Action::Assign { moves: moves.collect() }).expect("owners");
         for id in 1..=nodes {
-            world.run_node(id).await;
+            world.run_node(id, world.dial()).await;
         }
         world
     }
 
-    async fn run_node(&self, id: u64) {
+    pub fn admit_nodes(&self, nodes: u64, level: u32) {
+        for id in 1..=nodes {
+            let node = node(id);
+            let description = description(id, level);
+            let admit = Action::AdmitNode { node, description: description.clone(), token: None };
+            self.consensus.apply(admit).expect("admitted");
+            self.consensus.apply(Action::RecordStart { node, description }).expect("started");
+        }
+    }
+
+    pub async fn run_node(&self, id: u64, dial: Arc<dyn Dial>) {
         let node = node(id);
         let port = Arc::new(FakeCatalogPort { group: self.consensus.clone(), node });
         let calls = Arc::new(FakePeerCalls { group: self.consensus.clone(), from: node });
@@ -85,7 +91,7 @@ impl TestFleet {
         let engine = Engine::start_on(
             port,
             Clocks { wall, uptime },
-            self.dial(),
+            dial,
             calls,
             actors::pipeline::credit::CreditLimits::default(),
         )

@@ -1,0 +1,9 @@
+//! Counts what the phases of a link's life cost, in virtual time and with slow brokers (ADR 28).
+//!
+//! `link` builds the clusters and the fleet, `wire` counts and delays requests, and `cost` holds the budgets.
+
+#![allow(dead_code, reason = "not every phase has a test yet")]
+
+mod cost;
+mod link;
+mod wire;
