@@ -1,13 +1,13 @@
 //! Reads the high watermarks of many topics, with a few requests for each broker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::TopicId;
 use kafka::api::fetch::TopicPartition;
 use kafka::{Client, Error, Metadata, TopicMetadata};
 
-use super::log_offsets::{self, ByLeader, OffsetKind, ask_leaders};
+use super::log_offsets::{self, OffsetKind};
 
 /// The high watermarks of each topic, indexed by partition.
 pub(crate) type TopicEnds = BTreeMap<Arc<str>, Vec<i64>>;
@@ -31,24 +31,17 @@ pub async fn of_partitions(
     metadata: &Metadata,
     partitions: impl Iterator<Item = &(TopicPartition, TopicId)>,
 ) -> BTreeMap<TopicPartition, i64> {
-    let mut by_leader = ByLeader::new();
+    let mut wanted = BTreeSet::new();
     for (partition, id) in partitions {
-        let Some(Ok(topic)) = metadata.topics.get(&*partition.topic) else { continue };
-        if !is_same_topic(topic, *id) {
-            continue;
-        }
-        let Some(found) = topic.partitions.get(&partition.partition) else { continue };
-        let Some(leader) = found.leader else { continue };
-        by_leader.entry(leader).or_default().push((partition.clone(), found.leader_epoch));
-    }
-    let mut all = BTreeMap::new();
-    for response in ask_leaders(client, by_leader, OffsetKind::HighWatermark).await.into_values() {
-        match response {
-            Ok(response) => all.extend(response.offsets),
-            Err(error) => tracing::debug!(%error, "cannot read the high watermarks of a broker"),
+        if matches!(metadata.topics.get(&*partition.topic), Some(Ok(topic)) if is_same_topic(topic, *id)) {
+            wanted.insert(partition);
         }
     }
-    all
+    let (offsets, errors) = log_offsets::list(client, metadata, &wanted, OffsetKind::HighWatermark).await;
+    for error in errors {
+        tracing::debug!(%error, "cannot read the high watermarks of a broker");
+    }
+    offsets
 }
 
 /// Returns true unless the topic was recreated, in which case its offsets say nothing about the lag. Old

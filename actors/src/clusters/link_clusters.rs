@@ -78,6 +78,8 @@ pub struct LinkClusters {
     metadata: watch::Sender<LinkMetadata>,
     topics: watch::Sender<LinkTopics>,
     refresh: Notify,
+    /// Signals each availability check. A task that is off counts it as a skipped round.
+    pub(crate) availability_checked: Notify,
     limits: Mutex<BrokerLimits>,
     /// Separate clients for group offsets and other slow requests, so that those requests delay nothing else.
     group_source: Client,
@@ -115,6 +117,7 @@ impl LinkClusters {
             metadata: watch::Sender::default(),
             topics: watch::Sender::default(),
             refresh: Notify::new(),
+            availability_checked: Notify::new(),
             source_reads: SourceReads::default(),
             readers: SharedSurvey::default(),
         })

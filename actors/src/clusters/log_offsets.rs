@@ -1,13 +1,13 @@
 //! Reads one offset of every partition of many topics. All leaders are asked at once, with a few requests each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::TopicId;
 use futures_util::future::join_all;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
-use kafka::{Client, Error, ErrorCode, TopicMetadata};
+use kafka::{Client, Error, ErrorCode, Metadata, TopicMetadata};
 use tokio::time::Instant;
 
 /// The number of partitions per request. It keeps responses well below the size limit of a control
@@ -47,10 +47,10 @@ pub enum Unreadable {
 pub(crate) type Readings = BTreeMap<Arc<str>, Result<TopicOffsets, Unreadable>>;
 
 /// The partitions to ask each leader about, with their leader epochs.
-pub(super) type ByLeader = BTreeMap<i32, Vec<(TopicPartition, i32)>>;
+type ByLeader = BTreeMap<i32, Vec<(TopicPartition, i32)>>;
 
-pub(super) struct LeaderResponse {
-    pub offsets: BTreeMap<TopicPartition, i64>,
+struct LeaderResponse {
+    offsets: BTreeMap<TopicPartition, i64>,
     received_at: Instant,
 }
 
@@ -105,7 +105,33 @@ pub(crate) async fn read(
         .collect())
 }
 
-pub(super) async fn ask_leaders(
+/// Asks the leaders that `metadata` names. Returns the offsets and the errors of the failed requests. The caller checks
+/// the topic ids.
+pub(crate) async fn list(
+    client: &Client,
+    metadata: &Metadata,
+    wanted: &BTreeSet<&TopicPartition>,
+    kind: OffsetKind,
+) -> (BTreeMap<TopicPartition, i64>, Vec<Arc<Error>>) {
+    let mut by_leader = ByLeader::new();
+    for &at in wanted {
+        let Some(Ok(topic)) = metadata.topics.get(&*at.topic) else { continue };
+        let Some(partition) = topic.partitions.get(&at.partition) else { continue };
+        let Some(leader) = partition.leader else { continue };
+        by_leader.entry(leader).or_default().push((at.clone(), partition.leader_epoch));
+    }
+    let mut offsets = BTreeMap::new();
+    let mut errors = Vec::new();
+    for response in ask_leaders(client, by_leader, kind).await.into_values() {
+        match response {
+            Ok(response) => offsets.extend(response.offsets),
+            Err(error) => errors.push(error),
+        }
+    }
+    (offsets, errors)
+}
+
+async fn ask_leaders(
     client: &Client,
     by_leader: ByLeader,
     kind: OffsetKind,

@@ -7,9 +7,9 @@ use kafka::api::fetch::{self, FetchPosition, TopicPartition};
 use kafka::{Client, Connection, Error, ErrorCode, Metadata, TopicMetadata};
 
 use super::plan::is_internal;
+use crate::clusters::log_offsets::{self, OffsetKind};
 use crate::clusters::partition_leaders::{self, CONCURRENT_REQUESTS_MAX};
 use crate::support::concurrency::try_join_ordered;
-use crate::sync::log_starts::{ListedOffset, list_offsets};
 
 pub type Ends = BTreeMap<TopicPartition, i64>;
 
@@ -90,11 +90,11 @@ impl Leaders {
     /// Lists an offset of every wanted partition.
     pub async fn list(
         &self,
-        kind: ListedOffset,
+        kind: OffsetKind,
         is_wanted: impl Fn(&TopicPartition) -> bool,
     ) -> Result<Ends, String> {
         let wanted = self.partitions.keys().filter(|at| is_wanted(at)).collect();
-        let (found, errors) = list_offsets(&self.client, &self.metadata, &wanted, kind).await;
+        let (found, errors) = log_offsets::list(&self.client, &self.metadata, &wanted, kind).await;
         match (errors.first(), wanted.iter().find(|at| !found.contains_key(**at))) {
             (Some(error), _) => Err(self.describe(error)),
             (_, Some(at)) => Err(format!(
@@ -106,7 +106,7 @@ impl Leaders {
     }
 
     pub async fn sweep(&self, is_wanted: impl Fn(&TopicPartition) -> bool) -> Result<Ends, String> {
-        self.list(ListedOffset::HighWatermark, is_wanted).await
+        self.list(OffsetKind::HighWatermark, is_wanted).await
     }
 
     /// Checks that the client may fetch from every topic.

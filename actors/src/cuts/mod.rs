@@ -16,7 +16,6 @@ mod scan;
 pub(crate) mod staging;
 mod term;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,9 +28,10 @@ use self::context::{Context, Progress};
 use self::members::Members;
 pub use self::staging::topics::delete_staging_topic;
 use crate::pipeline::Pipeline;
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::problem::{Problem, ProblemKind};
+use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
-use crate::sync::first_owner;
+use crate::sync::{first_owner, runner};
 
 /// The task is listed only while it cannot hold a mirror or delete a staging topic.
 pub const TASK: &str = "ConsistentCut";
@@ -107,9 +107,12 @@ impl CutTask {
                     record_obstacle(context, error).await;
                 }
                 Err(error) => {
-                    let errors = [("".into(), TaskError::internal(error))].into();
-                    self.registry
-                        .set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
+                    runner::show(
+                        &self.registry,
+                        &self.link,
+                        TASK,
+                        vec![Problem::of_link(ProblemKind::Failed, error)],
+                    );
                 }
             }
             sleep(POLL_INTERVAL).await;

@@ -10,12 +10,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, MirrorKey, MirrorTopic};
 use kafka::api::producers;
 
-use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::create;
-use crate::support::catalog_port::CatalogPort;
+use crate::status::problem::Problem;
+use crate::sync::context::LinkContext;
+use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::{SyncWriter, is_synced_by};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
@@ -25,62 +26,68 @@ const MINUTE_MS: i64 = 60_000;
 const MINUTES_PER_DAY: i64 = 24 * 60;
 
 pub struct TransactionalIdRefresher {
-    pub link: LinkId,
-    pub node: NodeId,
-    pub clusters: Arc<LinkClusters>,
-    pub catalog: Arc<dyn CatalogPort>,
+    /// The first minute that no round has covered.
+    next_minute: i64,
 }
 
 impl TransactionalIdRefresher {
-    /// Runs until the task is aborted.
-    pub async fn run(self) {
-        let mut begin = self.minute();
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let end = self.minute();
-            let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
-            for (key, mirror) in link.iter().flat_map(|link| self.due(link, begin..end)) {
-                self.refresh(&key, &mirror).await;
-            }
-            // If the clock was set back, the next range starts at the earlier time.
-            begin = end;
+    pub fn new(context: &LinkContext) -> Self {
+        Self { next_minute: minute(context) }
+    }
+}
+
+impl LinkTask for TransactionalIdRefresher {
+    const NAME: &'static str = "IdentityKeeper";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, _: &Link) -> Schedule {
+        Schedule::After(CHECK_INTERVAL)
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let Some(link) = context.applied_link() else { return Vec::new() };
+        let minutes = self.next_minute..minute(context);
+        // If the clock was set back, the next range starts at the earlier time.
+        self.next_minute = minutes.end;
+        for (key, mirror) in due(context, &link, minutes) {
+            refresh(context, &key, &mirror).await;
         }
+        Vec::new()
     }
+}
 
-    fn minute(&self) -> i64 {
-        self.clusters.now_ms().div_euclid(MINUTE_MS)
+fn minute(context: &LinkContext) -> i64 {
+    context.clusters.now_ms().div_euclid(MINUTE_MS)
+}
+
+fn due(context: &LinkContext, link: &Link, minutes: Range<i64>) -> Vec<(MirrorKey, Arc<MirrorTopic>)> {
+    let key_of = |mirror: &Arc<MirrorTopic>| MirrorKey { link: link.id.clone(), topic: mirror.name.clone() };
+    let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, context.node));
+    let all = managed.map(|mirror| (key_of(mirror), mirror.clone()));
+    all.filter(|(key, _)| is_due(key, &minutes)).collect()
+}
+
+/// Sends InitProducerId for the mirror. A failure is retried only the next day, because the id lasts
+/// seven days by default.
+async fn refresh(context: &LinkContext, key: &MirrorKey, mirror: &MirrorTopic) {
+    let Some(producer) = mirror.producer else { return };
+    if context.catalog.destination_capabilities(key).unguarded_because().is_some() {
+        return;
     }
-
-    fn due(&self, link: &Link, minutes: Range<i64>) -> Vec<(MirrorKey, Arc<MirrorTopic>)> {
-        let key_of =
-            |mirror: &Arc<MirrorTopic>| MirrorKey { link: link.id.clone(), topic: mirror.name.clone() };
-        let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
-        let all = managed.map(|mirror| (key_of(mirror), mirror.clone()));
-        all.filter(|(key, _)| is_due(key, &minutes)).collect()
-    }
-
-    /// Sends InitProducerId for the mirror. A failure is retried only the next day, because the id lasts
-    /// seven days by default.
-    async fn refresh(&self, key: &MirrorKey, mirror: &MirrorTopic) {
-        let Some(producer) = mirror.producer else { return };
-        if self.catalog.destination_capabilities(key).unguarded_because().is_some() {
-            return;
-        }
-        let writer =
-            SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
-        let gate = writer.gate(&self.clusters, [(key.topic.clone(), Some(producer))].into(), |_| true);
-        let id = create::transactional_id(key, mirror);
-        let topic = &key.topic;
-        match producers::init_producer_id(self.clusters.destination(), &id, Some(gate)).await {
-            Ok((producer_id, _)) if producer_id == producer.producer_id => {}
-            Ok(_) => tracing::warn!(
-                %topic,
-                "the mirror's transactional id had expired at the destination: stopping the mirror will \
-                 need CLUSTER_ACTION on that cluster, or ALTER from Kafka 3.8 on"
-            ),
-            Err(error) => {
-                tracing::info!(%topic, %error, "cannot refresh the mirror's transactional id; retrying tomorrow")
-            }
+    let writer =
+        SyncWriter::Sync { catalog: context.catalog.clone(), link: context.link.clone(), node: context.node };
+    let gate = writer.gate(&context.clusters, [(key.topic.clone(), Some(producer))].into(), |_| true);
+    let id = create::transactional_id(key, mirror);
+    let topic = &key.topic;
+    match producers::init_producer_id(context.clusters.destination(), &id, Some(gate)).await {
+        Ok((producer_id, _)) if producer_id == producer.producer_id => {}
+        Ok(_) => tracing::warn!(
+            %topic,
+            "the mirror's transactional id had expired at the destination: stopping the mirror will \
+             need CLUSTER_ACTION on that cluster, or ALTER from Kafka 3.8 on"
+        ),
+        Err(error) => {
+            tracing::info!(%topic, %error, "cannot refresh the mirror's transactional id; retrying tomorrow")
         }
     }
 }
@@ -99,8 +106,10 @@ mod tests {
 
     #[test]
     fn each_mirror_is_due_once_a_day_and_mirrors_are_spread_out() {
-        let key =
-            |number: i32| MirrorKey { link: LinkId("l".into()), topic: format!("topic-{number}").into() };
+        let key = |number: i32| MirrorKey {
+            link: catalog::LinkId("l".into()),
+            topic: format!("topic-{number}").into(),
+        };
         let today = 20_000 * MINUTES_PER_DAY + 77;
         let mut most = 0;
         for minute in 0..MINUTES_PER_DAY {

@@ -17,9 +17,11 @@ use tokio::time::sleep;
 pub use self::registries::{check_destination, check_source};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::client::cluster_configs;
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::problem::{Problem, Subject};
+use crate::status::registry::{StatusRegistry, TaskError};
 use crate::support::catalog_port::CatalogPort;
-use crate::sync::first_owner;
+use crate::sync::round_report::RoundReport;
+use crate::sync::{first_owner, runner};
 
 pub const TASK: &str = "SchemaSync";
 
@@ -114,7 +116,7 @@ impl SchemaTask {
             let state = (self.runs_here(&link) && link.has_schema_task()).then(|| link.schemas.clone());
             if shown.as_ref() != Some(&state) {
                 match state {
-                    Some(_) => self.status.set_task(&self.link, view(&link)),
+                    Some(_) => runner::show(&self.status, &self.link, TASK, problems(&link)),
                     None => self.status.clear_task(&self.link, TASK),
                 }
                 shown = Some(state);
@@ -125,7 +127,7 @@ impl SchemaTask {
 }
 
 /// Lists the most severe conflict of each subject as a remark. The link's assessment rates the conflicts.
-fn view(link: &Link) -> TaskView {
+fn problems(link: &Link) -> Vec<Problem> {
     let errors =
         link.schemas.error.iter().map(|error| ("".into(), TaskError::internal(error.to_string()))).collect();
     let mut remarks = BTreeMap::new();
@@ -133,5 +135,5 @@ fn view(link: &Link) -> TaskView {
         let version = conflict.version.map(|version| format!("version {version}: ")).unwrap_or_default();
         remarks.entry(conflict.subject.as_str().into()).or_insert(version + &conflict.detail);
     }
-    TaskView { name: TASK, errors, remarks }
+    RoundReport { errors, remarks }.into_problems(Subject::Schema)
 }

@@ -17,6 +17,7 @@ pub(crate) mod progress;
 pub mod registry;
 pub(crate) mod source_ends;
 pub(crate) mod task_rounds;
+pub(crate) mod task_view;
 pub(crate) mod throttle;
 pub(crate) mod transactions;
 pub(crate) mod trend;

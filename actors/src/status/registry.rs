@@ -27,6 +27,8 @@ pub use crate::status::transactions::FetchedRange;
 
 /// The name of the topic config sync. Its row also shows why partitions cannot be added to a mirror topic.
 pub const TOPIC_CONFIGS_TASK: &str = "TopicConfigsSync";
+/// The part of that sync that sets the configs for removing fillers. It shares the row.
+pub(crate) const FILLER_CONFIGS_TASK: &str = "FillerConfigs";
 
 /// How long the node must be without a lease before a link's tasks report that their writes are blocked. A
 /// Raft leader election takes less time.
@@ -71,8 +73,10 @@ pub struct TaskError {
 
 /// The code of the task error for a group that has members at the destination.
 pub const GROUP_IN_USE: &str = "CONSUMER_GROUP_IN_USE_ERROR";
-const AUTHORIZATION: &str = "AUTHORIZATION_ERROR";
-const MISCONFIGURATION: &str = "MISCONFIGURATION_ERROR";
+pub(super) const AUTHORIZATION: &str = "AUTHORIZATION_ERROR";
+pub(super) const TOPIC_EXISTS: &str = "TOPIC_EXISTS_ERROR";
+pub(super) const INTERNAL: &str = "INTERNAL_ERROR";
+pub(super) const MISCONFIGURATION: &str = "MISCONFIGURATION_ERROR";
 
 impl TaskError {
     /// Creates an error for a missing permission. The message names the permission.
@@ -89,7 +93,7 @@ impl TaskError {
     }
 
     pub fn topic_exists(message: String) -> Self {
-        Self { code: "TOPIC_EXISTS_ERROR", message }
+        Self { code: TOPIC_EXISTS, message }
     }
 
     /// Returns true for a configuration error, which only an operator can fix.
@@ -106,7 +110,7 @@ impl TaskError {
     }
 
     pub fn internal(message: String) -> Self {
-        Self { code: "INTERNAL_ERROR", message }
+        Self { code: INTERNAL, message }
     }
 }
 
@@ -289,13 +293,16 @@ impl StatusRegistry {
     /// Returns the status of the link's background tasks on this node.
     pub fn tasks(&self, link: &LinkId) -> Vec<TaskView> {
         let inner = self.inner.lock();
-        let mut tasks: Vec<TaskView> =
-            inner.tasks.get(link).into_iter().flat_map(BTreeMap::values).cloned().collect();
-        if let Some(configs) = tasks.iter_mut().find(|task| task.name == TOPIC_CONFIGS_TASK) {
+        let mut tasks = inner.tasks.get(link).cloned().unwrap_or_default();
+        for (topic, error) in tasks.remove(FILLER_CONFIGS_TASK).into_iter().flat_map(|task| task.errors) {
+            let empty = || TaskView::of(TOPIC_CONFIGS_TASK, Vec::new(), 0);
+            tasks.entry(TOPIC_CONFIGS_TASK).or_insert_with(empty).add(error.kind(), topic, &error.message);
+        }
+        if let Some(configs) = tasks.get_mut(TOPIC_CONFIGS_TASK) {
             let errors = inner.add_partition_errors.iter().filter(|(mirror, _)| mirror.link == *link);
             configs.errors.extend(errors.map(|(mirror, error)| (mirror.topic.clone(), error.clone())));
         }
-        tasks
+        tasks.into_values().collect()
     }
 
     /// Returns the configs that the mirror topic did not get, or `None` if this node has not checked the topic.

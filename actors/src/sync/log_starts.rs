@@ -16,22 +16,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{offsets, topics};
-use kafka::{Client, Error, ErrorCode, Metadata};
+use kafka::{Error, ErrorCode, Metadata};
 use settings::link_keys::LOG_START_SYNC_ENABLE;
 
-use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
+use crate::clusters::log_offsets::{self, OffsetKind};
 use crate::config::topic;
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
-use crate::status::task_rounds::{RoundResult, count_round};
-use crate::support::catalog_port::CatalogPort;
-use crate::support::concurrency::join_unordered;
-use crate::sync::group_offsets::read::{self, REQUESTS_MAX, Side};
-use crate::sync::locks::SyncLocks;
+use crate::status::problem::{Problem, Subject};
+use crate::status::registry::TaskError;
+use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::read::{self, Side};
 use crate::sync::round_report::{Errors, RoundReport, add_general_error};
+use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 use crate::sync::{SyncWriter, is_synced_by};
 
@@ -44,229 +43,215 @@ const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// A trim needs the offsets of all groups. The next round waits a second longer for every this many groups.
 const GROUPS_PER_SECOND: usize = 2_500;
 
-/// The maximum number of errors and of remarks that are reported. The rest are only counted.
-const REPORTED_MAX: usize = 50;
-
-pub struct LogStartSync {
-    pub link: LinkId,
-    pub node: NodeId,
-    pub clusters: Arc<LinkClusters>,
-    pub locks: Arc<SyncLocks>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub node_status: Arc<StatusRegistry>,
-}
-
 pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
     LOG_START_SYNC_ENABLE.is_enabled(configs)
 }
 
-impl LogStartSync {
-    /// Runs until the task is aborted.
-    pub async fn run(self) {
-        let mut pause = Duration::ZERO;
-        loop {
-            tokio::time::sleep(SYNC_INTERVAL + std::mem::take(&mut pause)).await;
-            let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
-            let Some(link) = link.filter(|link| is_enabled(&link.configs)) else {
-                self.node_status.clear_task(&self.link, TASK);
-                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
-                continue;
-            };
-            let RoundReport { errors, remarks } = self.round(&link, &mut pause).await.bounded(REPORTED_MAX);
-            for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
-                tracing::warn!(%topic, "{TASK}: {}", error.message);
-            }
-            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks });
-            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
-        }
+#[derive(Default)]
+pub struct LogStartSync {
+    /// The further pause after a round that has read many groups.
+    pause: Duration,
+}
+
+impl LinkTask for LogStartSync {
+    const NAME: &'static str = TASK;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        if is_enabled(&link.configs) { Schedule::After(SYNC_INTERVAL + self.pause) } else { Schedule::Off }
     }
 
-    async fn round(&self, link: &Link, pause: &mut Duration) -> RoundReport {
-        let mut found = RoundReport::default();
-        let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
-        let own_mirrors: Vec<Arc<MirrorTopic>> = managed.cloned().collect();
-        if own_mirrors.is_empty() {
-            return found;
-        }
-        let applied = self.catalog.applied();
-        let capabilities = applied.catalog.capabilities_of(&link.destination_cluster_id);
-        if let Some(remark) = capabilities.explain("the destination", catalog::Capability::DeleteRecords) {
-            found.add_general_remark(remark);
-            return found;
-        }
-        let (source, destination, mirrors, errors) = match read::verify_topics(
-            self.clusters.group_source(),
-            self.clusters.group_destination(),
-            &own_mirrors,
-        )
-        .await
-        {
-            Ok(topics) => topics,
-            Err(error) => {
-                found.add_general_error(error);
-                return found;
-            }
-        };
-        found.add(errors);
-        let starts = self.read_offsets(&mirrors, &source, &destination, &mut found.errors).await;
-        let behind: Vec<PartitionOffsets> =
-            starts.into_iter().filter(|log| log.trim_offset(None).is_some()).collect();
-        let behind = if behind.is_empty() { behind } else { self.keep_trimmable(behind, &mut found).await };
-        if behind.is_empty() {
-            return found;
-        }
-        // The topic ids are checked again, because the log starts may have come from a topic that was
-        // recreated in the meantime.
-        let same = match read::verify_topics(
-            self.clusters.group_source(),
-            self.clusters.group_destination(),
-            &own_mirrors,
-        )
-        .await
-        {
-            Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
-            Err(error) => {
-                found.add_general_error(error);
-                return found;
-            }
-        };
-        let groups =
-            read::groups(Side::Destination, self.clusters.group_destination(), &destination, |_| true).await;
-        *pause = Duration::from_secs((groups.listed.len() / GROUPS_PER_SECOND) as u64);
-        if !groups.is_complete || !groups.errors.is_empty() {
-            found.add(groups.errors);
-            found.add_general_remark(
-                "no log is trimmed until the committed offsets of every group at the destination are known"
-                    .into(),
-            );
-            return found;
-        }
-        let lowest = lowest_committed_offsets(groups.positions.iter().flat_map(|(group, offsets)| {
-            offsets.iter().map(move |(at, position)| (at, position.offset, group.as_str()))
-        }));
-        for log in behind.iter().filter(|log| same.contains(&log.mirror.topic)) {
-            let held_by = lowest.get(&log.mirror).filter(|(offset, _)| *offset < log.source_start);
-            if let Some((offset, group)) = held_by {
-                let at = &log.mirror;
-                let remark = format!(
-                    "partition {} keeps its records from offset {offset} on, which is the committed offset \
-                     of group '{group}'; the source's log starts at {}",
-                    at.partition, log.source_start
-                );
-                found.remarks.entry(at.topic.clone()).or_insert(remark);
-            }
-            if let Some(to) = log.trim_offset(held_by.map(|(offset, _)| *offset))
-                && let Err(error) = self.trim(log, to).await
-            {
-                found.errors.insert(log.mirror.topic.clone(), error);
-            }
-        }
-        found
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        self.pause = Duration::ZERO;
+        let Some(link) = context.applied_link() else { return Vec::new() };
+        trim_mirrors(context, &link, &mut self.pause).await.into_problems(Subject::Topic)
     }
+}
 
-    /// Returns the logs whose topic's current cleanup policy allows a trim. The policy may have changed with
-    /// the source's since the mirror was created.
-    async fn keep_trimmable(
-        &self,
-        behind: Vec<PartitionOffsets>,
-        found: &mut RoundReport,
-    ) -> Vec<PartitionOffsets> {
-        const POLICY: &str = "cleanup.policy";
-        let names: BTreeSet<&str> = behind.iter().map(|log| &*log.mirror.topic).collect();
-        let (names, mut described): (Vec<&str>, _) = (names.into_iter().collect(), BTreeMap::new());
-        for some in names.chunks(TOPICS_PER_REQUEST) {
-            match topics::topics_configs(self.clusters.group_destination(), some, &[POLICY]).await {
-                Ok(some) => described.extend(some),
-                Err(error) => {
-                    found.add_general_error(to_task_error(&error));
-                    return Vec::new();
-                }
-            }
-        }
-        let can_trim = |log: &PartitionOffsets| match described.get(&*log.mirror.topic) {
-            Some(Ok(configs)) => configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete")),
-            _ => topic::can_trim(&log.topic.configs),
-        };
-        behind.into_iter().filter(can_trim).collect()
+async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) -> RoundReport {
+    let mut found = RoundReport::default();
+    let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, context.node));
+    let own_mirrors: Vec<Arc<MirrorTopic>> = managed.cloned().collect();
+    if own_mirrors.is_empty() {
+        return found;
     }
-
-    /// Reads the source's log start and the mirror's log start and high watermark of each partition. A
-    /// partition that cannot be read is omitted.
-    async fn read_offsets(
-        &self,
-        mirrors: &[&Arc<MirrorTopic>],
-        source: &Metadata,
-        destination: &Metadata,
-        errors: &mut Errors,
-    ) -> Vec<PartitionOffsets> {
-        let partitions_of = |mirror: &Arc<MirrorTopic>| {
-            let mirror = mirror.clone();
-            let partitions: Vec<u32> =
-                (0..mirror.partitions.len() as u32).filter(|p| may_trim(&mirror, *p)).collect();
-            partitions.into_iter().map(move |partition| {
-                (
-                    topic_partition(&mirror.source_topic, partition),
-                    topic_partition(&mirror.name, partition),
-                    mirror.clone(),
-                )
-            })
-        };
-        let wanted: Vec<_> = mirrors.iter().flat_map(|mirror| partitions_of(mirror)).collect();
-        let at_source: BTreeSet<&TopicPartition> = wanted.iter().map(|(source, ..)| source).collect();
-        let at_destination: BTreeSet<&TopicPartition> = wanted.iter().map(|(_, mirror, _)| mirror).collect();
-        let (source_starts, starts, ends) = tokio::join!(
-            list_offsets(self.clusters.source(), source, &at_source, ListedOffset::Start),
-            list_offsets(self.clusters.destination(), destination, &at_destination, ListedOffset::Start),
-            list_offsets(
-                self.clusters.destination(),
-                destination,
-                &at_destination,
-                ListedOffset::HighWatermark
-            )
+    let applied = context.catalog.applied();
+    let capabilities = applied.catalog.capabilities_of(&link.destination_cluster_id);
+    if let Some(remark) = capabilities.explain("the destination", catalog::Capability::DeleteRecords) {
+        found.add_general_remark(remark);
+        return found;
+    }
+    let (source, destination, mirrors, errors) = match read::verify_topics(
+        context.clusters.group_source(),
+        context.clusters.group_destination(),
+        &own_mirrors,
+    )
+    .await
+    {
+        Ok(topics) => topics,
+        Err(error) => {
+            found.add_general_error(error);
+            return found;
+        }
+    };
+    found.add(errors);
+    let starts = read_offsets(context, &mirrors, &source, &destination, &mut found.errors).await;
+    let behind: Vec<PartitionOffsets> =
+        starts.into_iter().filter(|log| log.trim_offset(None).is_some()).collect();
+    let behind = if behind.is_empty() { behind } else { keep_trimmable(context, behind, &mut found).await };
+    if behind.is_empty() {
+        return found;
+    }
+    // The topic ids are checked again, because the log starts may have come from a topic that was
+    // recreated in the meantime.
+    let same = match read::verify_topics(
+        context.clusters.group_source(),
+        context.clusters.group_destination(),
+        &own_mirrors,
+    )
+    .await
+    {
+        Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
+        Err(error) => {
+            found.add_general_error(error);
+            return found;
+        }
+    };
+    let groups =
+        read::groups(Side::Destination, context.clusters.group_destination(), &destination, |_| true).await;
+    *pause = Duration::from_secs((groups.listed.len() / GROUPS_PER_SECOND) as u64);
+    if !groups.is_complete || !groups.errors.is_empty() {
+        found.add(groups.errors);
+        found.add_general_remark(
+            "no log is trimmed until the committed offsets of every group at the destination are known"
+                .into(),
         );
-        let mut known = |side: Side, (found, failures): (BTreeMap<TopicPartition, i64>, Vec<Error>)| {
-            failures.iter().for_each(|error| add_general_error(errors, read::cluster_error(side, error)));
-            found
-        };
-        let known_starts = known(Side::Source, source_starts);
-        let (starts, ends) = (known(Side::Destination, starts), known(Side::Destination, ends));
-        let log = |(source, mirror, topic): (TopicPartition, TopicPartition, Arc<MirrorTopic>)| {
-            let (source_start, start, end) =
-                (*known_starts.get(&source)?, *starts.get(&mirror)?, *ends.get(&mirror)?);
-            Some(PartitionOffsets { topic, mirror, source_start, start, end })
-        };
-        wanted.into_iter().filter_map(log).collect()
+        return found;
     }
-
-    async fn trim(&self, log: &PartitionOffsets, to: i64) -> Result<(), TaskError> {
-        let TopicPartition { topic, partition } = &log.mirror;
-        let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
-        let writer = SyncWriter::Sync { catalog, link, node };
-        let _write_guard = writer.write_guard(&self.locks).await;
-        let (name, index) = (topic.clone(), *partition as u32);
-        let is_wanted = move |link: &Link| {
-            is_enabled(&link.configs) && link.mirrors.get(&name).is_some_and(|mirror| may_trim(mirror, index))
-        };
-        let gate = writer.gate(&self.clusters, [(topic.clone(), log.topic.producer)].into(), is_wanted);
-        let done = async {
-            let destination = self.clusters.destination();
-            let metadata = destination.metadata(Some(&[topic])).await?;
-            let found = metadata.topics.get(&**topic).and_then(|found| found.as_ref().ok());
-            // If the partition has no leader, the next round tries again.
-            let leader = found.and_then(|found| found.partitions.get(partition)?.leader);
-            let Some(leader) = leader else { return Ok(()) };
-            let connection = destination.control(leader).await?;
-            offsets::delete_records_gated(&connection, topic, *partition, to, Some(gate)).await
-        };
-        match done.await {
-            Ok(()) => {
-                tracing::info!(%topic, partition, from = log.start, to, "{TASK}: trimmed the log to follow the source's log start");
-                Ok(())
-            }
-            // The gate is closed: this node may not write to the topic at the moment.
-            Err(Error::NotSent { .. }) => Ok(()),
-            Err(error) => Err(to_task_error(&error)),
+    let lowest = lowest_committed_offsets(groups.positions.iter().flat_map(|(group, offsets)| {
+        offsets.iter().map(move |(at, position)| (at, position.offset, group.as_str()))
+    }));
+    for log in behind.iter().filter(|log| same.contains(&log.mirror.topic)) {
+        let held_by = lowest.get(&log.mirror).filter(|(offset, _)| *offset < log.source_start);
+        if let Some((offset, group)) = held_by {
+            let at = &log.mirror;
+            let remark = format!(
+                "partition {} keeps its records from offset {offset} on, which is the committed offset \
+                     of group '{group}'; the source's log starts at {}",
+                at.partition, log.source_start
+            );
+            found.remarks.entry(at.topic.clone()).or_insert(remark);
         }
+        if let Some(to) = log.trim_offset(held_by.map(|(offset, _)| *offset))
+            && let Err(error) = trim(context, log, to).await
+        {
+            found.errors.insert(log.mirror.topic.clone(), error);
+        }
+    }
+    found
+}
+
+/// Returns the logs whose topic's current cleanup policy allows a trim. The policy may have changed with
+/// the source's since the mirror was created.
+async fn keep_trimmable(
+    context: &LinkContext,
+    behind: Vec<PartitionOffsets>,
+    found: &mut RoundReport,
+) -> Vec<PartitionOffsets> {
+    const POLICY: &str = "cleanup.policy";
+    let names: BTreeSet<&str> = behind.iter().map(|log| &*log.mirror.topic).collect();
+    let (names, mut described): (Vec<&str>, _) = (names.into_iter().collect(), BTreeMap::new());
+    for some in names.chunks(TOPICS_PER_REQUEST) {
+        match topics::topics_configs(context.clusters.group_destination(), some, &[POLICY]).await {
+            Ok(some) => described.extend(some),
+            Err(error) => {
+                found.add_general_error(to_task_error(&error));
+                return Vec::new();
+            }
+        }
+    }
+    let can_trim = |log: &PartitionOffsets| match described.get(&*log.mirror.topic) {
+        Some(Ok(configs)) => configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete")),
+        _ => topic::can_trim(&log.topic.configs),
+    };
+    behind.into_iter().filter(can_trim).collect()
+}
+
+/// Reads the source's log start and the mirror's log start and high watermark of each partition. A
+/// partition that cannot be read is omitted.
+async fn read_offsets(
+    context: &LinkContext,
+    mirrors: &[&Arc<MirrorTopic>],
+    source: &Metadata,
+    destination: &Metadata,
+    errors: &mut Errors,
+) -> Vec<PartitionOffsets> {
+    let partitions_of = |mirror: &Arc<MirrorTopic>| {
+        let mirror = mirror.clone();
+        let partitions: Vec<u32> =
+            (0..mirror.partitions.len() as u32).filter(|p| may_trim(&mirror, *p)).collect();
+        partitions.into_iter().map(move |partition| {
+            (
+                topic_partition(&mirror.source_topic, partition),
+                topic_partition(&mirror.name, partition),
+                mirror.clone(),
+            )
+        })
+    };
+    let wanted: Vec<_> = mirrors.iter().flat_map(|mirror| partitions_of(mirror)).collect();
+    let at_source: BTreeSet<&TopicPartition> = wanted.iter().map(|(source, ..)| source).collect();
+    let at_destination: BTreeSet<&TopicPartition> = wanted.iter().map(|(_, mirror, _)| mirror).collect();
+    let (source_starts, starts, ends) = tokio::join!(
+        log_offsets::list(context.clusters.source(), source, &at_source, OffsetKind::LogStart),
+        log_offsets::list(context.clusters.destination(), destination, &at_destination, OffsetKind::LogStart),
+        log_offsets::list(
+            context.clusters.destination(),
+            destination,
+            &at_destination,
+            OffsetKind::HighWatermark
+        )
+    );
+    let mut known = |side: Side, (found, failures): (BTreeMap<TopicPartition, i64>, Vec<Arc<Error>>)| {
+        failures.iter().for_each(|error| add_general_error(errors, read::cluster_error(side, error)));
+        found
+    };
+    let known_starts = known(Side::Source, source_starts);
+    let (starts, ends) = (known(Side::Destination, starts), known(Side::Destination, ends));
+    let log = |(source, mirror, topic): (TopicPartition, TopicPartition, Arc<MirrorTopic>)| {
+        let (source_start, start, end) =
+            (*known_starts.get(&source)?, *starts.get(&mirror)?, *ends.get(&mirror)?);
+        Some(PartitionOffsets { topic, mirror, source_start, start, end })
+    };
+    wanted.into_iter().filter_map(log).collect()
+}
+
+async fn trim(context: &LinkContext, log: &PartitionOffsets, to: i64) -> Result<(), TaskError> {
+    let TopicPartition { topic, partition } = &log.mirror;
+    let (catalog, link, node) = (context.catalog.clone(), context.link.clone(), context.node);
+    let writer = SyncWriter::Sync { catalog, link, node };
+    let _write_guard = writer.write_guard(&context.locks).await;
+    let (name, index) = (topic.clone(), *partition as u32);
+    let is_wanted = move |link: &Link| {
+        is_enabled(&link.configs) && link.mirrors.get(&name).is_some_and(|mirror| may_trim(mirror, index))
+    };
+    let gate = writer.gate(&context.clusters, [(topic.clone(), log.topic.producer)].into(), is_wanted);
+    let done = async {
+        let destination = context.clusters.destination();
+        let metadata = destination.metadata(Some(&[topic])).await?;
+        let found = metadata.topics.get(&**topic).and_then(|found| found.as_ref().ok());
+        // If the partition has no leader, the next round tries again.
+        let leader = found.and_then(|found| found.partitions.get(partition)?.leader);
+        let Some(leader) = leader else { return Ok(()) };
+        let connection = destination.control(leader).await?;
+        offsets::delete_records_gated(&connection, topic, *partition, to, Some(gate)).await
+    };
+    match done.await {
+        Ok(()) => {
+            tracing::info!(%topic, partition, from = log.start, to, "{TASK}: trimmed the log to follow the source's log start");
+            Ok(())
+        }
+        // The gate is closed: this node may not write to the topic at the moment.
+        Err(Error::NotSent { .. }) => Ok(()),
+        Err(error) => Err(to_task_error(&error)),
     }
 }
 
@@ -340,50 +325,6 @@ fn lowest_committed_offsets<'a>(
         *found = (*found).min((offset, group));
     }
     lowest
-}
-
-#[derive(Clone, Copy)]
-pub(crate) enum ListedOffset {
-    Start,
-    HighWatermark,
-    End,
-}
-
-/// Lists an offset of each partition with one request per partition leader. Returns the offsets and the
-/// errors of the failed requests.
-pub(crate) async fn list_offsets(
-    client: &Client,
-    metadata: &Metadata,
-    wanted: &BTreeSet<&TopicPartition>,
-    kind: ListedOffset,
-) -> (BTreeMap<TopicPartition, i64>, Vec<Error>) {
-    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
-    for at in wanted {
-        let topic = metadata.topics.get(&*at.topic).and_then(|topic| topic.as_ref().ok());
-        let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
-        if let Some((leader, leader_epoch)) = partition.and_then(|p| Some((p.leader?, p.leader_epoch))) {
-            by_leader.entry(leader).or_default().push(((*at).clone(), leader_epoch));
-        }
-    }
-    let send = |(leader, of): (i32, Vec<(TopicPartition, i32)>)| {
-        let client = client.clone();
-        async move {
-            let connection = client.control(leader).await?;
-            match kind {
-                ListedOffset::Start => offsets::start_offsets(&connection, &of).await,
-                ListedOffset::End => offsets::end_offsets(&connection, &of).await,
-                ListedOffset::HighWatermark => offsets::high_watermarks(&connection, &of).await,
-            }
-        }
-    };
-    let (mut found, mut errors) = (BTreeMap::new(), Vec::new());
-    for response in join_unordered(REQUESTS_MAX, by_leader.into_iter().map(send).collect()).await {
-        match response {
-            Ok(some) => found.extend(some),
-            Err(error) => errors.push(error),
-        }
-    }
-    (found, errors)
 }
 
 #[cfg(test)]

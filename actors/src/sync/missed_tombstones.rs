@@ -9,79 +9,84 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, LinkId, MirrorKey, MirrorTopic, MissedDeletions};
+use catalog::{Action, Catalog, Link, MirrorKey, MirrorTopic, MissedDeletions};
 use kafka::api::topics;
 
-use crate::clusters::link_clusters::LinkClusters;
-use crate::status::registry::{LateGap, StatusRegistry};
-use crate::support::catalog_port::CatalogPort;
+use crate::status::problem::Problem;
+use crate::status::registry::LateGap;
 use crate::support::metric_table::MISSED_DELETIONS;
+use crate::sync::context::LinkContext;
+use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::topic_configs::{Configs, TOPICS_PER_REQUEST};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const KEYS: [&str; 2] = ["cleanup.policy", "delete.retention.ms"];
 
-pub struct MissedTombstoneWatch {
-    pub link: LinkId,
-    pub clusters: Arc<LinkClusters>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub node_status: Arc<StatusRegistry>,
+pub struct MissedTombstoneWatch;
+
+impl LinkTask for MissedTombstoneWatch {
+    const NAME: &'static str = "DeletionWatch";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        if link.mirrors.is_empty() { Schedule::Off } else { Schedule::After(CHECK_INTERVAL) }
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let Some(link) = context.applied_link() else { return Vec::new() };
+        let late = context.registry.mirrors_with_late_gaps(&context.link);
+        let late: Vec<&MirrorTopic> =
+            late.iter().filter_map(|topic| link.mirrors.get(topic).map(Arc::as_ref)).collect();
+        for chunk in late.chunks(TOPICS_PER_REQUEST) {
+            check(context, chunk).await;
+        }
+        Vec::new()
+    }
 }
 
-impl MissedTombstoneWatch {
-    /// Runs until the task is aborted.
-    pub async fn run(self) {
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let late = self.node_status.mirrors_with_late_gaps(&self.link);
-            let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
-            let Some(link) = link.filter(|_| !late.is_empty()) else { continue };
-            let late: Vec<&MirrorTopic> =
-                late.iter().filter_map(|topic| link.mirrors.get(topic).map(|m| &**m)).collect();
-            for chunk in late.chunks(TOPICS_PER_REQUEST) {
-                self.check(chunk).await;
+/// Compares the mirrors' late gaps with the source's `delete.retention.ms`. If the configs cannot be
+/// read, the next round tries again. The topic config sync reports a missing permission.
+async fn check(context: &LinkContext, mirrors: &[&MirrorTopic]) {
+    let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
+    let Ok(described) = topics::topics_configs(context.clusters.source(), &names, &KEYS).await else {
+        return;
+    };
+    for mirror in mirrors {
+        let Some(Ok(configs)) = described.get(&*mirror.source_topic) else { continue };
+        let key = MirrorKey { link: context.link.clone(), topic: mirror.name.clone() };
+        for (partition, gap) in context.registry.take_late_gaps(&key) {
+            if let Some(missed) = missed(gap, earliest_known_ms(mirror), configs) {
+                record(context, mirror, &key, partition, missed).await;
             }
         }
     }
+}
 
-    /// Compares the mirrors' late gaps with the source's `delete.retention.ms`. If the configs cannot be
-    /// read, the next round tries again. The topic config sync reports a missing permission.
-    async fn check(&self, mirrors: &[&MirrorTopic]) {
-        let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
-        let Ok(described) = topics::topics_configs(self.clusters.source(), &names, &KEYS).await else {
-            return;
-        };
-        for mirror in mirrors {
-            let Some(Ok(configs)) = described.get(&*mirror.source_topic) else { continue };
-            let key = MirrorKey { link: self.link.clone(), topic: mirror.name.clone() };
-            for (partition, gap) in self.node_status.take_late_gaps(&key) {
-                if let Some(missed) = missed(gap, earliest_known_ms(mirror), configs) {
-                    self.record(mirror, &key, partition, missed).await;
-                }
-            }
-        }
-    }
-
-    async fn record(&self, topic: &MirrorTopic, mirror: &MirrorKey, partition: u32, missed: MissedDeletions) {
-        let unknown =
-            topic.partitions.get(partition as usize).filter(|partition| partition.missed_deletions.is_none());
-        let Some(assignment) = unknown.and_then(|partition| partition.assignment.as_ref()) else { return };
-        let MissedDeletions { offset, behind_ms, delete_retention_ms: kept_ms, .. } = missed;
-        tracing::warn!(
-            topic = %mirror.topic,
-            partition,
-            offset,
-            behind_ms,
-            "keys that are deleted at the source may remain in the mirror: it lagged by more than the \
-             source topic's delete.retention.ms={kept_ms}"
-        );
-        MISSED_DELETIONS.series([]).increment(1);
-        let (mirror, assignment_epoch) = (mirror.clone(), assignment.epoch);
-        let action = Action::RecordMissedDeletions { mirror, partition, assignment_epoch, missed };
-        // The catalog rejects the action if the partition has a new owner or a node of the fleet is too old.
-        // The warning above is logged in any case.
-        let _ = self.catalog.submit_with_retry(action).await;
-    }
+async fn record(
+    context: &LinkContext,
+    topic: &MirrorTopic,
+    mirror: &MirrorKey,
+    partition: u32,
+    missed: MissedDeletions,
+) {
+    let unknown =
+        topic.partitions.get(partition as usize).filter(|partition| partition.missed_deletions.is_none());
+    let Some(assignment) = unknown.and_then(|partition| partition.assignment.as_ref()) else { return };
+    let MissedDeletions { offset, behind_ms, delete_retention_ms: kept_ms, .. } = missed;
+    tracing::warn!(
+        topic = %mirror.topic,
+        partition,
+        offset,
+        behind_ms,
+        "keys that are deleted at the source may remain in the mirror: it lagged by more than the \
+         source topic's delete.retention.ms={kept_ms}"
+    );
+    MISSED_DELETIONS.series([]).increment(1);
+    let (mirror, assignment_epoch) = (mirror.clone(), assignment.epoch);
+    let action = Action::RecordMissedDeletions { mirror, partition, assignment_epoch, missed };
+    // The catalog rejects the action if the partition has a new owner or a node of the fleet is too old.
+    // The warning above is logged in any case.
+    let _ = context.catalog.submit_with_retry(action).await;
 }
 
 /// Returns the earliest known time at which the mirror may have held records.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::status::problem::{Problem, ProblemKind, Subject};
 use crate::status::registry::TaskError;
 
 pub type Errors = BTreeMap<Arc<str>, TaskError>;
@@ -32,6 +33,17 @@ impl RoundReport {
             self.add_general_error(general);
         }
         self.errors.extend(errors);
+    }
+
+    /// `subject` says what the names in this report are.
+    pub fn into_problems(self, subject: impl Fn(Arc<str>) -> Subject) -> Vec<Problem> {
+        let subject = |name: Arc<str>| if name.is_empty() { Subject::Link } else { subject(name) };
+        let errors = self.errors.into_iter().map(|(name, error)| error.into_problem(subject(name)));
+        let remarks = self
+            .remarks
+            .into_iter()
+            .map(|(name, remark)| Problem::new(ProblemKind::Remark, subject(name), remark));
+        errors.chain(remarks).collect()
     }
 
     /// Keeps the first `max_entries` errors and remarks, and adds a count of the rest. Tens of thousands of

@@ -8,8 +8,8 @@ use kafka::record::records::{Records, decompress};
 use kafka::{Client, ErrorCode};
 
 use super::chunk::{Assembler, BATCH_BYTES_MAX, Chunk, FRAGMENT_BYTES};
+use crate::clusters::log_offsets::OffsetKind;
 use crate::cuts::leaders::{Leaders, refusal};
-use crate::sync::log_starts::ListedOffset;
 
 /// A chunk and its offsets in the staging partition.
 pub type StagedChunk = (Chunk, Range<i64>);
@@ -52,7 +52,7 @@ impl Reader {
             match fetched.error {
                 None => {}
                 Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
-                    cursor = leaders.list(ListedOffset::Start, |listed| listed == at).await?[at]
+                    cursor = leaders.list(OffsetKind::LogStart, |listed| listed == at).await?[at]
                 }
                 Some(code) => return Err(refusal("destination", &at.topic, code, "READ")),
             }

@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
 use super::chunk::{Chunk, FRAGMENT_BYTES};
+use crate::clusters::log_offsets::OffsetKind;
 use crate::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
 use crate::cuts::leaders::{Ends, Leaders, refusal};
 use crate::pipeline::Pipeline;
 use crate::support::concurrency::try_join_ordered;
-use crate::sync::log_starts::ListedOffset;
 use crate::throttle::pacer::Pacer;
 
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,7 +55,7 @@ impl Writer {
     ) -> Result<Self, String> {
         let is_staged = |at: &TopicPartition| positions.contains_key(at);
         let (starts, ends) =
-            (leaders.list(ListedOffset::Start, is_staged).await?, leaders.sweep(is_staged).await?);
+            (leaders.list(OffsetKind::LogStart, is_staged).await?, leaders.sweep(is_staged).await?);
         let (mut logs, mut pacers) = (BTreeMap::new(), BTreeMap::new());
         for (at, position) in positions {
             let (broker, start, end) = (leaders.leader(&at), starts[&at], ends[&at]);

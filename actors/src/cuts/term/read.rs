@@ -9,12 +9,12 @@ use settings::link_keys::STAGING_MAX_BYTES;
 use tokio::time::{Instant, sleep};
 
 use super::Term;
+use crate::clusters::log_offsets::OffsetKind;
 use crate::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
 use crate::cuts::leaders::{Ends, refusal};
 use crate::cuts::scan::Scan;
 use crate::cuts::staging::chunk::{Chunk, FETCH_BYTES};
 use crate::support::concurrency::try_join_ordered;
-use crate::sync::log_starts::ListedOffset;
 
 /// The parallel fetches from one broker, for partitions that are at least `BACKLOG_OFFSETS` behind.
 const BACKLOG_FETCHES: usize = 4;
@@ -116,7 +116,7 @@ impl Term<'_> {
     }
 
     async fn skip_purged(&self, at: &TopicPartition, end: i64) -> Result<Chunk, String> {
-        let log_start = self.source.list(ListedOffset::Start, |listed| listed == at).await?[at];
+        let log_start = self.source.list(OffsetKind::LogStart, |listed| listed == at).await?[at];
         let mut planner = self.planner.lock();
         let offsets = planner.position(at)..log_start.min(end);
         if offsets.is_empty() {

@@ -10,18 +10,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kafka::api::fetch::TopicPartition;
-use kafka::api::offsets;
 use ractor::ActorRef;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDrop;
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log_offsets::{self, OffsetKind};
 use crate::partition::{PartitionEvent, PartitionMessage};
 use crate::status::registry::{PartitionState, PartitionStats};
-
-/// The number of partitions per request. It keeps responses well below the size limit of a control
-/// connection.
-const PARTITIONS_PER_REQUEST: usize = 2_000;
 
 /// A handle to the latest round of a periodic check. Dropping the handle aborts the round.
 pub struct CheckRound {
@@ -60,36 +56,20 @@ fn idle_end(stats: &PartitionStats) -> Option<i64> {
 /// Checks the end offsets of all idle partitions once. A broker that does not respond is skipped.
 pub async fn run(clusters: Arc<LinkClusters>, watched: Vec<WatchedPartition>) {
     let metadata = clusters.metadata().destination;
-    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
-    let mut idle: BTreeMap<TopicPartition, (i64, WatchedPartition)> = BTreeMap::new();
-    for partition in watched {
-        let Some(end) = idle_end(&partition.stats) else { continue };
-        let TopicPartition { topic, partition: index } = &partition.mirror;
-        let Some(Ok(topic)) = metadata.topics.get(&**topic) else { continue };
-        let Some(found) = topic.partitions.get(index) else { continue };
-        let Some(leader) = found.leader else { continue };
-        by_leader.entry(leader).or_default().push((partition.mirror.clone(), found.leader_epoch));
-        idle.insert(partition.mirror.clone(), (end, partition));
+    let mut idle = BTreeMap::new();
+    for partition in &watched {
+        idle.extend(idle_end(&partition.stats).map(|end| (&partition.mirror, (end, partition))));
     }
-    let mut chunks: Vec<(i32, &[(TopicPartition, i32)])> = Vec::new();
-    for (leader, all) in &by_leader {
-        chunks.extend(all.chunks(PARTITIONS_PER_REQUEST).map(|some| (*leader, some)));
+    let wanted = idle.keys().copied().collect();
+    let (ends, errors) =
+        log_offsets::list(clusters.destination(), &metadata, &wanted, OffsetKind::LogEnd).await;
+    for error in errors {
+        tracing::debug!(%error, "cannot read the end offsets of idle mirror partitions");
     }
-    for (leader, partitions) in chunks {
-        let Ok(connection) = clusters.destination().control(leader).await else { continue };
-        let ends = match offsets::end_offsets(&connection, partitions).await {
-            Ok(ends) => ends,
-            Err(error) => {
-                tracing::debug!(%error, "cannot read the end offsets of idle mirror partitions");
-                continue;
-            }
-        };
-        for (mirror, found) in ends {
-            let Some((end, watched)) = idle.get(&mirror) else { continue };
-            // If the partition is still idle at the same offset, Lockstep cannot have moved the log end.
-            if found != *end && idle_end(&watched.stats) == Some(*end) {
-                let _ = watched.actor.cast(PartitionMessage::Event(PartitionEvent::LogEndMoved));
-            }
+    for (mirror, (end, watched)) in idle {
+        // If the partition is still idle at the same offset, Lockstep cannot have moved the log end.
+        if ends.get(mirror).is_some_and(|found| *found != end) && idle_end(&watched.stats) == Some(end) {
+            let _ = watched.actor.cast(PartitionMessage::Event(PartitionEvent::LogEndMoved));
         }
     }
 }

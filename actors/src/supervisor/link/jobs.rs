@@ -18,17 +18,7 @@ const CATCH_UP_TASK: &str = "MirrorCatchUp";
 
 impl LinkSupervisorState {
     pub(super) fn link_context(&self) -> LinkContext {
-        let NodeContext { node, catalog, status_registry, dial, .. } = self.node_context.clone();
-        LinkContext {
-            link: self.link.id.clone(),
-            link_name: self.link.name.clone(),
-            node,
-            clusters: self.clusters.clone(),
-            locks: self.locks.clone(),
-            catalog,
-            registry: status_registry,
-            dial,
-        }
+        LinkContext::new(&self.link, &self.clusters, &self.locks, &self.node_context)
     }
 
     /// Runs the loop of the link's promotions for as long as this node has any.

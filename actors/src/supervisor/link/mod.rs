@@ -48,6 +48,7 @@ use crate::supervisor::plan::{
 };
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{Backoff, Tasks, named};
+use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
 use crate::throttle::governor::Governors;
 use crate::throttle::pacer::LinkPacer;
@@ -195,7 +196,7 @@ impl Actor for LinkSupervisor {
         // Set the topics before the first metadata refresh, so that its response is enough to start the
         // partitions.
         clusters.set_topics(topics(&link, node));
-        let context = syncs::LinkTaskContext::new(&link, &clusters, &locks, &node_context);
+        let context = LinkContext::new(&link, &clusters, &locks, &node_context);
         let (checked_for, watched_for, metadata) =
             (myself.clone(), myself.clone(), clusters.watch_metadata());
         let internal = [
@@ -270,6 +271,7 @@ impl Actor for LinkSupervisor {
             }
             LinkMessage::AvailabilityChecked { source, destination } => {
                 state.availability.record_check(source, destination);
+                state.clusters.availability_checked.notify_waiters();
                 if state.clusters.has_outage() {
                     // Only a metadata refresh clears its own error, and the next regular one may be far off.
                     state.clusters.request_refresh();
@@ -364,8 +366,7 @@ impl LinkSupervisorState {
         self.node_context.releases.add(released);
         self.remove_stale_state();
         self.acknowledge_stops();
-        let context =
-            || syncs::LinkTaskContext::new(&self.link, &self.clusters, &self.locks, &self.node_context);
+        let context = || LinkContext::new(&self.link, &self.clusters, &self.locks, &self.node_context);
         if cuts::is_needed(&self.link) && !self.tasks.contains(&cuts::TASK) {
             self.tasks.start(cuts::TASK, context().cuts(self.pipeline.clone()));
         }

@@ -12,32 +12,27 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, EarlyDeletion, Feature, Link, LinkId, MirrorTopic, NodeId};
+use catalog::{Action, Catalog, EarlyDeletion, Feature, Link, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::topics;
 use kafka::{Client, Error};
 
 use self::decision::Retention;
 use self::evidence::EvidenceReader;
-use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
+use crate::clusters::link_clusters::LinkMetadata;
 use crate::clusters::log::topic_partition;
-use crate::support::catalog_port::CatalogPort;
+use crate::clusters::log_offsets::{self, OffsetKind};
+use crate::status::problem::Problem;
+use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read;
 use crate::sync::is_checked_by;
-use crate::sync::log_starts::{ListedOffset, list_offsets};
+use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// One round reads records of at most this many partitions. The other partitions wait for a later round.
 const EXAMINED_MAX: usize = 500;
-
-pub struct EarlyDeletionWatch {
-    pub link: LinkId,
-    pub node: NodeId,
-    pub clusters: Arc<LinkClusters>,
-    pub catalog: Arc<dyn CatalogPort>,
-}
 
 /// A partition whose log starts above the source's, or for which a range is reported.
 struct Suspect {
@@ -58,173 +53,183 @@ struct Decided {
 
 type Decisions = BTreeMap<TopicPartition, Decided>;
 
-impl EarlyDeletionWatch {
-    /// Runs until the task is aborted.
-    pub async fn run(self) {
-        let mut decisions = Decisions::new();
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let Some(link) = self.catalog.applied().catalog.links.get(&self.link).cloned() else { continue };
-            let metadata = self.clusters.metadata();
-            let suspects = self.suspects(&link, &metadata).await;
-            let current: BTreeSet<&TopicPartition> = suspects.iter().map(|suspect| &suspect.mirror).collect();
-            decisions.retain(|mirror, _| current.contains(mirror));
-            self.round(&link, &metadata, &suspects, &mut decisions).await;
-        }
+#[derive(Default)]
+pub struct EarlyDeletionWatch {
+    decisions: Decisions,
+}
+
+impl LinkTask for EarlyDeletionWatch {
+    const NAME: &'static str = "EarlyDeletionWatch";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        if link.mirrors.is_empty() { Schedule::Off } else { Schedule::After(CHECK_INTERVAL) }
     }
 
-    /// Compares log starts. A partition whose leader does not respond is left for the next round.
-    async fn suspects(&self, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
-        let mut watched = Vec::new();
-        for topic in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.node)) {
-            let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
-            watched.extend(healthy.map(|(index, partition)| {
-                // The log of an adopted or reversed topic may have started anywhere below its end at that time.
-                let first_wanted = partition.prefix.map_or(0, |p| p.log_start).max(topic.adopted_end(index));
-                let suspect = Suspect {
-                    topic: topic.clone(),
-                    source: topic_partition(&topic.source_topic, index),
-                    mirror: topic_partition(&topic.name, index),
-                    missing: None,
-                    reported: partition.deleted_early.map(|deleted| deleted.from..deleted.to),
-                };
-                (suspect, first_wanted)
-            }));
-        }
-        // The mirrors are read first. A source that deletes between the two reads then never appears to be behind.
-        let mirrors = watched.iter().map(|(suspect, _)| &suspect.mirror).collect();
-        let (mirror_starts, _) =
-            list_offsets(self.clusters.destination(), &metadata.destination, &mirrors, ListedOffset::Start)
-                .await;
-        watched.retain(|(suspect, first_wanted)| {
-            suspect.reported.is_some()
-                || mirror_starts.get(&suspect.mirror).is_some_and(|start| start > first_wanted)
-        });
-        let sources = watched.iter().map(|(suspect, _)| &suspect.source).collect();
-        let (source_starts, _) =
-            list_offsets(self.clusters.source(), &metadata.source, &sources, ListedOffset::Start).await;
-        let compare = |(suspect, first_wanted): (Suspect, i64)| {
-            let starts = (source_starts.get(&suspect.source)?, mirror_starts.get(&suspect.mirror)?);
-            let missing = decision::missing(*starts.0, *starts.1, first_wanted);
-            (missing.is_some() || suspect.reported.is_some()).then_some(Suspect { missing, ..suspect })
-        };
-        watched.into_iter().filter_map(compare).collect()
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let Some(link) = context.applied_link() else { return Vec::new() };
+        let metadata = context.clusters.metadata();
+        let suspects = suspects(context, &link, &metadata).await;
+        let current: BTreeSet<&TopicPartition> = suspects.iter().map(|suspect| &suspect.mirror).collect();
+        self.decisions.retain(|mirror, _| current.contains(mirror));
+        examine_suspects(context, &link, &metadata, &suspects, &mut self.decisions).await;
+        Vec::new()
     }
+}
 
-    async fn round(
-        &self,
-        link: &Link,
-        metadata: &LinkMetadata,
-        suspects: &[Suspect],
-        decisions: &mut Decisions,
-    ) {
-        let (source, destination) = (self.clusters.source(), self.clusters.destination());
-        let at_source =
-            retentions(source, suspects.iter().map(|suspect| &*suspect.source.topic).collect()).await;
-        let at_mirror = retentions(destination, suspects.iter().map(|s| &*s.mirror.topic).collect()).await;
-        let mut readers = (
-            EvidenceReader::new(source, &metadata.source),
-            EvidenceReader::new(destination, &metadata.destination),
-        );
-        let mut examined = 0;
-        for of_topic in suspects.chunk_by(|one, other| one.mirror.topic == other.mirror.topic) {
-            let Suspect { topic, source, mirror, .. } = &of_topic[0];
-            let (Some(&source_retention), Some(&retention)) =
-                (at_source.get(&*source.topic), at_mirror.get(&*mirror.topic))
-            else {
-                continue;
+/// Compares log starts. A partition whose leader does not respond is left for the next round.
+async fn suspects(context: &LinkContext, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
+    let mut watched = Vec::new();
+    for topic in link.mirrors.values().filter(|mirror| is_checked_by(mirror, context.node)) {
+        let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
+        watched.extend(healthy.map(|(index, partition)| {
+            // The log of an adopted or reversed topic may have started anywhere below its end at that time.
+            let first_wanted = partition.prefix.map_or(0, |p| p.log_start).max(topic.adopted_end(index));
+            let suspect = Suspect {
+                topic: topic.clone(),
+                source: topic_partition(&topic.source_topic, index),
+                mirror: topic_partition(&topic.name, index),
+                missing: None,
+                reported: partition.deleted_early.map(|deleted| deleted.from..deleted.to),
             };
-            let (mut decided, mut changes) = (Vec::new(), Vec::new());
-            for suspect in of_topic {
-                let mut is_early = false;
-                if let Some(missing) = &suspect.missing {
-                    let known = decisions.get(&suspect.mirror);
-                    match known
-                        .filter(|known| (known.mirror_start, known.retention) == (missing.end, retention))
-                    {
-                        Some(known) => is_early = known.is_early,
-                        None if examined < EXAMINED_MAX => {
-                            examined += 1;
-                            match self
-                                .examine(&mut readers, suspect, missing, (source_retention, retention))
-                                .await
-                            {
-                                Ok(found) => is_early = found,
-                                Err(error) => {
-                                    let (topic, partition) =
-                                        (&suspect.mirror.topic, suspect.mirror.partition);
-                                    tracing::info!(link = %link.name, %topic, partition, %error, "cannot examine a mirror whose log starts above its source's");
-                                    continue;
-                                }
-                            }
-                            decided
-                                .push((suspect, Decided { mirror_start: missing.end, retention, is_early }));
-                        }
-                        None => continue,
-                    }
-                }
-                let offsets = decision::report(suspect.reported.clone(), suspect.missing.clone(), is_early);
-                if offsets != suspect.reported {
-                    changes.push((suspect.mirror.partition as u32, offsets));
-                }
-            }
-            if !changes.is_empty() && !self.has_same_topics(topic).await {
-                continue;
-            }
-            for (suspect, decided) in decided {
-                let before = decisions.insert(suspect.mirror.clone(), decided);
-                if decided.is_early
-                    && suspect.reported.is_none()
-                    && before.is_none_or(|before| !before.is_early)
+            (suspect, first_wanted)
+        }));
+    }
+    // The mirrors are read first. A source that deletes between the two reads then never appears to be behind.
+    let mirrors = watched.iter().map(|(suspect, _)| &suspect.mirror).collect();
+    let (mirror_starts, _) = log_offsets::list(
+        context.clusters.destination(),
+        &metadata.destination,
+        &mirrors,
+        OffsetKind::LogStart,
+    )
+    .await;
+    watched.retain(|(suspect, first_wanted)| {
+        suspect.reported.is_some()
+            || mirror_starts.get(&suspect.mirror).is_some_and(|start| start > first_wanted)
+    });
+    let sources = watched.iter().map(|(suspect, _)| &suspect.source).collect();
+    let (source_starts, _) =
+        log_offsets::list(context.clusters.source(), &metadata.source, &sources, OffsetKind::LogStart).await;
+    let compare = |(suspect, first_wanted): (Suspect, i64)| {
+        let starts = (source_starts.get(&suspect.source)?, mirror_starts.get(&suspect.mirror)?);
+        let missing = decision::missing(*starts.0, *starts.1, first_wanted);
+        (missing.is_some() || suspect.reported.is_some()).then_some(Suspect { missing, ..suspect })
+    };
+    watched.into_iter().filter_map(compare).collect()
+}
+
+async fn examine_suspects(
+    context: &LinkContext,
+    link: &Link,
+    metadata: &LinkMetadata,
+    suspects: &[Suspect],
+    decisions: &mut Decisions,
+) {
+    let (source, destination) = (context.clusters.source(), context.clusters.destination());
+    let at_source = retentions(source, suspects.iter().map(|suspect| &*suspect.source.topic).collect()).await;
+    let at_mirror = retentions(destination, suspects.iter().map(|s| &*s.mirror.topic).collect()).await;
+    let mut readers = (
+        EvidenceReader::new(source, &metadata.source),
+        EvidenceReader::new(destination, &metadata.destination),
+    );
+    let mut examined = 0;
+    for of_topic in suspects.chunk_by(|one, other| one.mirror.topic == other.mirror.topic) {
+        let Suspect { topic, source, mirror, .. } = &of_topic[0];
+        let (Some(&source_retention), Some(&retention)) =
+            (at_source.get(&*source.topic), at_mirror.get(&*mirror.topic))
+        else {
+            continue;
+        };
+        let (mut decided, mut changes) = (Vec::new(), Vec::new());
+        for suspect in of_topic {
+            let mut is_early = false;
+            if let Some(missing) = &suspect.missing {
+                let known = decisions.get(&suspect.mirror);
+                match known.filter(|known| (known.mirror_start, known.retention) == (missing.end, retention))
                 {
-                    warn(link, suspect);
+                    Some(known) => is_early = known.is_early,
+                    None if examined < EXAMINED_MAX => {
+                        examined += 1;
+                        match examine(context, &mut readers, suspect, missing, (source_retention, retention))
+                            .await
+                        {
+                            Ok(found) => is_early = found,
+                            Err(error) => {
+                                let (topic, partition) = (&suspect.mirror.topic, suspect.mirror.partition);
+                                tracing::info!(link = %link.name, %topic, partition, %error, "cannot examine a mirror whose log starts above its source's");
+                                continue;
+                            }
+                        }
+                        decided.push((suspect, Decided { mirror_start: missing.end, retention, is_early }));
+                    }
+                    None => continue,
                 }
             }
-            self.record(link, topic, changes).await;
+            let offsets = decision::report(suspect.reported.clone(), suspect.missing.clone(), is_early);
+            if offsets != suspect.reported {
+                changes.push((suspect.mirror.partition as u32, offsets));
+            }
         }
+        if !changes.is_empty() && !has_same_topics(context, topic).await {
+            continue;
+        }
+        for (suspect, decided) in decided {
+            let before = decisions.insert(suspect.mirror.clone(), decided);
+            if decided.is_early && suspect.reported.is_none() && before.is_none_or(|before| !before.is_early)
+            {
+                warn(link, suspect);
+            }
+        }
+        record(context, link, topic, changes).await;
     }
+}
 
-    async fn examine(
-        &self,
-        (source, destination): &mut (EvidenceReader<'_>, EvidenceReader<'_>),
-        suspect: &Suspect,
-        missing: &Range<i64>,
-        (at_source, retention): (Retention, Retention),
-    ) -> Result<bool, Error> {
-        let now_ms = self.clusters.now_ms();
-        let mut evidence = source.ages((&suspect.topic, &suspect.source), missing, retention, now_ms).await?;
-        if retention.bytes.is_some() && !at_source.is_tiered {
-            evidence.source_bytes = source.log_bytes(&suspect.source).await?;
-        }
-        if retention.bytes.is_some() && !retention.is_tiered {
-            evidence.mirror_bytes = destination.log_bytes(&suspect.mirror).await?;
-        }
-        Ok(decision::is_early(retention, &evidence))
+async fn examine(
+    context: &LinkContext,
+    (source, destination): &mut (EvidenceReader<'_>, EvidenceReader<'_>),
+    suspect: &Suspect,
+    missing: &Range<i64>,
+    (at_source, retention): (Retention, Retention),
+) -> Result<bool, Error> {
+    let now_ms = context.clusters.now_ms();
+    let mut evidence = source.ages((&suspect.topic, &suspect.source), missing, retention, now_ms).await?;
+    if retention.bytes.is_some() && !at_source.is_tiered {
+        evidence.source_bytes = source.log_bytes(&suspect.source).await?;
     }
-
-    /// Returns true if both topics still have their ids. Log starts are read by name, so they could come from
-    /// a recreated topic.
-    async fn has_same_topics(&self, topic: &Arc<MirrorTopic>) -> bool {
-        let found = read::verify_topics(
-            self.clusters.source(),
-            self.clusters.destination(),
-            std::slice::from_ref(topic),
-        )
-        .await;
-        found.is_ok_and(|(_, _, same, _)| !same.is_empty())
+    if retention.bytes.is_some() && !retention.is_tiered {
+        evidence.mirror_bytes = destination.log_bytes(&suspect.mirror).await?;
     }
+    Ok(decision::is_early(retention, &evidence))
+}
 
-    /// Submits the changed ranges once. The next round resubmits any that the catalog did not record.
-    async fn record(&self, link: &Link, topic: &MirrorTopic, changes: Vec<(u32, Option<Range<i64>>)>) {
-        let can_record =
-            !changes.is_empty() && self.catalog.applied().catalog.supports(Feature::EarlyDeletions);
-        let Some(producer) = topic.producer.filter(|_| can_record) else { return };
-        let deletion = |offsets: Range<i64>| EarlyDeletion { from: offsets.start, to: offsets.end };
-        let partitions = changes.into_iter().map(|(index, offsets)| (index, offsets.map(deletion))).collect();
-        let action = Action::RecordEarlyDeletions { mirror: link.key(&topic.name), producer, partitions };
-        if let Err(error) = self.catalog.submit(action).await {
-            tracing::info!(link = %link.name, topic = %topic.name, %error, "cannot record an early deletion yet");
-        }
+/// Returns true if both topics still have their ids. Log starts are read by name, so they could come from
+/// a recreated topic.
+async fn has_same_topics(context: &LinkContext, topic: &Arc<MirrorTopic>) -> bool {
+    let found = read::verify_topics(
+        context.clusters.source(),
+        context.clusters.destination(),
+        std::slice::from_ref(topic),
+    )
+    .await;
+    found.is_ok_and(|(_, _, same, _)| !same.is_empty())
+}
+
+/// Submits the changed ranges once. The next round resubmits any that the catalog did not record.
+async fn record(
+    context: &LinkContext,
+    link: &Link,
+    topic: &MirrorTopic,
+    changes: Vec<(u32, Option<Range<i64>>)>,
+) {
+    let can_record =
+        !changes.is_empty() && context.catalog.applied().catalog.supports(Feature::EarlyDeletions);
+    let Some(producer) = topic.producer.filter(|_| can_record) else { return };
+    let deletion = |offsets: Range<i64>| EarlyDeletion { from: offsets.start, to: offsets.end };
+    let partitions = changes.into_iter().map(|(index, offsets)| (index, offsets.map(deletion))).collect();
+    let action = Action::RecordEarlyDeletions { mirror: link.key(&topic.name), producer, partitions };
+    if let Err(error) = context.catalog.submit(action).await {
+        tracing::info!(link = %link.name, topic = %topic.name, %error, "cannot record an early deletion yet");
     }
 }
 

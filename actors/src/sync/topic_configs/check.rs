@@ -13,10 +13,10 @@ use super::read::{self, TopicState};
 use crate::clusters::chained_source;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
+use crate::clusters::log_offsets::{self, OffsetKind};
 use crate::clusters::topic_configs::source::assumed;
 use crate::config::topic::{self, Values, explicit_held_values, overrides};
 use crate::support::catalog_port::CatalogPort;
-use crate::sync::log_starts::{ListedOffset, list_offsets};
 
 /// The time limit for reading log starts. A failover can wait for it, and a later check tries again.
 const LOG_STARTS_LIMIT: Duration = Duration::from_secs(2);
@@ -153,10 +153,11 @@ impl TopicChecker<'_> {
         // The mirrors are read first. If both clusters delete a segment meanwhile, the source's start is the later one.
         let mirrors = partitions.iter().map(|(at, ..)| at).collect();
         let (starts, _) =
-            list_offsets(clusters.destination(), &metadata.destination, &mirrors, ListedOffset::Start).await;
+            log_offsets::list(clusters.destination(), &metadata.destination, &mirrors, OffsetKind::LogStart)
+                .await;
         let sources = partitions.iter().filter_map(|(_, at, _)| at.as_ref()).collect();
         let (source_starts, _) =
-            list_offsets(clusters.source(), &metadata.source, &sources, ListedOffset::Start).await;
+            log_offsets::list(clusters.source(), &metadata.source, &sources, OffsetKind::LogStart).await;
         for (at, at_source, first_wanted) in &partitions {
             let source_start =
                 at_source.as_ref().and_then(|at| source_starts.get(at)).unwrap_or(first_wanted);

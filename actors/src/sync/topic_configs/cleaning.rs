@@ -29,7 +29,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 impl ConfigSync {
     /// Runs until the link is deleted, and passes the errors of each round to `report`.
-    pub(super) async fn follow_fillers(&self, report: impl Fn(Errors)) {
+    pub(super) async fn follow_fillers(&self, mut report: impl FnMut(Errors)) {
         let mut applied = self.catalog.watch();
         let (mut checked, mut due) = (BTreeMap::new(), Instant::now());
         let mut rolls = BTreeMap::new();

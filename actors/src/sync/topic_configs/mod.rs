@@ -16,21 +16,19 @@ mod held_at_source;
 mod outcome;
 mod read;
 mod rolls;
+pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
-use consensus::Applied;
 use futures_util::future::join_all;
 use kafka::Error;
 use kafka::api::topics::ConfigValue;
 use kafka::net::connection::Gate;
 use settings::link_keys;
 use settings::topic::ALWAYS;
-use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
 
 use self::check::TopicChecker;
 use self::findings::NextStep;
@@ -40,10 +38,8 @@ use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::config::link::LinkSettings;
 use crate::config::topic::{self, Changes, POLICY, left_out, overrides, same};
-use crate::status::registry::{StatusRegistry, TOPIC_CONFIGS_TASK, TaskError, TaskView};
-use crate::status::task_rounds::{RoundResult, count_round};
+use crate::status::registry::{StatusRegistry, TOPIC_CONFIGS_TASK, TaskError};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::metric_table::TOPIC_CONFIG_UPDATES;
 use crate::sync::locks::SyncLocks;
@@ -73,43 +69,6 @@ pub struct ConfigSync {
 }
 
 impl ConfigSync {
-    /// Runs until the task is aborted or the link is deleted.
-    pub async fn run(self) {
-        // The two loops that write share one row of the task list.
-        let latest = parking_lot::Mutex::new([Errors::new(), Errors::new()]);
-        let report = |part: usize, errors: Errors| {
-            for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
-                tracing::warn!(%topic, "{TASK}: {}", error.message);
-            }
-            let mut latest = latest.lock();
-            latest[part] = errors;
-            let errors = outcome::merge_errors(&*latest);
-            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
-        };
-        let last_round = parking_lot::Mutex::new(Instant::now());
-        tokio::join!(
-            self.follow_source(|errors| {
-                *last_round.lock() = Instant::now();
-                report(0, errors);
-            }),
-            self.check_between_rounds(&last_round),
-            self.follow_fillers(|errors| report(1, errors))
-        );
-    }
-
-    async fn follow_source(&self, report: impl Fn(Errors)) {
-        loop {
-            let Some(link) =
-                wait_for_next_round(self.catalog.watch(), &self.link, self.locks.config_sync_requests())
-                    .await
-            else {
-                return;
-            };
-            report(self.round(&link).await);
-            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
-        }
-    }
-
     /// Runs one round and returns its errors by topic. The empty name holds errors that concern no single
     /// topic.
     async fn round(&self, link: &Link) -> BTreeMap<Arc<str>, TaskError> {
@@ -175,35 +134,6 @@ impl ConfigSync {
             error.unwrap_or_else(|| TaskError::internal("the configs could not be set yet".into()));
         error.message = format!("new partitions wait for the topic's configs: {}", error.message);
         Err(error)
-    }
-}
-
-/// Waits until the next round is due or requested, and returns the current link. The interval is read again
-/// whenever the catalog changes. Returns `None` once the link is deleted.
-async fn wait_for_next_round(
-    mut applied: watch::Receiver<Arc<Applied>>,
-    link: &LinkId,
-    requested: &Notify,
-) -> Option<Arc<Link>> {
-    let started = Instant::now();
-    loop {
-        let link = applied.borrow_and_update().catalog.links.get(link).cloned()?;
-        let interval = match link_keys::TOPIC_CONFIG_SYNC_MS.configured(&link.configs) {
-            Some(_) => LinkSettings::from_configs(&link.configs).topic_config_sync,
-            None => between_rounds::default_interval(&link),
-        };
-        let left = interval.saturating_sub(started.elapsed());
-        if left.is_zero() {
-            return Some(link);
-        }
-        tokio::select! {
-            () = async { requested.notified().await; tokio::time::sleep_until(started + REQUESTED_ROUND_INTERVAL_MIN).await } => {
-                return Some(link);
-            }
-            changed = tokio::time::timeout(left, applied.changed()) => if let Ok(Err(_)) = changed {
-                return None;
-            }
-        }
     }
 }
 

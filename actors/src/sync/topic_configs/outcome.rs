@@ -6,7 +6,7 @@ use std::sync::Arc;
 use catalog::MirrorTopic;
 use kafka::api::topics::ConfigSource;
 
-use super::{ConfigSyncRound, Configs, Errors};
+use super::{ConfigSyncRound, Configs};
 use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::config::topic::left_out::{Effect, LeftOut, Reason};
 use crate::config::topic::{self, HELD, retention};
@@ -93,16 +93,4 @@ fn error(left_out: &[LeftOut]) -> Option<TaskError> {
         true => Some(TaskError::authorization(message)),
         false => Some(TaskError::internal(message)),
     }
-}
-
-/// Returns one error for each topic, with the messages of all `parts`.
-pub(super) fn merge_errors(parts: &[Errors]) -> Errors {
-    let mut merged = Errors::new();
-    for (topic, error) in parts.iter().flatten() {
-        merged
-            .entry(topic.clone())
-            .and_modify(|first| first.message += &format!("; {}", error.message))
-            .or_insert_with(|| error.clone());
-    }
-    merged
 }

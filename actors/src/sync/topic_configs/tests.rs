@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use super::*;
 use crate::support::fixture;
 
@@ -72,34 +70,6 @@ fn list_order_and_keys_that_one_cluster_lacks_are_ignored() {
         changed(&["cleanup.policy", "local.retention.ms", "segment.ms"], &source, &destination),
         Vec::<String>::new()
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_interval_change_applies_while_waiting_for_the_next_round() {
-    let with = |ms: &str| {
-        let mut link = fixture::link(&[]);
-        link.configs.insert(link_keys::TOPIC_CONFIG_SYNC_MS.name.into(), ms.into());
-        let mut applied = Applied::default();
-        applied.catalog.links.insert(link.id.clone(), link.into());
-        Arc::new(applied)
-    };
-    let (catalog, _) = watch::channel(with("10000"));
-    let id = LinkId("l".into());
-    let wanted = Notify::new();
-    let mut waiting = Box::pin(wait_for_next_round(catalog.subscribe(), &id, &wanted));
-    let mut for_seconds =
-        async |seconds| tokio::time::timeout(Duration::from_secs(seconds), &mut waiting).await;
-    assert!(for_seconds(9).await.is_err());
-    catalog.send_replace(with("86400000"));
-    assert!(for_seconds(60).await.is_err(), "the old interval no longer applies");
-    catalog.send_replace(with("30000"));
-    assert!(for_seconds(1).await.expect("it is due").is_some());
-    wanted.notify_one();
-    let wanted = tokio::time::timeout(
-        REQUESTED_ROUND_INTERVAL_MIN * 2,
-        wait_for_next_round(catalog.subscribe(), &id, &wanted),
-    );
-    assert!(wanted.await.expect("a round was requested").is_some());
 }
 
 #[test]

@@ -24,9 +24,9 @@ use super::plan::{self, Limits, MirrorRange};
 use super::read::{Side, cluster_error};
 use super::settings::OffsetSettings;
 use crate::clusters::high_watermarks::{TopicEnds, is_same_topic};
+use crate::clusters::log_offsets::{self, OffsetKind};
 use crate::status::registry::TaskError;
 use crate::sync::SyncWriter;
-use crate::sync::log_starts::{ListedOffset, list_offsets};
 
 /// Offsets that are held back for longer are reported, and delay a promotion. The final sync can wait this long itself.
 const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
@@ -128,7 +128,7 @@ impl OrderedOffsets {
         }
         let mirrors = waiting.iter().map(|(_, range, _)| &range.mirror).collect();
         // A partition whose log start is unknown gets no commit, and counts as held.
-        let (starts, _) = list_offsets(client, destination, &mirrors, ListedOffset::Start).await;
+        let (starts, _) = log_offsets::list(client, destination, &mirrors, OffsetKind::LogStart).await;
         let mut limits: BTreeMap<String, Limits> = BTreeMap::new();
         for (group, range, safe) in waiting {
             let safe = safe.unwrap_or_else(|| GroupOffset::new(0, ""));
@@ -211,9 +211,9 @@ fn within_cut(
 async fn ends(side: Side, client: &Client, link: &Link) -> Result<TopicEnds, String> {
     type Topic = fn(&MirrorTopic) -> (&Arc<str>, TopicId);
     let (topic_of, kind): (Topic, _) = match side {
-        Side::Source => (|mirror| (&mirror.source_topic, mirror.source_topic_id), ListedOffset::End),
+        Side::Source => (|mirror| (&mirror.source_topic, mirror.source_topic_id), OffsetKind::LogEnd),
         Side::Destination => {
-            (|mirror| (&mirror.name, mirror.destination_topic_id), ListedOffset::HighWatermark)
+            (|mirror| (&mirror.name, mirror.destination_topic_id), OffsetKind::HighWatermark)
         }
     };
     let mirrors: Vec<_> = link
@@ -237,7 +237,7 @@ async fn ends(side: Side, client: &Client, link: &Link) -> Result<TopicEnds, Str
     }
     let wanted = partitions.values().flatten().collect();
     // A topic that cannot be read is left out, which holds the offsets back.
-    let (listed, _) = list_offsets(client, &metadata, &wanted, kind).await;
+    let (listed, _) = log_offsets::list(client, &metadata, &wanted, kind).await;
     let complete = partitions.iter().filter_map(|(name, all)| {
         Some((Arc::clone(name), all.iter().map(|at| listed.get(at).copied()).collect::<Option<_>>()?))
     });

@@ -1,0 +1,199 @@
+//! Runs the rounds of a link's tasks. A task says when it is due and returns its problems. The runner waits, logs,
+//! counts the rounds and keeps the task's row in the task list.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Catalog, Link, LinkId};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::context::LinkContext;
+use crate::status::problem::Problem;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::task_rounds::{RoundResult, count_round};
+use crate::status::task_view::LISTED_MAX;
+
+/// The time for which changes of the catalog are collected before a task looks at them. It is also the shortest time
+/// between the starts of two rounds.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The shortest pause before a round that was requested early.
+const REQUESTED_PAUSE: Duration = Duration::from_secs(1);
+
+/// When the next round of a task is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Schedule {
+    /// The task has nothing to do on this node. It has no row and no timer.
+    Off,
+    Now,
+    /// The time between the starts of two rounds. The first round starts at once.
+    Every(Duration),
+    /// The pause before each round, including the first.
+    After(Duration),
+    /// The task is shown as off, but runs rounds at this interval to remove what it has recorded.
+    CleanUp(Duration),
+}
+
+pub trait LinkTask: Send {
+    /// The name that users see.
+    const NAME: &'static str;
+    /// False for a task that has a row only while it has problems, and whose rounds are not counted.
+    const IS_LISTED: bool = true;
+    /// The number of errors, and of remarks, that the row names.
+    const LISTED_MAX: usize = LISTED_MAX;
+
+    /// The runner calls this before and after each round, and after changes of the catalog.
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule;
+
+    fn round(&mut self, context: &LinkContext) -> impl Future<Output = Vec<Problem>> + Send;
+
+    /// Returns when something on this node asks for an early round.
+    fn requested(_context: &LinkContext) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+}
+
+/// The times from which the next round follows.
+struct Timer {
+    round_began: Option<Instant>,
+    idle_since: Instant,
+    is_requested: bool,
+}
+
+impl Timer {
+    fn new(round_began: Option<Instant>) -> Self {
+        Self { round_began, idle_since: Instant::now(), is_requested: false }
+    }
+
+    fn due(&self, schedule: Schedule) -> Option<Instant> {
+        let every =
+            |interval: Duration| self.round_began.map_or(self.idle_since, |at| at + interval.max(PAUSE));
+        let due = match schedule {
+            Schedule::Off => return None,
+            Schedule::Now => every(PAUSE),
+            Schedule::Every(interval) | Schedule::CleanUp(interval) => every(interval),
+            Schedule::After(pause) => self.idle_since + pause,
+        };
+        Some(if self.is_requested { due.min(self.idle_since + REQUESTED_PAUSE) } else { due })
+    }
+}
+
+/// Runs the task until the future is dropped or consensus stops.
+pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
+    let mut changes = context.catalog.watch();
+    let mut reporter = Reporter::new(T::NAME, T::LISTED_MAX);
+    let mut timer = Timer::new(None);
+    let mut was_on = None;
+    let count = |result| {
+        if T::IS_LISTED {
+            count_round(&context.catalog.applied().catalog, &context.link, T::NAME, result);
+        }
+    };
+    loop {
+        let applied = changes.borrow_and_update().clone();
+        let link = applied.catalog.links.get(&context.link);
+        let schedule = link.map_or(Schedule::Off, |link| task.schedule(&context, &applied.catalog, link));
+        drop(applied);
+        let is_on = !matches!(schedule, Schedule::Off | Schedule::CleanUp(_));
+        if was_on.replace(is_on) != Some(is_on) {
+            timer = Timer::new(None);
+            if !is_on {
+                reporter.clear(&context);
+                count(RoundResult::Skipped);
+            }
+        }
+        let due = timer.due(schedule);
+        let now = Instant::now();
+        if due.is_some_and(|due| due <= now) {
+            let problems = Box::pin(task.round(&context)).await;
+            timer = Timer::new(Some(now));
+            if is_on && (T::IS_LISTED || !problems.is_empty()) {
+                reporter.report(&context, problems);
+                count(RoundResult::Completed);
+            } else {
+                reporter.clear(&context);
+            }
+            continue;
+        }
+        let changed = async {
+            let result = changes.changed().await;
+            sleep(PAUSE).await;
+            result
+        };
+        tokio::select! {
+            biased;
+            () = async { sleep_until(due.unwrap_or(now)).await }, if due.is_some() => {}
+            () = T::requested(&context), if is_on => timer.is_requested = true,
+            () = context.clusters.availability_checked.notified(), if !is_on => count(RoundResult::Skipped),
+            result = changed => if result.is_err() { return },
+        }
+    }
+}
+
+/// Publishes the problems of one task, and logs each error once.
+pub(crate) struct Reporter {
+    name: &'static str,
+    listed_max: usize,
+    logged: BTreeMap<Arc<str>, TaskError>,
+}
+
+impl Reporter {
+    pub fn new(name: &'static str, listed_max: usize) -> Self {
+        Self { name, listed_max, logged: BTreeMap::new() }
+    }
+
+    pub fn report(&mut self, context: &LinkContext, problems: Vec<Problem>) {
+        let view = TaskView::of(self.name, problems, self.listed_max);
+        // The link logs an outage once for all its tasks.
+        if !context.clusters.has_outage() {
+            for (subject, error) in &view.errors {
+                if self.logged.get(subject) != Some(error) {
+                    tracing::warn!(link = %context.link_name, %subject, "{}: {}", self.name, error.message);
+                }
+            }
+            self.logged.clone_from(&view.errors);
+        }
+        publish(&context.registry, &context.link, view);
+    }
+
+    fn clear(&mut self, context: &LinkContext) {
+        self.logged.clear();
+        context.registry.clear_task(&context.link, self.name);
+    }
+}
+
+/// Publishes the row of a long job, which has no rounds and writes its own log.
+pub(crate) fn show(registry: &StatusRegistry, link: &LinkId, name: &'static str, problems: Vec<Problem>) {
+    publish(registry, link, TaskView::of(name, problems, LISTED_MAX));
+}
+
+fn publish(registry: &StatusRegistry, link: &LinkId, view: TaskView) {
+    registry.set_task(link, view);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn the_next_round_follows_from_the_current_schedule() {
+        let began = Instant::now();
+        let mut timer =
+            Timer { round_began: Some(began), idle_since: began + 2 * SECOND, is_requested: false };
+        assert_eq!(timer.due(Schedule::Now), Some(began + PAUSE));
+        assert_eq!(timer.due(Schedule::Every(10 * SECOND)), Some(began + 10 * SECOND));
+        assert_eq!(timer.due(Schedule::After(10 * SECOND)), Some(began + 12 * SECOND));
+        timer.is_requested = true;
+        assert_eq!(timer.due(Schedule::After(10 * SECOND)), Some(began + 3 * SECOND));
+        assert_eq!(timer.due(Schedule::Off), None);
+    }
+
+    #[test]
+    fn only_a_pause_delays_the_first_round() {
+        let timer = Timer::new(None);
+        assert_eq!(timer.due(Schedule::Every(SECOND)), Some(timer.idle_since));
+        assert_eq!(timer.due(Schedule::After(SECOND)), Some(timer.idle_since + SECOND));
+    }
+}

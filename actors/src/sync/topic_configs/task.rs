@@ -1,0 +1,96 @@
+//! Decides when the topic config sync runs.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Catalog, Link};
+use parking_lot::Mutex;
+use settings::link_keys::TOPIC_CONFIG_SYNC_MS;
+use tokio::time::Instant;
+
+use super::{ConfigSync, Errors, TASK, between_rounds};
+use crate::clusters::temporary_cleanup_policy::needs_delete;
+use crate::config::link::LinkSettings;
+use crate::status::problem::{Problem, Subject};
+use crate::status::registry::FILLER_CONFIGS_TASK;
+use crate::sync::context::LinkContext;
+use crate::sync::round_report::RoundReport;
+use crate::sync::runner::{self, LinkTask, Reporter, Schedule};
+
+/// The pause before a round for which a partition waits.
+const URGENT_PAUSE: Duration = Duration::from_secs(1);
+/// An error that outlasts this many urgent rounds is left to the regular rounds.
+const URGENT_RETRIES_MAX: u32 = 30;
+
+/// Runs the sync and its two helper loops until the task is aborted.
+pub(crate) async fn run(context: LinkContext) {
+    let LinkContext { link, node, clusters, locks, catalog, registry, .. } = context.clone();
+    let sync = ConfigSync { link, node, clusters, locks, catalog, node_status: registry };
+    let last_round = Mutex::new(Instant::now());
+    let rounds = Rounds { sync: &sync, last_round: &last_round, trimming: BTreeSet::new(), retries: 0 };
+    let mut fillers = Reporter::new(FILLER_CONFIGS_TASK, Rounds::LISTED_MAX);
+    context.registry.clear_task(&context.link, FILLER_CONFIGS_TASK);
+    tokio::join!(
+        runner::run(context.clone(), rounds),
+        sync.check_between_rounds(&last_round),
+        sync.follow_fillers(|errors| fillers.report(&context, problems(errors)))
+    );
+}
+
+fn problems(errors: Errors) -> Vec<Problem> {
+    RoundReport { errors, ..RoundReport::default() }.into_problems(Subject::Topic)
+}
+
+struct Rounds<'a> {
+    sync: &'a ConfigSync,
+    last_round: &'a Mutex<Instant>,
+    /// The compacted mirrors to which the last round gave the temporary cleanup policy.
+    trimming: BTreeSet<Arc<str>>,
+    retries: u32,
+}
+
+impl Rounds<'_> {
+    fn trimming(&self, link: &Link) -> BTreeSet<Arc<str>> {
+        let trimming =
+            link.mirrors.values().filter(|mirror| needs_delete(mirror) && mirror.is_compact_only());
+        trimming.filter(|mirror| self.sync.syncs(link, mirror)).map(|mirror| mirror.name.clone()).collect()
+    }
+}
+
+impl LinkTask for Rounds<'_> {
+    const NAME: &'static str = TASK;
+    /// Each mirror's status shows its own error.
+    const LISTED_MAX: usize = usize::MAX;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        let interval = match TOPIC_CONFIG_SYNC_MS.configured(&link.configs) {
+            Some(_) => LinkSettings::from_configs(&link.configs).topic_config_sync,
+            None => between_rounds::default_interval(link),
+        };
+        // A partition that waits for its cleanup policy may run on another node, and cannot request a round there.
+        let is_awaited = self.trimming(link) != self.trimming;
+        Schedule::After(if is_awaited { interval.min(URGENT_PAUSE) } else { interval })
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let Some(link) = context.applied_link() else { return Vec::new() };
+        let errors = self.sync.round(&link).await;
+        let trimming = self.trimming(&link);
+        let has_failed =
+            trimming.symmetric_difference(&self.trimming).any(|topic| errors.contains_key(topic));
+        let is_retried = (has_failed || errors.contains_key("")) && trimming != self.trimming;
+        if is_retried && self.retries < URGENT_RETRIES_MAX {
+            self.retries += 1;
+        } else {
+            self.trimming = trimming;
+            self.retries = 0;
+        }
+        *self.last_round.lock() = Instant::now();
+        problems(errors)
+    }
+
+    async fn requested(context: &LinkContext) {
+        context.locks.config_sync_requests().notified().await;
+    }
+}
