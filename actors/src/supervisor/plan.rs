@@ -209,7 +209,7 @@ mod tests {
             source_cluster_id: "a".into(),
             destination_cluster_id: "b".into(),
             configs: Default::default(),
-            mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
+            mirrors: [("orders".into(), Arc::new(mirror))].into(),
             has_used_filler_records: false,
             operations: Default::default(),
             cuts: Default::default(),

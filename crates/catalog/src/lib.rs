@@ -26,6 +26,7 @@
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
 //! - [`voters`]: plans the Raft membership, one change at a time.
+//! - [`persistent`]: the collections for everything that grows with the number of topics.
 //! - [`codec`]: the versioned binary encoding, and the only user of bincode.
 //!
 //! The catalog never awaits, reads a clock, generates a random number or iterates over a hash map. Times and
@@ -52,6 +53,7 @@ mod invariants;
 pub mod link_operation;
 pub mod model;
 pub mod ordering;
+pub mod persistent;
 pub mod placement;
 pub mod positions;
 pub mod relays;
@@ -78,3 +80,4 @@ pub use model::{
     LostOffsets, MirrorError, MirrorKey, MirrorStatus, MirrorTopic, MissedDeletions, NodeId, Prefix,
     ProducerIdentity, TopicId, WatermarkSample,
 };
+pub use persistent::{PersistentMap, PersistentSet};

@@ -64,7 +64,7 @@ pub struct LinkOperation {
     /// The link over which the source is to follow the destination.
     pub back: Option<LinkId>,
     /// The topics, by their name at the destination.
-    pub topics: BTreeMap<Arc<str>, OperationTopic>,
+    pub topics: crate::PersistentMap<Arc<str>, OperationTopic>,
     /// The source topics that the link's filters select and that have no mirror.
     pub unmirrored: Names,
     /// True until the source's topics have been listed after the stop. `unmirrored` may lack the newest ones.

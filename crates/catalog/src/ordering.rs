@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::risks::{ObservedRisk, RiskChange, RiskKind};
-use crate::{Link, MirrorStatus, MirrorTopic, ProducerIdentity};
+use crate::{Link, LinkId, MirrorStatus, MirrorTopic, ProducerIdentity};
 
 /// The maximum number of changes that a node puts into one command.
 pub const CHANGES_MAX: usize = 1_000;
@@ -78,6 +78,10 @@ impl MembershipUpdate {
     }
 }
 
+/// The first mirror of each link for which offsets do not wait. A failover changes no membership, so consecutive
+/// failovers share one search.
+pub(crate) type FirstUnordered = BTreeMap<LinkId, Option<Arc<str>>>;
+
 impl Link {
     pub const CONSISTENCY_KEY: &str = "failover.consistency";
     pub const ORDERED: &str = "ordered";
@@ -97,10 +101,12 @@ impl Link {
     }
 
     /// Returns the risk that a failover of this topic has because of another mirror, which may hold its results.
-    pub(crate) fn unordered_beside(&self, topic: &str) -> Option<RiskChange> {
+    pub(crate) fn unordered_beside(&self, topic: &str, found: &mut FirstUnordered) -> Option<RiskChange> {
         let mirror =
             self.mirrors.get(topic).filter(|mirror| mirror.ordering.membership == Membership::Member)?;
-        let other = &self.mirrors.values().find(|other| other.ordering.withdraws_promise())?.name;
+        let search =
+            || Some(self.mirrors.values().find(|other| other.ordering.withdraws_promise())?.name.clone());
+        let other = found.entry(self.id.clone()).or_insert_with(search).as_ref()?;
         let detail = format!(
             "a group can skip work after this failover, because its offsets did not wait for mirror topic '{other}'"
         );

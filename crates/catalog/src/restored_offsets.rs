@@ -27,7 +27,7 @@ pub type RestoredGroup = BTreeMap<i32, RestoredOffset>;
 /// The offsets of one topic, by group.
 pub type RestoredOffsets = BTreeMap<String, RestoredGroup>;
 /// The offsets that are not back yet, by the mirror that the restore has created.
-pub type PendingOffsets = BTreeMap<crate::MirrorKey, Arc<RestoredOffsets>>;
+pub type PendingOffsets = crate::PersistentMap<crate::MirrorKey, Arc<RestoredOffsets>>;
 
 /// Returns the size that a group counts towards the limits.
 pub fn group_bytes((group, offsets): (&String, &RestoredGroup)) -> usize {

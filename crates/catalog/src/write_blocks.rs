@@ -12,7 +12,7 @@ use crate::acls::AclBinding;
 use crate::model::{Catalog, Link, LinkId, MirrorKey};
 
 /// The blocks by Kafka cluster id and topic. No inner map is empty.
-pub type WriteBlocks = BTreeMap<Arc<str>, Arc<BTreeMap<Arc<str>, WriteBlock>>>;
+pub type WriteBlocks = BTreeMap<Arc<str>, Arc<crate::PersistentMap<Arc<str>, WriteBlock>>>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WriteBlock {

@@ -125,7 +125,7 @@ mod tests {
             source_cluster_id: "e".into(),
             destination_cluster_id: "w".into(),
             configs: bootstrap.into_iter().chain([wait]).collect(),
-            mirrors: BTreeMap::new(),
+            mirrors: Default::default(),
             has_used_filler_records: false,
             operations: Default::default(),
             cuts: Default::default(),

@@ -122,7 +122,7 @@ pub async fn create(
         source_cluster_id: new.source_cluster_id.clone(),
         destination_cluster_id: destination.cluster_id.clone(),
         configs: new.configs.clone(),
-        mirrors: BTreeMap::new(),
+        mirrors: Default::default(),
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),

@@ -15,7 +15,7 @@ use crate::relays::write_refused;
 use crate::risks::{Names, RiskKind};
 use crate::write_blocks::BlockState;
 
-type Topics = BTreeMap<Arc<str>, OperationTopic>;
+type Topics = crate::PersistentMap<Arc<str>, OperationTopic>;
 
 impl Catalog {
     pub(super) fn request_operation(

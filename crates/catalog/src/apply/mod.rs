@@ -32,6 +32,7 @@ use crate::model::{
     Catalog, Cluster, Divergence, KeylessRecords, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition,
     MirrorStatus, MirrorTopic, Prefix, TopicId,
 };
+use crate::ordering::FirstUnordered;
 use crate::relays::Relay;
 
 pub use auto_create::DELETED_MIRRORS_MAX;
@@ -47,22 +48,28 @@ type ApplyResult = Result<Outcome, CommandError>;
 impl Catalog {
     /// Applies one committed command. On `Err` the catalog is unchanged.
     pub fn apply(&mut self, command: Command) -> ApplyResult {
-        self.apply_with(command, &mut FreeSources::default())
+        self.apply_with(command, &mut FreeSources::default(), &mut FirstUnordered::new())
     }
 
     fn apply_batch(&mut self, actions: Vec<Action>, at_ms: i64) -> Outcome {
         let (mut actions, mut results) = (actions.into_iter(), Vec::new());
+        let mut unordered = FirstUnordered::new();
         while !actions.as_slice().is_empty() {
             let (mut free, count) = FreeSources::of_leading(self, actions.as_slice());
             for action in actions.by_ref().take(count.max(1)) {
-                let result = self.apply_with(Command { at_ms, action }, &mut free);
+                let result = self.apply_with(Command { at_ms, action }, &mut free, &mut unordered);
                 results.push(result.map(|outcome| outcome != Outcome::Unchanged));
             }
         }
         Outcome::Batch(results)
     }
 
-    fn apply_with(&mut self, command: Command, free: &mut FreeSources) -> ApplyResult {
+    fn apply_with(
+        &mut self,
+        command: Command,
+        free: &mut FreeSources,
+        unordered: &mut FirstUnordered,
+    ) -> ApplyResult {
         let at_ms = command.at_ms;
         let (request, action) = events::unwrap_request(command.action)?;
         let pending_event = self.pending_event(request, &action);
@@ -74,6 +81,9 @@ impl Catalog {
             Action::FailOverMirror { mirror } => Some(mirror.clone()),
             _ => None,
         };
+        if failed_over_alone.is_none() {
+            unordered.clear();
+        }
         let schema_end = self.possible_schema_end(&action);
         let outcome = self.apply_action(action, &events::Cause::of(pending_event.as_ref(), at_ms), free)?;
         if let Some(watched) = pending_event {
@@ -81,7 +91,7 @@ impl Catalog {
         }
         if let Some(mirror) = failed_over_alone.filter(|_| outcome == Outcome::Done) {
             let link = self.link_mut(&mirror.link)?;
-            link.record_risks(link.unordered_beside(&mirror.topic), at_ms);
+            link.record_risks(link.unordered_beside(&mirror.topic, unordered), at_ms);
         }
         if let Some(end) = schema_end.filter(|_| outcome != Outcome::Unchanged) {
             self.end_schemas_if_stopped(end)?;

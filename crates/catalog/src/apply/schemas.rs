@@ -1,6 +1,7 @@
 //! Moves a link's schema sync through its phases (ADR 27).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::ApplyResult;
 use crate::link_operation::OperationRequest;
@@ -18,7 +19,8 @@ const PROMOTION_ID_MARGIN: i32 = 1_000;
 pub(super) struct PossibleEnd {
     link: LinkId,
     id_margin: i32,
-    stops_whole_link: bool,
+    /// The mirror that the action stops, or `None` if it stops the whole link.
+    topic: Option<Arc<str>>,
 }
 
 impl Catalog {
@@ -74,28 +76,34 @@ impl Catalog {
 
     /// Looks at an action before it is applied.
     pub(super) fn possible_schema_end(&self, action: &Action) -> Option<PossibleEnd> {
-        let (link, id_margin, stops_whole_link) = match action {
+        let (link, id_margin, topic) = match action {
             Action::RequestOperation { link, request: OperationRequest::FailOver } => {
-                (link, FAILOVER_ID_MARGIN, true)
+                (link, FAILOVER_ID_MARGIN, None)
             }
-            Action::FenceMirror { mirror, .. } => (&mirror.link, PROMOTION_ID_MARGIN, false),
+            Action::FenceMirror { mirror, .. } => (&mirror.link, PROMOTION_ID_MARGIN, Some(&mirror.topic)),
             Action::FailOverMirror { mirror } | Action::MirrorStopped { mirror, .. } => {
-                (&mirror.link, FAILOVER_ID_MARGIN, false)
+                (&mirror.link, FAILOVER_ID_MARGIN, Some(&mirror.topic))
             }
             Action::DeleteMirror { mirror } if !self.mirror(mirror)?.is_fenced() => {
-                (&mirror.link, FAILOVER_ID_MARGIN, false)
+                (&mirror.link, FAILOVER_ID_MARGIN, Some(&mirror.topic))
             }
             _ => return None,
         };
         let is_synced = self.links.get(link)?.syncs_schemas() && self.supports(Feature::Schemas);
-        is_synced.then(|| PossibleEnd { link: link.clone(), id_margin, stops_whole_link })
+        is_synced.then(|| PossibleEnd { link: link.clone(), id_margin, topic: topic.cloned() })
     }
 
     pub(super) fn end_schemas_if_stopped(&mut self, end: PossibleEnd) -> Result<(), CommandError> {
         let link = self.link_mut(&end.link)?;
-        if end.stops_whole_link
-            || (!link.mirrors.is_empty() && link.mirrors.values().all(|mirror| mirror.is_fenced()))
-        {
+        if link.schemas.phase.has_ended() && !link.schemas.takes_over {
+            return Ok(());
+        }
+        let are_all_fenced = |topic: Arc<str>| {
+            // Mirrors mostly stop in the order of their names, so a search that starts here ends at the next one.
+            let mut mirrors = link.mirrors.range(topic.clone()..).chain(link.mirrors.range(..topic));
+            !link.mirrors.is_empty() && mirrors.all(|(_, mirror)| mirror.is_fenced())
+        };
+        if end.topic.is_none_or(are_all_fenced) {
             link.schemas.end(end.id_margin);
         }
         Ok(())

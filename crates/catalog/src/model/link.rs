@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{LinkId, MirrorKey, MirrorTopic};
+use crate::PersistentMap;
 
 /// A named connection from a source cluster to a destination cluster. Its name is unique per destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +21,7 @@ pub struct Link {
     pub destination_cluster_id: Arc<str>,
     pub configs: BTreeMap<String, String>,
     /// The mirror topics, by their name at the destination.
-    pub mirrors: BTreeMap<Arc<str>, Arc<MirrorTopic>>,
+    pub mirrors: PersistentMap<Arc<str>, Arc<MirrorTopic>>,
     /// True if an earlier value of `gap.fill` wrote filler records. It says nothing about the current value.
     pub has_used_filler_records: bool,
     /// The observed risks that concern no single mirror topic.

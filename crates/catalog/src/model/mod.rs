@@ -7,7 +7,7 @@ mod link;
 mod mirror;
 mod partition;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub struct Catalog {
     pub fleet: Fleet,
     /// For each link, the source topics whose mirrors were deleted while it was configured for auto-creation.
     /// The link does not auto-create these mirrors again.
-    pub deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
+    pub deleted_mirrors: BTreeMap<LinkId, Arc<crate::PersistentSet<Arc<str>>>>,
     /// The ACL sync state of each link that has any.
     pub acls: BTreeMap<LinkId, Arc<AclRecord>>,
     pub events: Arc<Events>,

@@ -16,6 +16,7 @@ mod lifecycle;
 mod link_operations;
 mod links;
 mod ordering;
+mod persistent;
 mod placement;
 mod positions;
 mod recorded;

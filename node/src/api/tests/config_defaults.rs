@@ -29,7 +29,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         source_cluster_id: "a".into(),
         destination_cluster_id: "b".into(),
         configs: configs.clone(),
-        mirrors: BTreeMap::new(),
+        mirrors: Default::default(),
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),

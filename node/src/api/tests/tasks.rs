@@ -18,7 +18,7 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
         source_cluster_id: "e".into(),
         destination_cluster_id: "w".into(),
         configs: BTreeMap::new(),
-        mirrors: BTreeMap::new(),
+        mirrors: Default::default(),
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),

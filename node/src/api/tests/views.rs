@@ -85,7 +85,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         source_cluster_id: "e".into(),
         destination_cluster_id: "w".into(),
         configs: BTreeMap::new(),
-        mirrors: BTreeMap::new(),
+        mirrors: Default::default(),
         has_used_filler_records: false,
         operations: Default::default(),
         cuts: Default::default(),

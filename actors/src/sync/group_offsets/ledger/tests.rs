@@ -31,7 +31,7 @@ impl World {
         let mut partition = fixture::owned_by(HERE, false);
         partition.assignment.as_mut().expect("owned").epoch = epoch;
         let link = fixture::link(&[("orders", vec![partition])]);
-        self.ledger.open(&link.mirrors.into_values().collect::<Vec<_>>());
+        self.ledger.open(&link.mirrors.values().cloned().collect::<Vec<_>>());
     }
 
     fn commit(&mut self, offset: i64, result: Option<CommitResult>) {

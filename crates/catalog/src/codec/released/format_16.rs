@@ -3,7 +3,7 @@
 //! A nested struct is encoded as its fields alone. A type that only appended fields to its layout of format 4
 //! therefore starts with its copy in [`records`]. The type parameters let a later format replace the nested types.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub(in crate::codec) struct Catalog<L = Link> {
     clusters: BTreeMap<Arc<str>, records::Cluster>,
     links: BTreeMap<LinkId, L>,
     fleet: records::Fleet,
-    deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
+    deleted_mirrors: BTreeMap<LinkId, Arc<crate::PersistentSet<Arc<str>>>>,
     acls: BTreeMap<LinkId, Arc<AclRecord>>,
     events: Arc<Events>,
     positions: Arc<SavedPositions>,
@@ -122,7 +122,7 @@ impl<M: Into<model::MirrorTopic>> From<Link<M>> for model::Link {
             source_cluster_id: old.source_cluster_id,
             destination_cluster_id: old.destination_cluster_id,
             configs: old.configs,
-            mirrors: into_model(old.mirrors),
+            mirrors: into_model(old.mirrors).into_iter().collect(),
             has_used_filler_records: old.has_used_filler_records,
             ..Default::default()
         }
@@ -286,10 +286,10 @@ impl From<FormerSource> for fail_back::FormerSource {
     }
 }
 
-fn from_model<'a, K: Clone + Ord, New, Old: From<&'a New>>(
-    map: &'a BTreeMap<K, Arc<New>>,
+fn from_model<'a, K: Clone + Ord + 'a, New: 'a, Old: From<&'a New>>(
+    map: impl IntoIterator<Item = (&'a K, &'a Arc<New>)>,
 ) -> BTreeMap<K, Old> {
-    map.iter().map(|(key, new)| (key.clone(), Old::from(new.as_ref()))).collect()
+    map.into_iter().map(|(key, new)| (key.clone(), Old::from(new.as_ref()))).collect()
 }
 
 fn into_model<K: Ord, Old: Into<New>, New>(map: BTreeMap<K, Old>) -> BTreeMap<K, Arc<New>> {

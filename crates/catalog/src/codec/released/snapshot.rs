@@ -3,7 +3,7 @@
 //! The links keep the layout of format 4. A field that a mirror topic or a partition gained later is stored
 //! in a section of its own, keyed by the mirror topic.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::records::{Cluster, Fleet, FormerSource, Link, Node};
@@ -70,7 +70,7 @@ sections! {
     4 => clusters: BTreeMap<Arc<str>, Cluster>,
     4 => links: BTreeMap<LinkId, Link>,
     4 => fleet: Fleet,
-    5 => deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
+    5 => deleted_mirrors: BTreeMap<LinkId, Arc<crate::PersistentSet<Arc<str>>>>,
     6 => acls: BTreeMap<LinkId, Arc<AclRecord>>,
     7 => events: Arc<Events>,
     7 => histories: BTreeMap<LinkId, BTreeMap<Arc<str>, History>>,

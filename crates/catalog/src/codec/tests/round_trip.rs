@@ -61,6 +61,10 @@ fn every_stored_type_uses_the_plain_derived_encoding() {
     let mut found = customisations(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
     // The encoding holds no names, so a renaming does not change it.
     found.retain(|line| line != r#"#[serde(rename_all = "SCREAMING_SNAKE_CASE")]"#);
+    // `tests/it/persistent.rs` compares the bytes of these two collections with those of the standard ones.
+    found.retain(|line| {
+        !line.ends_with(" for PersistentMap<K, V> {") && !line.ends_with(" for PersistentSet<K> {")
+    });
     let checks = ["unnested", "unnested", "super::batch::unnested"];
     assert_eq!(found, checks.map(|check| format!(r#"#[serde(deserialize_with = "{check}")]"#)));
 }
