@@ -59,6 +59,10 @@ pub enum Wait {
     },
     GroupSync(String),
     RestOfLink,
+    WriteBlock,
+    UnreadableGroups(String),
+    /// The text names the groups that still have a record to read.
+    UnfinishedGroups(String),
     UnconfirmedLeaders {
         side: Side,
         cause: String,
@@ -117,6 +121,13 @@ impl fmt::Display for Wait {
                  {OFFSET_SYNC_ENABLE} off"
             ),
             Self::RestOfLink => f.write_str("the other topics and the groups of the link"),
+            Self::WriteBlock => f.write_str("the writes at the source to be blocked"),
+            Self::UnreadableGroups(why) => {
+                write!(f, "the groups at the source and their next records to be readable: {why}")
+            }
+            Self::UnfinishedGroups(groups) => {
+                write!(f, "{groups} at the source to commit the last record or to stop")
+            }
             Self::UnconfirmedLeaders { side, cause } => {
                 write!(f, "the {side}'s partition leaders to be confirmed: {cause}. {NEXT_STEP}")
             }

@@ -14,6 +14,7 @@ use crate::fail_back::FailBack;
 use crate::model::{Catalog, Link, LinkId, MirrorStatus, MirrorTopic};
 use crate::restored_offsets::RestoredOffsets;
 use crate::risks::Names;
+use crate::unfinished::Unfinished;
 
 /// What a link keeps of its operations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -272,6 +273,22 @@ impl Link {
 }
 
 impl Catalog {
+    /// Returns what the link's latest operation still owes the topics that it has stopped.
+    ///
+    /// The operator sees the operation as running while a step is pending, and as failed while one is refused. Its
+    /// phase ends all the same, so that one group's lost coordinator prevents no failback.
+    pub fn unfinished_in_operation<'a>(
+        &'a self,
+        link: &'a Link,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Unfinished)> {
+        let stop = link.operations.latest.as_ref().filter(|latest| {
+            latest.kind != OperationKind::Failback && !matches!(latest.phase, Phase::Cancelled { .. })
+        });
+        self.unfinished_stops(&link.id)
+            .filter(move |(topic, _)| stop.is_some_and(|stop| stop.topics.contains_key(*topic)))
+            .map(|(topic, record)| (topic, &record.steps))
+    }
+
     /// Returns the current state of the topic `name` in the link's operation.
     pub fn topic_state(
         &self,

@@ -3,18 +3,15 @@
 //! The Raft leader runs it, because a stopped link has no partition owner. The task keeps only timers, and the
 //! catalog checks each of its steps, so the next leader can take over at any point.
 //!
-//! - `readiness` decides when the mirrors of a promotion may stop, and `unread` finds the groups that it waits for.
+//! - The loop in `stop::promotions` releases a held promotion.
 //! - [`failback`] plans the mirrors of the reverse link.
 //! - `registry_mirrors` removes the failed mirror of a schema registry's topic.
 //! - `source_activity` reports the clients that still use the source after a stop.
 
 pub mod failback;
-mod readiness;
 pub(crate) mod registry_mirrors;
 pub(crate) mod source_activity;
-mod unread;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,28 +20,50 @@ use catalog::risks::{Names, RiskKind};
 use catalog::stop::total_lost;
 use catalog::{Action, Catalog, Link, LinkId};
 use kafka::client::Dial;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::failback::{FailbackPlanner, PLANS_AT_ONCE};
-use self::readiness::Readiness;
 use super::auto_create::forecast::unseen_topics;
 use crate::clusters::link_clusters::LinkClusters;
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::problem::{Problem, ProblemKind};
+use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency::join_unordered;
-use crate::sync::acls::write_block::{BlockWriter, has_unsettled};
+use crate::sync::acls::write_block::{BlockWriter, has_due_step, has_unsettled};
+use crate::sync::runner;
 
 /// The task's remark says what the operation waits for.
 pub const TASK: &str = "LinkOperation";
 /// The task that creates and deletes write blocks. It is listed only while it has an error.
 pub const BLOCK_TASK: &str = "WriteBlock";
-const STEP_INTERVAL: Duration = Duration::from_millis(200);
+/// The interval at which a node checks whether it has to continue a running operation.
+const TAKEOVER_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between rounds that wait for a cluster or its clients.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time limit for listing the source's topics after a stop.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A command is sent once it holds this many saved offsets.
 const OFFSETS_PER_COMMAND: usize = 10_000;
+
+/// Returns true if this node takes the steps of the link's operations.
+pub(crate) fn runs_operations(port: &dyn CatalogPort, _catalog: &Catalog, _link: &Link) -> bool {
+    port.status().leader == Some(port.node())
+}
+
+/// Lists a task for as long as it has a remark.
+pub(crate) fn set_remark(
+    registry: &StatusRegistry,
+    link: &LinkId,
+    name: &'static str,
+    remark: Option<String>,
+) {
+    match remark {
+        Some(remark) => {
+            runner::show(registry, link, name, vec![Problem::of_link(ProblemKind::Remark, remark)])
+        }
+        None => registry.clear_task(link, name),
+    }
+}
 
 pub(crate) struct OperationRunner {
     pub link: LinkId,
@@ -58,7 +77,7 @@ impl OperationRunner {
     /// Continues the link's operations until the task is aborted.
     pub async fn run(self) {
         while self.wait_for(|_, link| link.running_operation().is_some()).await {
-            let mut readiness = Readiness::default();
+            let mut changes = self.catalog.watch();
             while let Some(link) = self.led_link() {
                 let Some(operation) = link.running_operation() else { break };
                 // A round may wait for a silent source, and a failover that replaces the operation must not.
@@ -67,14 +86,22 @@ impl OperationRunner {
                     biased;
                     _ = self.wait_for(is_replaced) => break,
                     () = self.block_deadline(&link) => self.expire_block(&link).await.err(),
-                    round = Box::pin(self.round(&link, operation, &mut readiness)) => round.err(),
+                    round = Box::pin(self.round(&link, operation)) => round.err(),
                 };
-                let pause = if waiting.is_some() { WAIT_INTERVAL } else { STEP_INTERVAL };
-                self.set_remark(TASK, waiting);
-                tokio::time::sleep(pause).await;
+                if waiting.is_some() {
+                    self.set_remark(TASK, waiting);
+                    let _ = timeout(WAIT_INTERVAL, self.wait_for(is_replaced)).await;
+                    continue;
+                }
+                if operation.phase != Phase::Held {
+                    self.set_remark(TASK, None);
+                }
+                if let Ok(Err(_)) = timeout(WAIT_INTERVAL, changes.changed()).await {
+                    return;
+                }
             }
             self.set_remark(TASK, None);
-            tokio::time::sleep(STEP_INTERVAL).await;
+            tokio::time::sleep(TAKEOVER_INTERVAL).await;
         }
     }
 
@@ -96,8 +123,11 @@ impl OperationRunner {
     pub async fn write_blocks(self) {
         let mut writers: [BlockWriter; 2] = Default::default();
         while self.wait_for(has_unsettled).await {
-            let (mut errors, mut pause) = (BTreeMap::new(), WAIT_INTERVAL);
+            let mut problems = Vec::new();
+            let mut pause = WAIT_INTERVAL;
+            let mut is_idle = false;
             if let Some(link) = self.led_link() {
+                is_idle = !has_due_step(&self.catalog.applied().catalog, &link);
                 let lease = self.clusters.lease();
                 let gate = lease.gate(lease.current_generation(), Duration::ZERO);
                 let sides = [
@@ -106,45 +136,38 @@ impl OperationRunner {
                 ];
                 for (writer, (side, cluster)) in writers.iter_mut().zip(sides) {
                     match writer.round(&*self.catalog, &self.link, cluster, &gate).await {
-                        Ok(true) => pause = STEP_INTERVAL,
-                        Ok(false) => {}
+                        Ok(wanted) => pause = pause.min(wanted),
                         Err(why) => {
                             let message = format!("the write block at the {side} cannot be changed: {why}");
-                            errors.insert("".into(), TaskError::internal(message));
+                            problems.push(Problem::of_link(ProblemKind::Failed, message));
                         }
                     }
                 }
             } else {
                 writers = Default::default();
             }
-            if !errors.is_empty() {
-                self.registry.set_task(
-                    &self.link,
-                    TaskView { name: BLOCK_TASK, errors: errors.clone(), remarks: BTreeMap::new() },
-                );
-            }
-            tokio::time::sleep(pause).await;
-            let catalog = &self.catalog.applied().catalog;
-            if errors.is_empty()
-                || !catalog.links.get(&self.link).is_some_and(|link| has_unsettled(catalog, link))
-            {
+            if problems.is_empty() {
                 self.registry.clear_task(&self.link, BLOCK_TASK);
+            } else {
+                runner::show(&self.registry, &self.link, BLOCK_TASK, problems);
+            }
+            let has_changed = |catalog: &Catalog, link: &Link| {
+                !has_unsettled(catalog, link) || (is_idle && has_due_step(catalog, link))
+            };
+            match timeout(pause, self.wait_for(has_changed)).await {
+                Ok(true) => self.registry.clear_task(&self.link, BLOCK_TASK),
+                Ok(false) => return,
+                Err(_) => {}
             }
         }
     }
 
     /// Takes the operation's next steps. The error says what the operation waits for.
-    async fn round(
-        &self,
-        link: &Link,
-        operation: &LinkOperation,
-        readiness: &mut Readiness,
-    ) -> Result<(), String> {
+    async fn round(&self, link: &Link, operation: &LinkOperation) -> Result<(), String> {
         let applied = self.catalog.applied();
         let catalog = &applied.catalog;
         if operation.phase == Phase::Held {
-            readiness.check(&self.clusters, catalog, link).await?;
-            return self.submit(link, OperationStep::Release).await;
+            return Ok(());
         }
         let states: Vec<_> = operation
             .topics
@@ -247,19 +270,13 @@ impl OperationRunner {
             .is_ok()
     }
 
-    /// Returns the link if this node is the Raft leader.
+    /// Returns the link if this node runs its operations.
     fn led_link(&self) -> Option<Arc<Link>> {
-        let is_leader = self.catalog.status().leader == Some(self.catalog.node());
-        self.catalog.applied().catalog.links.get(&self.link).filter(|_| is_leader).cloned()
+        let catalog = &self.catalog.applied().catalog;
+        catalog.links.get(&self.link).filter(|link| runs_operations(&*self.catalog, catalog, link)).cloned()
     }
 
     fn set_remark(&self, name: &'static str, remark: Option<String>) {
-        match remark {
-            Some(remark) => self.registry.set_task(
-                &self.link,
-                TaskView { name, errors: BTreeMap::new(), remarks: [("".into(), remark)].into() },
-            ),
-            None => self.registry.clear_task(&self.link, name),
-        }
+        set_remark(&self.registry, &self.link, name, remark);
     }
 }

@@ -42,12 +42,22 @@ pub struct CatchUp {
     source_ends: BTreeMap<u32, (i64, Instant)>,
     /// The log ends of each partition that is behind, and the time at which both were first observed.
     lagging: BTreeMap<u32, (LogEndPair, Instant)>,
+    quiet_at: Option<Instant>,
 }
 
 impl CatchUp {
+    /// Returns the end of the quiet time, if the latest reading has left nothing else to wait for.
+    pub fn quiet_at(&self) -> Option<Instant> {
+        self.quiet_at
+    }
+
+    pub fn source_ends(&self) -> impl Iterator<Item = i64> {
+        self.source_ends.values().map(|(end, _)| *end)
+    }
+
     /// Returns a number that changes when the source receives a record.
     pub fn source_ends_sum(&self) -> i64 {
-        self.source_ends.values().fold(0, |sum, (end, _)| sum.wrapping_add(*end))
+        self.source_ends().fold(0, i64::wrapping_add)
     }
 
     /// Takes one reading of all partitions and returns the progress. `None` marks a partition that could not
@@ -62,6 +72,7 @@ impl CatchUp {
         partitions: &BTreeMap<u32, Option<LogEndPair>>,
     ) -> CatchUpProgress {
         self.record_lags(received_at, partitions);
+        self.quiet_at = None;
         let mut unknown = Vec::new();
         let mut behind = Vec::new();
         let mut moving = Vec::new();
@@ -97,6 +108,7 @@ impl CatchUp {
             return CatchUpProgress::Waiting { message, partition };
         }
         if let Some(&partition) = moving.first() {
+            self.quiet_at = Some(quiet_at);
             let left = quiet_at.saturating_duration_since(requested_at).as_secs_f32();
             let message = format!(
                 "the source to be quiet: the log end of {} moved within the last {} s; {left:.0} s more if \

@@ -24,6 +24,7 @@ pub mod configs;
 mod confirm;
 pub mod fence;
 mod fence_decision;
+pub(crate) mod hold;
 mod landing;
 mod last_records;
 mod log_ends;
@@ -34,6 +35,7 @@ pub mod reports;
 mod risks;
 mod schema_pass;
 mod source_producers;
+pub mod unread;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

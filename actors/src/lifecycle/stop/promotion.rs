@@ -1,10 +1,12 @@
 //! The state of one mirror's promotion until it is final. The module does no I/O.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use catalog::{Action, Link, MirrorTopic};
+use tokio::time::Instant;
 
-use super::catch_up::{CatchUp, CatchUpProgress};
+use super::catch_up::{CatchUp, CatchUpProgress, QUIET};
 use super::log_ends::LogEndReading;
 use super::schema_pass::WantedPass;
 use super::source_producers::SourceProducers;
@@ -12,9 +14,17 @@ use crate::config::topic::is_compacted;
 use crate::status::fillers;
 use crate::sync::wait::Wait;
 
+pub(super) const PASS_INTERVAL: Duration = Duration::from_millis(500);
+/// A pass that waits for groups reads all groups that have members.
+const GROUP_INTERVAL: Duration = Duration::from_secs(1);
+/// A write during the quiet time is noticed this much later at most, which only delays the promotion.
+const QUIET_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
 #[derive(Default)]
 pub(super) struct Promotion {
     pub mirror: Arc<MirrorTopic>,
+    /// True while the mirror may stop only together with the rest of its link.
+    pub is_held: bool,
     pub catch_up: CatchUp,
     pub schema_pass: Option<WantedPass>,
     pub source_producers: SourceProducers,
@@ -34,6 +44,7 @@ impl Promotion {
         let earlier = earlier.filter(|earlier| identity(&earlier.mirror) == identity(mirror));
         let mut promotion =
             Self { mirror: mirror.clone(), reading: None, waits: Vec::new(), ..earlier.unwrap_or_default() };
+        promotion.is_held = link.holds_promotion(&mirror.name);
         if link.is_paused() {
             promotion.observe(Err(Wait::PausedLink));
         } else if mirror
@@ -49,6 +60,28 @@ impl Promotion {
 
     pub fn is_ready(&self) -> bool {
         self.waits.is_empty()
+    }
+
+    /// Returns the first wait that is neither for other mirrors nor for the quiet time.
+    pub fn obstacle(&self) -> Option<&Wait> {
+        self.waits.iter().find(|wait| match wait {
+            Wait::RestOfLink => false,
+            Wait::CatchUp { .. } => self.catch_up.quiet_at().is_none(),
+            _ => true,
+        })
+    }
+
+    /// Returns the time of the next reading. The pauses grow during the quiet time, and the last one ends with it.
+    pub fn next_pass(&self, now: Instant) -> Instant {
+        match (self.catch_up.quiet_at(), self.waits.first()) {
+            (Some(quiet_at), _) => {
+                let quiet_for = QUIET.saturating_sub(quiet_at - now);
+                quiet_at.min(now + quiet_for.clamp(PASS_INTERVAL, QUIET_INTERVAL_MAX))
+            }
+            (None, Some(Wait::RestOfLink)) => now + QUIET_INTERVAL_MAX,
+            (None, Some(Wait::UnfinishedGroups(_))) => now + GROUP_INTERVAL,
+            (None, _) => now + PASS_INTERVAL,
+        }
     }
 
     pub fn observe(&mut self, reading: Result<LogEndReading, Wait>) {
@@ -92,9 +125,6 @@ impl Promotion {
         // A mirror that reads a staging topic relies on the cuts to compare it with its source.
         if mirror.cut.staging_topic.is_some() && !has_current_cut {
             self.waits.push(Wait::Cut { obstacle: link.cuts.obstacle.clone() });
-        }
-        if link.holds_promotion(&mirror.name) {
-            self.waits.push(Wait::RestOfLink);
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Each pass reads the log ends of all its mirrors, confirms the brokers of those that are ready, and submits their
 //! fences together. Its number of requests depends on the brokers, and hardly on the topics.
+//!
+//! The node that runs the link's operation also releases its hold, so it reads the held mirrors of other nodes too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,20 +12,22 @@ use std::time::Duration;
 use catalog::{Catalog, Link, LinkId, MirrorTopic, NodeId};
 use consensus::Applied;
 use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until};
 
 use super::catch_up::CatchUp;
+use super::hold::{self, Hold, keep_together};
 use super::log_ends::LogEnds;
-use super::promotion::Promotion;
+use super::promotion::{PASS_INTERVAL, Promotion};
 use super::schema_pass::{self, WantedPass};
 use super::source_producers::ProducerReads;
 use super::{confirm, is_stopped_by};
 use crate::clusters::link_clusters::LinkClusters;
+use crate::lifecycle::link_operation::runs_operations;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
 use crate::sync::wait::Wait;
 
-const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// An older reading decides nothing, because a producer may have written meanwhile.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);
 
@@ -46,37 +50,79 @@ impl PromotionLoop {
     pub async fn run(self) {
         let mut promotions: Vec<Promotion> = Vec::new();
         let mut producer_reads = ProducerReads::default();
+        let mut hold = None;
         loop {
             let applied = self.catalog.applied();
             let Some(link) = applied.catalog.links.get(&self.link) else { return };
-            let mut earlier: BTreeMap<_, _> =
-                promotions.drain(..).map(|known| (known.mirror.name.clone(), known)).collect();
-            for mirror in link.mirrors.values().filter(|mirror| is_catching_up(mirror, self.catalog.node())) {
-                promotions.push(Promotion::begin_pass(earlier.remove(&mirror.name), link, mirror));
+            if hold::is_held(link) && runs_operations(&*self.catalog, &applied.catalog, link) {
+                hold.get_or_insert_with(|| Hold::new(link, &self.node_status));
+            } else {
+                hold = None;
             }
-            Box::pin(self.pass(&applied.catalog, link, &mut promotions)).await;
+            promotions = self.begin_pass(link, promotions, hold.is_some());
+            Box::pin(self.pass(&applied.catalog, link, &mut promotions, hold.as_mut())).await;
             self.show_waits(link, &promotions);
             producer_reads.refresh(&self.clusters, &mut promotions);
-            self.pause(link).await;
+            self.pause(&applied.catalog, link, &promotions).await;
         }
     }
 
-    async fn pass(&self, catalog: &Catalog, link: &Link, promotions: &mut [Promotion]) {
+    fn begin_pass(&self, link: &Link, earlier: Vec<Promotion>, may_release: bool) -> Vec<Promotion> {
+        let mut earlier: BTreeMap<_, _> =
+            earlier.into_iter().map(|known| (known.mirror.name.clone(), known)).collect();
+        let is_read = |mirror: &&Arc<MirrorTopic>| {
+            let is_held = link.holds_promotion(&mirror.name) && !mirror.is_fenced() && !mirror.is_landing();
+            is_catching_up(mirror, self.catalog.node()) || (may_release && is_held)
+        };
+        let mirrors = link.mirrors.values().filter(is_read);
+        mirrors.map(|mirror| Promotion::begin_pass(earlier.remove(&mirror.name), link, mirror)).collect()
+    }
+
+    /// Each step acts on the mirrors that wait for nothing yet. The held ones take a costly step only together.
+    async fn pass(
+        &self,
+        catalog: &Catalog,
+        link: &Link,
+        promotions: &mut [Promotion],
+        mut hold: Option<&mut Hold>,
+    ) {
+        let may_release = hold.is_some();
+        if hold::waits_for_block(catalog, link) {
+            for promotion in ready(promotions).filter(|promotion| promotion.is_held) {
+                promotion.observe(Err(Wait::WriteBlock));
+            }
+        }
         self.read_log_ends(promotions).await;
         self.check_schemas(catalog, link, promotions).await;
         for promotion in promotions.iter_mut() {
             promotion.check_catalog(link, self.clusters.now_ms());
         }
+        if let Some(hold) = &mut hold {
+            hold.check_groups(self.clusters.group_source(), link, promotions).await;
+        }
+        keep_together(promotions, may_release);
         self.confirm_brokers(link, promotions).await;
         self.check_group_sync(promotions);
-        if ready(promotions).any(|promotion| is_outdated(promotion)) {
-            self.read_log_ends(promotions).await;
-            // This reading has aged while a slower broker responded for other topics. The next pass repeats it.
-            for promotion in ready(promotions).filter(|promotion| is_outdated(promotion)) {
-                promotion.waits.push(Wait::FreshReading);
-            }
+        keep_together(promotions, may_release);
+        self.renew_readings(promotions).await;
+        // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
+        if let Some(hold) = hold
+            && hold.release(&*self.catalog, link, promotions).await
+        {
+            self.renew_readings(promotions).await;
+        }
+        keep_together(promotions, false);
+        // This reading has aged while a slower broker responded for other topics. The next pass repeats it.
+        for promotion in ready(promotions).filter(|promotion| is_outdated(promotion)) {
+            promotion.waits.push(Wait::FreshReading);
         }
         self.submit_fences(promotions).await;
+    }
+
+    async fn renew_readings(&self, promotions: &mut [Promotion]) {
+        if ready(promotions).any(|promotion| is_outdated(promotion)) {
+            self.read_log_ends(promotions).await;
+        }
     }
 
     /// Reads the mirrors that wait for nothing else.
@@ -188,16 +234,42 @@ impl PromotionLoop {
         }
     }
 
-    /// Waits for the next pass. The release of a held promotion starts it at once, because producers may be blocked.
-    async fn pause(&self, link: &Link) {
-        let phase = |link: &Link| link.running_operation().map(|operation| operation.phase);
-        let has_changed =
-            |now: &Arc<Applied>| now.catalog.links.get(&link.id).is_some_and(|now| phase(now) != phase(link));
+    /// Waits for the next pass. A change in the catalog can start it at once, because producers may be blocked.
+    async fn pause(&self, catalog: &Catalog, link: &Link, promotions: &[Promotion]) {
+        let now = Instant::now();
+        let next_pass = promotions.iter().map(|promotion| promotion.next_pass(now)).min();
+        let before = Triggers::of(catalog, link, self.catalog.node());
+        let has_changed = |now: &Arc<Applied>| {
+            let link = now.catalog.links.get(&link.id);
+            link.is_some_and(|link| Triggers::of(&now.catalog, link, self.catalog.node()) != before)
+        };
         let mut watch = self.catalog.watch();
         tokio::select! {
             biased;
             true = async { watch.wait_for(has_changed).await.is_ok() } => {}
-            () = tokio::time::sleep(PASS_INTERVAL) => {}
+            () = sleep_until(next_pass.unwrap_or(now + PASS_INTERVAL)) => {}
+        }
+    }
+}
+
+/// The facts in the catalog whose change starts a pass.
+#[derive(PartialEq, Eq)]
+struct Triggers {
+    is_held: bool,
+    is_paused: bool,
+    waits_for_block: bool,
+    finished_schema_pass: u64,
+    promotions: usize,
+}
+
+impl Triggers {
+    fn of(catalog: &Catalog, link: &Link, node: NodeId) -> Self {
+        Self {
+            is_held: hold::is_held(link),
+            is_paused: link.is_paused(),
+            waits_for_block: hold::waits_for_block(catalog, link),
+            finished_schema_pass: catalog.schema_provider(link).schemas.finished_pass,
+            promotions: link.mirrors.values().filter(|mirror| is_catching_up(mirror, node)).count(),
         }
     }
 }

@@ -21,7 +21,7 @@ impl LinkSupervisorState {
         LinkContext::new(&self.link, &self.clusters, &self.locks, &self.node_context)
     }
 
-    /// Runs the loop of the link's promotions for as long as this node has any.
+    /// Runs the loop of the link's promotions for as long as this node has any, or may have to release the link.
     pub(super) fn reconcile_promotions(&mut self) {
         let NodeContext { node, catalog, status_registry, .. } = self.node_context.clone();
         let due = self.link.mirrors.values().filter(|mirror| is_catching_up(mirror, node));
@@ -31,7 +31,7 @@ impl LinkSupervisorState {
             status_registry.set_waiting(&self.link.key(topic), None);
         }
         self.catching_up = due;
-        if self.catching_up.is_empty() {
+        if self.catching_up.is_empty() && !crate::lifecycle::stop::hold::is_held(&self.link) {
             return self.cancel_promotions();
         }
         if self.tasks.contains(&CATCH_UP_TASK) {

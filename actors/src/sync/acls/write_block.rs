@@ -2,22 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use catalog::acls::AclState;
 use catalog::write_blocks::{BlockChange, BlockState, blocking_acl};
 use catalog::{Action, Catalog, Link, LinkId};
-use kafka::api::acls::{self, Acl, AclQuery, Operation, ResourceType};
+use kafka::api::acls::{self, Acl, AclQuery, Operation, Permission, ResourceType};
 use kafka::api::authorized;
 use kafka::authorizer::inquiry::{self, Usage};
 use kafka::authorizer::{Authorizer, Resource};
 use kafka::net::connection::Gate;
-use kafka::{Client, Error, ErrorCode};
+use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
 use super::mirrors::{DestinationMirrors, grants_write, matching};
-use super::read::{BrokerAcls, read};
 use super::record::{from_binding, recorded};
-use super::scope::Scope;
 use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
 use super::{AclWrite, log_outcomes};
 use crate::config::timeouts::TAKEOVER_WAIT;
@@ -25,6 +24,8 @@ use crate::support::catalog_port::CatalogPort;
 
 /// The number of ACLs in one request. A controller accepts 10,000 records for one request.
 const ACLS_PER_REQUEST: usize = 1_000;
+/// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
+const READ_BACK_PAUSE: Duration = Duration::from_millis(20);
 
 fn deny(topic: &Arc<str>) -> Option<Acl> {
     from_binding(&blocking_acl(topic))
@@ -63,6 +64,26 @@ pub async fn check(source: &Client, topics: &BTreeSet<Arc<str>>) -> Result<BTree
     Ok(topics.iter().filter(may_be_open).cloned().collect())
 }
 
+/// Connects to the broker at this index, modulo the number of brokers.
+async fn connect(client: &Client, index: usize) -> Result<Connection, Error> {
+    let brokers = client.metadata(Some(&[])).await?.brokers;
+    let broker = brokers.keys().nth(index % brokers.len().max(1)).ok_or(Error::UnknownBroker(-1))?;
+    client.acl_connection(*broker).await
+}
+
+/// Reads the topic ACLs that deny something to everybody.
+async fn read_denies(client: &Client, index: usize) -> Result<(Connection, BTreeSet<Acl>), Error> {
+    let connection = connect(client, index).await?;
+    let query = AclQuery {
+        resource_type: Some(ResourceType::Topic),
+        principal: Some("User:*".into()),
+        permission: Some(Permission::Deny),
+        ..AclQuery::default()
+    };
+    let described = acls::describe_matching(&connection, &query).await?;
+    Ok((connection, described.acls))
+}
+
 fn explain(error: &Error) -> String {
     match error.code() {
         Some(ErrorCode::SECURITY_DISABLED) => "its brokers have no authorizer (authorizer.class.name)".into(),
@@ -87,6 +108,13 @@ pub(crate) fn has_unsettled(catalog: &Catalog, link: &Link) -> bool {
     [&link.source_cluster_id, &link.destination_cluster_id]
         .iter()
         .any(|id| unsettled(catalog, &link.id, id).next().is_some())
+}
+
+/// Returns true if a block needs more than the watch for a late request.
+pub(crate) fn has_due_step(catalog: &Catalog, link: &Link) -> bool {
+    [&link.source_cluster_id, &link.destination_cluster_id]
+        .iter()
+        .any(|id| unsettled(catalog, &link.id, id).any(|(_, state)| state != BlockState::Lifted))
 }
 
 /// Returns the write grants that Lockstep created for those topics of the ending blocks that become mirrors. A pattern
@@ -149,44 +177,50 @@ pub(crate) struct BlockWriter {
     round: usize,
     /// The time since which every block has only waited.
     idle_since: Option<Instant>,
+    /// It doubles with each round in a row that has to write.
+    pause: Duration,
 }
 
 impl BlockWriter {
-    /// Takes one step for each of the link's blocks at the cluster, and returns true if there was any to take.
+    /// Takes one step for each of the link's blocks at the cluster, and returns the longest pause before the next.
     pub async fn round(
         &mut self,
         catalog: &dyn CatalogPort,
         link: &LinkId,
         (cluster_id, client): (&Arc<str>, &Client),
         gate: &Gate,
-    ) -> Result<bool, String> {
+    ) -> Result<Duration, String> {
         let applied = catalog.applied();
         let blocks: Vec<_> = unsettled(&applied.catalog, link, cluster_id).collect();
         let idle_since = self.idle_since.take().unwrap_or_else(Instant::now);
         if blocks.is_empty() {
-            return Ok(false);
+            return Ok(Duration::MAX);
         }
         self.round += 1;
         let is_settled = idle_since.elapsed() >= TAKEOVER_WAIT;
-        let denies = read(client, &Scope::DeniesAnd(BTreeSet::new()), self.round).await;
+        let denies = read_denies(client, self.round).await;
         // The ACLs are deleted, so an outage only delays the check for a late request.
         if denies.is_err() && blocks.iter().all(|(_, state)| *state == BlockState::Lifted) {
-            return Ok(false);
+            return Ok(Duration::MAX);
         }
-        let BrokerAcls { described, connection, .. } = denies.map_err(|error| explain(&error))?;
+        let (connection, denies) = denies.map_err(|error| explain(&error))?;
         let (mut create, mut delete, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, from) in blocks {
             let Some(acl) = deny(topic) else { continue };
-            match next_step(from, described.acls.contains(&acl), is_settled) {
+            match next_step(from, denies.contains(&acl), is_settled) {
                 Step::Create => create.push(acl),
                 Step::Delete => delete.push(acl),
                 Step::Record(to) => changes.push(BlockChange { topic: topic.clone(), from, to }),
                 Step::Wait => {}
             }
         }
+        self.pause = match create.is_empty() && delete.is_empty() {
+            true => Duration::ZERO,
+            false => self.pause.saturating_mul(2).max(READ_BACK_PAUSE),
+        };
         if create.is_empty() && delete.is_empty() && changes.is_empty() {
             self.idle_since = Some(idle_since);
-            return Ok(false);
+            return Ok(Duration::MAX);
         }
         for changes in changes.chunks(ACLS_PER_REQUEST) {
             let action =
@@ -214,7 +248,7 @@ impl BlockWriter {
             );
         }
         let refusal = results.into_iter().find_map(|(acl, result)| Some(format!("{acl}: {}", result.err()?)));
-        refusal.map_or(Ok(true), Err)
+        refusal.map_or(Ok(self.pause), Err)
     }
 }
 

@@ -153,7 +153,21 @@ impl LinkFleet {
     /// Requests an operation on the link, and waits for its end.
     pub async fn operate(&self, request: OperationRequest) {
         self.request(request);
-        self.wait_until("the operation has ended", || self.link().running_operation().is_none()).await;
+        self.wait_until_ended().await;
+    }
+
+    /// Waits as `--wait` does, which includes the pending steps of stopped topics.
+    pub async fn wait_until_ended(&self) {
+        let has_ended = || {
+            let link = self.link();
+            link.running_operation().is_none()
+                && !self
+                    .consensus
+                    .catalog()
+                    .unfinished_in_operation(&link)
+                    .any(|(_, steps)| steps.has_pending())
+        };
+        self.wait_until("the operation has ended", has_ended).await;
     }
 
     pub async fn measure(&self, phase: impl Future<Output = ()>) -> Cost {

@@ -5,5 +5,6 @@
 #![allow(dead_code, reason = "not every phase has a test yet")]
 
 mod cost;
+mod hold;
 mod link;
 mod wire;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::ApplyResult;
 use super::events::Cause;
+use crate::Feature;
 use crate::command::{Action, CommandError, Outcome};
 use crate::link_operation::{
     BlockTimeout, LinkOperation, OperationKind, OperationRequest, OperationStep, OperationTopic, Phase,
@@ -51,9 +52,19 @@ impl Catalog {
         if link.has_operation(OperationKind::Failover, false) {
             return Ok(Outcome::Unchanged);
         }
-        self.check_is_not_reversed(link)?;
+        let mut topics = match link.running_operation() {
+            // A reversal cannot end without the source. An older node refuses the failover once all mirrors have stopped.
+            Some(running)
+                if running.kind != OperationKind::Failback && self.supports(Feature::UnfinishedStops) =>
+            {
+                reversed_topics(running)
+            }
+            _ => {
+                self.check_is_not_reversed(link)?;
+                Topics::new()
+            }
+        };
         // Clients now move to this link's destination, so no failback may go on deleting topics there.
-        let mut topics = Topics::new();
         while let Some(other) = self.failing_back_over(link).cloned() {
             let interrupted = TopicState::Failed("the reverse link has failed over".into());
             for (name, topic) in other.operations.latest.iter().flat_map(|operation| &operation.topics) {
@@ -425,6 +436,16 @@ impl Catalog {
 
 fn new_topic(source_topic: &Arc<str>, failback: Option<TopicFailback>, state: TopicState) -> OperationTopic {
     OperationTopic { source_topic: source_topic.clone(), failback, state, promoted: None }
+}
+
+/// Returns the topics whose promoted mirrors have left the link, so that a failover can report their stops.
+fn reversed_topics(promotion: &LinkOperation) -> Topics {
+    let reversed = promotion.topics.iter().filter(|(_, topic)| topic.promoted.is_some());
+    reversed
+        .map(|(name, topic)| {
+            (name.clone(), OperationTopic { failback: None, state: TopicState::Done, ..topic.clone() })
+        })
+        .collect()
 }
 
 /// Returns the selected topics for which auto-create has reported no mirror, and that still have none.

@@ -289,3 +289,22 @@ fn a_block_timeout_cancels_a_promotion_only_while_no_stop_is_final() {
         assert_eq!(case.link().auto_creates_mirrors(), is_cancelled);
     }
 }
+
+#[test]
+fn a_failover_ends_a_promotion_whose_reversal_waits_for_the_source() {
+    let mut case = Case::new();
+    case.ok(request(OperationRequest::Promote {
+        blocks_writes: false,
+        back: Some(ReverseLink::New(back_link())),
+    }));
+    case.ok(step(1, OperationStep::Release));
+    for topic in ["a", "b"] {
+        case.ok(fence(topic));
+        case.stop(topic);
+    }
+    case.ok(step(1, reversal("a", 10)));
+    assert_eq!(case.states(), [TopicState::SettingUp, TopicState::FailbackDue]);
+    case.ok(request(OperationRequest::FailOver));
+    case.ok(step(2, END));
+    assert_eq!(case.states(), [TopicState::Done, TopicState::Done]);
+}

@@ -5,15 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::TopicId;
+use catalog::{Link, TopicId};
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 
+use crate::clusters::high_watermarks;
 use crate::clusters::log::error::ReadError;
 use crate::clusters::log::reader::CommittedRecordReader;
 use crate::clusters::log_offsets::{self, OffsetKind, Readings};
 use crate::support::concurrency::try_join_ordered;
-use crate::sync::group_offsets::at_stop::Backlog;
+use crate::sync::group_offsets::at_stop::{Backlog, backlogs};
+use crate::sync::group_offsets::settings::OffsetSettings;
 
 /// The maximum number of fetches in flight.
 const READS_MAX: usize = 16;
@@ -53,7 +55,7 @@ impl KnownBacklogs {
             let starts = starts.map_err(|error| ReadError::Retriable(error.to_string()))?;
             let mut reads = Vec::new();
             for backlog in &due {
-                reads.push(has_record(source, &starts, backlog));
+                reads.push(has_record_until(source, &starts, backlog, i64::MAX));
             }
             let answers = try_join_ordered(READS_MAX, reads).await?;
             for (backlog, has_record) in due.into_iter().zip(answers) {
@@ -66,7 +68,50 @@ impl KnownBacklogs {
     }
 }
 
-async fn has_record(source: &Client, starts: &Readings, backlog: &Backlog) -> Result<bool, ReadError> {
+/// Returns the synced groups with members that would hold a promotion for long. In the partition with its largest lag,
+/// such a group has an unread record, and has either committed nothing or not passed the time `recent_from_ms`.
+///
+/// # Errors
+/// Returns the reason why the groups or their records cannot be read.
+pub async fn stalled_groups(
+    source: &Client,
+    link: &Link,
+    recent_from_ms: i64,
+) -> Result<Vec<String>, String> {
+    let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(Vec::new()) };
+    let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced());
+    let topics: BTreeMap<_, _> =
+        running.map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
+    let ends = high_watermarks::of_topics(source, topics.clone()).await.map_err(|error| error.to_string())?;
+    let groups = backlogs(source, &settings, &ends).await?;
+    if groups.is_empty() {
+        return Ok(Vec::new());
+    }
+    let starts =
+        &log_offsets::read(source, &topics, OffsetKind::LogStart).await.map_err(|error| error.to_string())?;
+    let mut reads = Vec::new();
+    for (group, backlogs) in groups {
+        let Some(largest) = backlogs.into_iter().max_by_key(|backlog| backlog.end - backlog.committed) else {
+            continue;
+        };
+        let until_ms = if largest.committed == 0 { i64::MAX } else { recent_from_ms };
+        reads.push(async move {
+            has_record_until(source, starts, &largest, until_ms)
+                .await
+                .map(|is_stalled| is_stalled.then_some(group))
+        });
+    }
+    let stalled = try_join_ordered(READS_MAX, reads).await.map_err(|error| error.to_string())?;
+    Ok(stalled.into_iter().flatten().collect())
+}
+
+/// Returns true if the backlog has a first record, and its timestamp is at most `until_ms`.
+async fn has_record_until(
+    source: &Client,
+    starts: &Readings,
+    backlog: &Backlog,
+    until_ms: i64,
+) -> Result<bool, ReadError> {
     let TopicPartition { topic: name, partition } = &backlog.at;
     let topic =
         starts[name].as_ref().map_err(|cause| ReadError::Retriable(format!("topic '{name}': {cause}")))?;
@@ -78,6 +123,6 @@ async fn has_record(source: &Client, starts: &Readings, backlog: &Backlog) -> Re
     match reader.next_record().await {
         // A batch that Lockstep cannot decode has records all the same.
         Err(ReadError::Unreadable(_)) => Ok(true),
-        found => Ok(found?.is_some()),
+        found => Ok(found?.is_some_and(|record| record.timestamp_ms <= until_ms)),
     }
 }
