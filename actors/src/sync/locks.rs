@@ -9,12 +9,8 @@ use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::sync::acls::access::facts::LinkRules;
-use crate::sync::group_offsets::at_stop::SourceConsumers;
 use crate::sync::group_offsets::ledger::Ledger;
-use crate::sync::group_offsets::survey::Survey;
 
-/// The maximum number of stopping mirrors of a link that run their final group offset sync concurrently.
-const CONCURRENT_FINAL_SYNCS: usize = 8;
 /// The maximum number of stops in a step that has a time limit. The others wait before their time begins.
 const CONCURRENT_TIMED_STEPS: usize = 512;
 /// The maximum number of stops that read ACLs for their own topic, after the shared attempt has failed.
@@ -27,7 +23,6 @@ pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
 pub struct SyncLocks {
     sync_writes: RwLock<()>,
     config_sync_requests: Notify,
-    final_syncs: Semaphore,
     adoption_checks: Semaphore,
     group_sync_error: watch::Sender<Option<String>>,
     commit_ledger: Mutex<Ledger>,
@@ -37,9 +32,6 @@ pub struct SyncLocks {
     pub(crate) timed_steps: Semaphore,
     pub(crate) acl_retries: Semaphore,
     pub(crate) authorizers: LinkRules,
-    pub(crate) source_groups: Survey,
-    pub(crate) destination_groups: Survey,
-    pub(crate) source_consumers: SourceConsumers,
     /// The remark about the share groups that the source last listed. A failover cannot ask the source.
     pub(crate) share_group_remark: Mutex<Option<String>>,
 }
@@ -49,7 +41,6 @@ impl SyncLocks {
         Arc::new(Self {
             sync_writes: RwLock::default(),
             config_sync_requests: Notify::new(),
-            final_syncs: Semaphore::new(CONCURRENT_FINAL_SYNCS),
             adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
             group_sync_error: watch::Sender::default(),
             commit_ledger: Mutex::default(),
@@ -58,9 +49,6 @@ impl SyncLocks {
             timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
             acl_retries: Semaphore::new(CONCURRENT_ACL_RETRIES),
             authorizers: LinkRules::default(),
-            source_groups: Survey::default(),
-            destination_groups: Survey::default(),
-            source_consumers: SourceConsumers::default(),
             share_group_remark: Mutex::default(),
         })
     }
@@ -77,14 +65,7 @@ impl SyncLocks {
         &self.config_sync_requests
     }
 
-    /// Returns the semaphore that limits final group offset syncs. Each sync queries every group at the
-    /// source, so if a thousand topics stopped at once, none would finish in time.
-    pub fn final_syncs(&self) -> &Semaphore {
-        &self.final_syncs
-    }
-
-    /// Returns the reason why the last round of the group offset sync could not sync a group, if there is
-    /// one.
+    /// Returns the reason why the last round of the group offset sync makes promotions wait, if there is one.
     pub fn group_sync_error(&self) -> &watch::Sender<Option<String>> {
         &self.group_sync_error
     }

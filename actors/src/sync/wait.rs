@@ -58,6 +58,8 @@ pub enum Wait {
         obstacle: Option<Arc<str>>,
     },
     GroupSync(String),
+    /// The offsets of a stop that is final.
+    GroupOffsets(String),
     RestOfLink,
     WriteBlock,
     UnreadableGroups(String),
@@ -120,6 +122,7 @@ impl fmt::Display for Wait {
                 "consumer groups to be synced: {why}; to proceed without them, narrow {OFFSET_GROUP_FILTERS} or turn \
                  {OFFSET_SYNC_ENABLE} off"
             ),
+            Self::GroupOffsets(why) => write!(f, "its consumer group offsets to be committed: {why}"),
             Self::RestOfLink => f.write_str("the other topics and the groups of the link"),
             Self::WriteBlock => f.write_str("the writes at the source to be blocked"),
             Self::UnreadableGroups(why) => {

@@ -54,7 +54,6 @@ use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;
 use crate::sync::acls::at_stop::{self, StopAclWriter};
-use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::locks::SyncLocks;
 use crate::sync::topic_configs::check::TopicChecker;
 use reports::StopReports;
@@ -216,24 +215,13 @@ impl StopJob {
                     }
                 }
                 ended.uncounted_loss = ended.remarks.get(fence_remarks).cloned();
-                // A failover must not wait a second time for a source that has not responded. The consumers are read
-                // before the final sync, which then copies the last commit of each group that had left.
-                if is_promotion || !ends.is_empty() {
-                    Box::pin(self.record_source_consumers(mirror)).await;
-                }
                 let mut acls = None;
                 if is_promotion && !ended.is_gone {
                     let (left, found) = Box::pin(self.final_sync(mirror, gate)).await;
                     ended.remarks.extend(left);
                     acls = found;
                 }
-                ended.remarks.extend(self.locks.share_group_remark.lock().clone());
-                if !ended.is_gone {
-                    let (shared, of) = ((&*self.clusters, &*self.locks), (&self.key, &**mirror));
-                    let left =
-                        sync::restored_offsets::at_stop(shared, &*self.catalog, of, &ended.ends, gate).await;
-                    ended.remarks.extend(left);
-                }
+                ended.remarks.extend(Box::pin(self.write_offsets(mirror, &ended.ends, gate)).await?);
                 fenced.insert((ended, acls))
             }
         };
@@ -294,26 +282,44 @@ impl StopJob {
         let configs = configs.unwrap_or_else(|_| vec!["it timed out".into()]);
         let mut remarks: Vec<String> =
             configs.into_iter().map(|why| format!("the last sync of topic configs: {why}")).collect();
-        if let Some(settings) = OffsetSettings::of(&link.configs) {
-            self.set_waiting("the final sync of its consumer group offsets".into());
-            let (offsets, risks) = sync::group_offsets::final_sync(
-                &self.clusters,
-                &self.locks,
-                &self.catalog,
-                &link.id,
-                mirror,
-                &settings,
-                gate,
-            )
-            .await;
-            self.record_risks(risks).await;
-            remarks.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
-        }
         self.set_waiting("the final read of the source's ACLs".into());
         let (acls, remark) =
             at_stop::final_source_read(&self.clusters, &self.locks, &*self.catalog, &self.key).await;
         remarks.extend(remark);
         (remarks, acls)
+    }
+
+    /// Repeats the step of the group offsets until none is pending. Returns its remarks.
+    async fn write_offsets(
+        &self,
+        mirror: &Arc<MirrorTopic>,
+        ends: &[StoppedPartition],
+        gate: &Gate,
+    ) -> Result<Vec<String>, String> {
+        let ends = [(mirror.name.clone(), ends.to_vec())].into();
+        let mirrors = std::slice::from_ref(mirror);
+        let mut set = sync::stop_set::StopSet {
+            context: &self.context,
+            mirrors,
+            gate,
+            limit: SOURCE_LIMIT,
+            attempt: 0,
+        };
+        while gate() {
+            if let Some(Ok(outcome)) =
+                sync::group_offsets::at_stop::write(&set, &ends).await.remove(&mirror.name)
+                && !outcome.unfinished.has_pending()
+            {
+                self.record_risks(outcome.risks).await;
+                let problems = outcome.problems.into_iter().map(|problem| problem.detail);
+                return Ok(problems.chain(outcome.unfinished.refusals().map(str::to_owned)).collect());
+            }
+            self.set_waiting("the final sync of its consumer group offsets".into());
+            tokio::time::sleep(RETRY.first).await;
+            set.attempt += 1;
+            set.limit = LAST_CONFIGS_MAX;
+        }
+        Err(sync::wait::Wait::Gate.to_string())
     }
 
     fn set_waiting(&self, message: String) {

@@ -17,11 +17,11 @@ use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 use crate::sync::acls::{self, AclSync};
 use crate::sync::context::LinkContext;
 use crate::sync::early_deletions::EarlyDeletionWatch;
-use crate::sync::group_offsets::{self, OffsetSync};
+use crate::sync::group_offsets;
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::LogStartSync;
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
-use crate::sync::restored_offsets::{self, OffsetRestore};
+use crate::sync::restored_offsets::OffsetRestore;
 use crate::sync::runner::{self, LinkTask};
 use crate::sync::topic_configs;
 
@@ -49,12 +49,7 @@ impl LinkContext {
     pub(super) fn syncs(&self) -> Vec<TaskSpec> {
         vec![
             self.listed(topic_configs::TASK, topic_configs::task::run),
-            self.listed(
-                group_offsets::TASK,
-                |Self { link, node, clusters, locks, catalog, registry: node_status, .. }| {
-                    OffsetSync { link, node, clusters, locks, catalog, registry: node_status }.run()
-                },
-            ),
+            self.listed(group_offsets::TASK, group_offsets::task::run),
             self.listed(
                 acls::TASK,
                 |Self { link, node, clusters, locks, catalog, registry: node_status, dial, .. }| {
@@ -67,12 +62,7 @@ impl LinkContext {
                     AutoCreate { link, node, clusters, catalog, node_status }.run()
                 },
             ),
-            self.listed(
-                restored_offsets::TASK,
-                |Self { link, node, clusters, locks, catalog, registry, .. }| {
-                    OffsetRestore { link, node, clusters, locks, catalog, registry }.run()
-                },
-            ),
+            self.rounds(|_| OffsetRestore::default()),
             self.rounds(|_| LogStartSync::default()),
             self.rounds(|_| MissedTombstoneWatch),
             self.rounds(TransactionalIdRefresher::new),

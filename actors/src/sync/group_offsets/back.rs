@@ -14,6 +14,7 @@ use kafka::net::connection::Gate;
 use kafka::{Error, ErrorCode};
 use tokio::time::Instant;
 
+use super::OffsetSyncContext;
 use super::cache::RENEW_INTERVAL;
 use super::commit::IN_USE;
 use super::findings::{Findings, GroupsByTopic};
@@ -23,7 +24,6 @@ use super::plan::Author;
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
-use super::{OffsetSync, OffsetSyncContext};
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
 
@@ -94,7 +94,6 @@ pub struct BackSync {
 impl BackSync {
     pub(super) async fn run(
         &mut self,
-        sync: &OffsetSync,
         context: &OffsetSyncContext,
         (link, settings): (&Link, &OffsetSettings),
         mirrors: &[Arc<MirrorTopic>],
@@ -104,7 +103,7 @@ impl BackSync {
             findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &GroupsByTopic::new());
             return findings;
         }
-        let round = BackRound { sync, context, link, settings };
+        let round = BackRound { context, link, settings };
         match round.run(self, mirrors, &mut findings).await {
             Ok(left) if findings.is_complete() => {
                 findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &left);
@@ -117,7 +116,6 @@ impl BackSync {
 }
 
 struct BackRound<'a> {
-    sync: &'a OffsetSync,
     context: &'a OffsetSyncContext,
     link: &'a Link,
     settings: &'a OffsetSettings,
@@ -272,7 +270,7 @@ impl BackRound<'_> {
     fn gate(&self, due: &[&Position]) -> Gate {
         let mirrors = self.context.producers(due.iter().map(|position| &position.mirror));
         let may_sync = self.context.gate(self.settings)(mirrors.clone());
-        let (applied, id) = (self.sync.catalog.watch(), self.link.id.clone());
+        let (applied, id) = (self.context.catalog.watch(), self.link.id.clone());
         Arc::new(move || {
             let applied = applied.borrow().clone();
             may_sync()

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kafka::Metadata;
+use kafka::api::groups::GroupOffsets;
 use tokio::time::Instant;
 
 use super::obsolete::ObsoleteOffsets;
 use super::ordered::OrderedOffsets;
 use super::plan::{KeptOffset, Targets};
-use super::quiet::QuietRound;
 use super::scan::{GroupScan, Topics};
 
-/// A group that is in sync is not read from the destination again for this long, unless its source offsets
-/// change.
+/// The interval between full rounds. The other rounds read the destination only for the groups that have changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The interval at which unchanged offsets are committed again. Lockstep's commits are retained for thirty
@@ -32,13 +32,21 @@ pub struct GroupCache {
     pub scan: GroupScan,
     pub obsolete: ObsoleteOffsets,
     pub ordered: OrderedOffsets,
-    pub quiet: Option<QuietRound>,
+    /// The source's brokers, unless a request has failed since they were read.
+    pub source_brokers: Option<Metadata>,
+    /// The mirrors that had an error in the last round.
+    pub failed_topics: Topics,
+    /// The number of the source's positions at the last search for obsolete ones.
+    pub position_count: usize,
+    full_round_at: Option<Instant>,
 }
 
 #[derive(Default)]
 pub struct CachedGroup {
-    /// The targets that the destination matched at its last read, and the time of that read.
-    pub in_sync: Option<(Targets, Instant)>,
+    /// The targets that the destination matched at its last read.
+    pub in_sync: Option<Targets>,
+    /// The source's offsets for those targets, unless one of them waits for its mirror.
+    pub settled: Option<GroupOffsets>,
     /// The time at which all of Lockstep's offsets for the group were last committed.
     pub committed_at: Option<Instant>,
     /// True if the group's coordinator does not let a commit set its retention time.
@@ -54,9 +62,33 @@ pub struct CachedGroup {
 }
 
 impl GroupCache {
+    /// Makes the next round a full one.
     pub fn invalidate(&mut self) {
-        self.quiet = None;
-        self.groups.values_mut().for_each(|group| group.in_sync = None);
+        self.full_round_at = None;
+    }
+
+    /// Forgets what is outdated, including the groups of the source topics `to_read`. Returns true for a full round.
+    pub fn begin_round(&mut self, to_read: &Topics, now: Instant) -> bool {
+        let is_full = self.full_round_at.is_none_or(|at| now - at >= RECHECK_INTERVAL);
+        if is_full {
+            self.full_round_at = Some(now);
+            self.source_brokers = None;
+            self.ordered.forget_ends();
+        } else if to_read.is_empty() {
+            return false;
+        }
+        for group in self.groups.values_mut() {
+            if is_full
+                || group
+                    .settled
+                    .as_ref()
+                    .is_none_or(|offsets| offsets.keys().any(|at| to_read.contains(&at.topic)))
+            {
+                group.in_sync = None;
+                group.settled = None;
+            }
+        }
+        is_full
     }
 
     pub fn retain(&mut self, is_known: impl Fn(&str) -> bool) {
@@ -66,6 +98,11 @@ impl GroupCache {
 }
 
 impl CachedGroup {
+    /// Returns true if a round must work out the targets for these offsets of the source.
+    pub fn is_due(&self, at_source: &GroupOffsets, now: Instant) -> bool {
+        self.settled.as_ref() != Some(at_source) && self.in_use_at.is_none_or(|at| now - at >= IN_USE_WAIT)
+    }
+
     pub fn needs_check(&mut self, targets: &Targets, now: Instant) -> bool {
         if targets.is_empty() {
             // The group has no offsets left that this node syncs.
@@ -73,14 +110,7 @@ impl CachedGroup {
             (self.behind, self.missing) = Default::default();
             return false;
         }
-        if self.in_use_at.is_some_and(|at| now - at < IN_USE_WAIT) {
-            return false;
-        }
-        let is_in_sync = self
-            .in_sync
-            .as_ref()
-            .is_some_and(|(cached, at)| cached == targets && now - *at < RECHECK_INTERVAL);
-        !is_in_sync || self.needs_renewal(now)
+        self.in_sync.as_ref() != Some(targets) || self.needs_renewal(now)
     }
 
     /// Returns true if the offsets must be committed again, which is the case on the first round and then at
@@ -95,7 +125,7 @@ impl CachedGroup {
         if self.needs_renewal(now) {
             self.committed_at = Some(now);
         }
-        self.in_sync = Some((targets, now));
+        self.in_sync = Some(targets);
     }
 }
 
@@ -122,10 +152,6 @@ mod tests {
         group.mark_in_sync(targets(5), started);
         assert!(!group.needs_check(&targets(5), started + RECHECK_INTERVAL / 2));
         assert!(group.needs_check(&targets(6), started + RECHECK_INTERVAL / 2), "the source has moved");
-        assert!(
-            group.needs_check(&targets(5), started + RECHECK_INTERVAL),
-            "the destination may have changed"
-        );
         let day = started + RENEW_INTERVAL;
         group.mark_in_sync(targets(5), day - RECHECK_INTERVAL / 2);
         assert!(group.needs_renewal(day) && group.needs_check(&targets(5), day), "a check is not a renewal");
@@ -135,12 +161,27 @@ mod tests {
         assert!(group.needs_renewal(day + SHORT_RENEW_INTERVAL));
     }
 
+    #[test]
+    fn a_settled_group_is_due_in_a_full_round_and_when_its_topic_must_be_read() {
+        let mut cache = GroupCache::default();
+        let started = Instant::now();
+        let mut is_due = |topic: &str, now| {
+            cache.groups.entry("app".into()).or_default().settled = Some(targets(5));
+            cache.begin_round(&[topic.into()].into(), now);
+            cache.groups["app"].is_due(&targets(5), now)
+        };
+        assert!(is_due("other", started));
+        assert!(!is_due("other", started + RECHECK_INTERVAL / 2));
+        assert!(is_due("orders", started + RECHECK_INTERVAL / 2));
+        assert!(is_due("other", started + RECHECK_INTERVAL));
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_group_with_members_is_left_alone_for_a_while() {
         let now = Instant::now();
-        let mut group = CachedGroup { in_use_at: Some(now), ..CachedGroup::default() };
-        assert!(!group.needs_check(&targets(5), now + IN_USE_WAIT / 2));
-        assert!(group.needs_check(&targets(5), now + IN_USE_WAIT));
+        let group = CachedGroup { in_use_at: Some(now), ..CachedGroup::default() };
+        assert!(!group.is_due(&targets(5), now + IN_USE_WAIT / 2));
+        assert!(group.is_due(&targets(5), now + IN_USE_WAIT));
     }
 
     #[tokio::test(start_paused = true)]

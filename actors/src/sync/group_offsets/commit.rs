@@ -1,8 +1,11 @@
-//! Reads, plans and commits the offsets of a batch of groups at one coordinator. The steps run back to back,
-//! so that each commit is based on a fresh read.
+//! Reads, plans and commits the offsets of groups at the destination.
+//!
+//! A bulk read finds the groups of a coordinator that need a commit. They are committed a few at a time, and read again
+//! if that takes long, so that each commit is based on a fresh read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
@@ -12,11 +15,11 @@ use settings::link_keys::OFFSET_GROUP_FILTERS;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
+pub use super::job::{GroupCommitError, GroupJob, GroupResult, GroupWork, StopWork};
 use super::ledger::CommitResult;
-use super::plan::{self, Author, CommitPlan, Limits, OffsetSyncPolicy, Rules, Targets};
-use super::read::{
-    self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
-};
+use super::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
+use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error};
+use super::requests::{Fetched, Requests};
 use crate::config::timeouts::AMBIGUITY_WAIT;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
@@ -37,42 +40,31 @@ const OFFSET_METADATA_TOO_LARGE: ErrorCode = ErrorCode(12);
 const NOT_WRITTEN: [ErrorCode; 3] =
     [OFFSET_METADATA_TOO_LARGE, ErrorCode::GROUP_AUTHORIZATION_FAILED, ErrorCode::TOPIC_AUTHORIZATION_FAILED];
 
+/// An older read starts no commit, because a client may have committed meanwhile.
+const READ_AGE_MAX: Duration = Duration::from_secs(1);
+
 /// Makes the gate for a commit in these mirrors.
 pub type MakeGate = Arc<dyn Fn(ExpectedProducers) -> Gate + Send + Sync>;
 
-struct GroupBatch {
-    context: OffsetSyncContext,
+struct Coordinator<'a> {
+    context: &'a OffsetSyncContext,
+    requests: Requests<'a>,
     gate: MakeGate,
-    coordinator: i32,
-    groups: Vec<GroupJob>,
+    broker: i32,
 }
 
-pub struct GroupJob {
-    pub group: String,
-    pub work: GroupWork,
+/// A job and its result so far.
+struct Progress {
+    job: GroupJob,
+    result: GroupResult,
+    is_done: bool,
 }
 
-pub enum GroupWork {
-    Follow(Targets, Rules, Limits),
-    /// Replace the legacy marks that these partitions still have.
-    ReplaceMarks(Vec<TopicPartition>),
-}
-
-/// The result for one group.
-pub struct GroupResult {
-    pub group: String,
-    /// `None` if the group's positions could not be read.
-    pub plan: Option<CommitPlan>,
-    /// True if the coordinator does not let a commit set its retention time.
-    pub expires_early: bool,
-    pub outcome: Result<(), GroupCommitError>,
-}
-
-pub enum GroupCommitError {
-    InUse,
-    /// The gate was closed, because this node may not commit for the mirror at the moment.
-    NotSent,
-    Failed(TaskError),
+impl Progress {
+    fn end(&mut self, outcome: Result<(), GroupCommitError>) {
+        self.result.outcome = outcome;
+        self.is_done = true;
+    }
 }
 
 /// Does the work for each group at its coordinator. A group whose coordinator is not found is in the errors instead.
@@ -82,70 +74,120 @@ pub async fn run_all(
     groups: Vec<GroupJob>,
     coordinators: &mut BTreeMap<String, i32>,
 ) -> (Vec<GroupResult>, Errors) {
-    let names: Vec<&str> = groups.iter().map(|job| job.group.as_str()).collect();
-    let destination = (Side::Destination, context.clusters.group_destination());
-    let errors = read::find_coordinators(destination, &names, coordinators).await;
-    let mut by_coordinator: BTreeMap<i32, Vec<GroupJob>> = BTreeMap::new();
-    for wanted in groups {
-        if let Some(coordinator) = coordinators.get(&wanted.group) {
-            by_coordinator.entry(*coordinator).or_default().push(wanted);
-        }
-    }
-    let mut batches = Vec::new();
-    for (coordinator, mut rest) in by_coordinator {
-        while !rest.is_empty() {
-            let groups = rest.split_off(rest.len().saturating_sub(GROUPS_PER_REQUEST));
-            batches
-                .push(GroupBatch { context: context.clone(), gate: gate.clone(), coordinator, groups }.run());
-        }
-    }
-    (join_unordered(REQUESTS_MAX, batches).await.into_iter().flatten().collect(), errors)
+    run_within(context, Requests::of(context.clusters.group_destination()), gate, groups, coordinators).await
 }
 
-impl GroupBatch {
-    async fn run(self) -> Vec<GroupResult> {
-        let read = async {
-            let connection = self.context.clusters.group_destination().control(self.coordinator).await?;
-            let queries: Vec<OffsetQuery<'_>> = self.groups.iter().map(GroupJob::query).collect();
-            let found = groups::offsets(&connection, &queries, true).await?;
-            Ok::<_, Error>((connection, found))
-        };
-        let (connection, mut found) = match read.await {
-            Ok(read) => read,
-            Err(error) => {
-                let failed = || Err(GroupCommitError::Failed(cluster_error(Side::Destination, &error)));
-                return self.groups.iter().map(|job| job.result(failed())).collect();
-            }
-        };
-        let mut results = Vec::with_capacity(self.groups.len());
-        for wanted in &self.groups {
-            let current = match found.remove(&wanted.group).unwrap_or(Err(GROUP_ID_NOT_FOUND)) {
-                Ok(offsets) => offsets,
-                Err(GROUP_ID_NOT_FOUND) => GroupOffsets::new(),
-                Err(code) if IN_USE.contains(&code) => {
-                    results.push(wanted.result(Err(GroupCommitError::InUse)));
-                    continue;
-                }
-                Err(code) => {
-                    let commit_error = GroupCommitError::Failed(group_error(Side::Destination, code));
-                    results.push(wanted.result(Err(commit_error)));
-                    continue;
-                }
-            };
-            let plan = self.plan(wanted, &current);
-            let outcome = match self.commit(&connection, &wanted.group, &plan).await {
-                // The group is in sync, and its members keep its positions from expiring.
-                Err(GroupCommitError::InUse) if plan.unclaimed.len() == plan.commits.len() => Ok(()),
-                outcome => outcome,
-            };
-            let expires_early = !groups::commits_set_retention(&connection);
-            results.push(GroupResult { plan: Some(plan), expires_early, ..wanted.result(outcome) });
+pub async fn run_within(
+    context: &OffsetSyncContext,
+    requests: Requests<'_>,
+    gate: MakeGate,
+    groups: Vec<GroupJob>,
+    coordinators: &mut BTreeMap<String, i32>,
+) -> (Vec<GroupResult>, Errors) {
+    let names: Vec<&str> = groups.iter().map(|job| job.group.as_str()).collect();
+    let errors = read::find_coordinators_within(Side::Destination, requests, &names, coordinators).await;
+    let mut by_coordinator: BTreeMap<i32, Vec<Progress>> = BTreeMap::new();
+    for job in groups {
+        if let Some(broker) = coordinators.get(&job.group) {
+            let result = GroupResult::unread(&job.group, GroupCommitError::NotSent);
+            by_coordinator.entry(*broker).or_default().push(Progress { job, result, is_done: false });
         }
-        results
+    }
+    let mut runs = Vec::new();
+    for (broker, groups) in by_coordinator {
+        runs.push(Coordinator { context, requests, gate: gate.clone(), broker }.run(groups));
+    }
+    (join_unordered(REQUESTS_MAX, runs).await.into_iter().flatten().collect(), errors)
+}
+
+impl Coordinator<'_> {
+    async fn run(self, mut groups: Vec<Progress>) -> Vec<GroupResult> {
+        if let Err(error) = self.sync(&mut groups).await {
+            for group in groups.iter_mut().filter(|group| !group.is_done) {
+                group.end(Err(GroupCommitError::Failed(cluster_error(Side::Destination, &error))));
+            }
+        }
+        groups.into_iter().map(|group| group.result).collect()
+    }
+
+    /// Ends at the first request that gets no response.
+    async fn sync(&self, groups: &mut [Progress]) -> Result<(), Error> {
+        let read_at = self.read(groups).await?;
+        let connection = self.requests.connect(self.broker).await?;
+        let expires_early = !groups::commits_set_retention(&connection);
+        groups.iter_mut().for_each(|group| group.result.expires_early = expires_early);
+        groups.sort_by_key(|group| group.is_done);
+        let moved = groups.partition_point(|group| !group.is_done);
+        for some in groups[..moved].chunks_mut(GROUPS_PER_REQUEST) {
+            if read_at.elapsed() > READ_AGE_MAX {
+                self.read(some).await?;
+            }
+            let _guard = self.context.writer.write_guard(&self.context.locks).await;
+            let mut commits = Vec::new();
+            for group in some.iter_mut().filter(|group| !group.is_done) {
+                commits.push(self.commit(&connection, group));
+            }
+            let sent = self.requests.pipeline("OffsetCommit", REQUESTS_MAX, commits, drop).await;
+            if sent.is_err() {
+                self.context.clusters.metrics().group_commits_failed.increment(1);
+                if matches!(self.context.writer, SyncWriter::Sync { .. }) {
+                    self.context.locks.doubt_commits(AMBIGUITY_WAIT);
+                }
+            }
+            sent?;
+        }
+        Ok(())
+    }
+
+    /// Reads and plans the groups, and ends those that need no commit. Returns the time of the first response.
+    async fn read(&self, groups: &mut [Progress]) -> Result<Instant, Error> {
+        let queries: Vec<OffsetQuery<'_>> = groups.iter().map(|group| group.job.query()).collect();
+        let mut fetched = Fetched::new();
+        let mut read_at = None;
+        let take = |some: Fetched| {
+            read_at.get_or_insert_with(Instant::now);
+            fetched.extend(some);
+        };
+        self.requests.offsets(self.broker, &queries, true, take).await?;
+        for group in groups {
+            match fetched.remove(&group.job.group).unwrap_or(Err(ErrorCode::NOT_COORDINATOR)) {
+                Ok(found) => {
+                    let plan = self.plan(&group.job, &found);
+                    if plan.commits.is_empty() {
+                        group.end(Ok(()));
+                    }
+                    group.result.plan = Some(plan);
+                    group.result.found = found;
+                }
+                Err(code) if IN_USE.contains(&code) => group.end(Err(GroupCommitError::InUse)),
+                Err(code) => {
+                    group.result.rejection = Some(code);
+                    group.end(Err(GroupCommitError::Failed(group_error(Side::Destination, code))));
+                }
+            }
+        }
+        Ok(read_at.unwrap_or_else(Instant::now))
     }
 
     fn plan(&self, GroupJob { group, work }: &GroupJob, current: &GroupOffsets) -> CommitPlan {
-        let GroupWork::Follow(targets, rules, limits) = work else { return plan::replace_marks(current) };
+        match work {
+            GroupWork::Follow(targets, rules, limits) => {
+                self.follow(group, targets, rules, current).limited(limits, current)
+            }
+            GroupWork::ReplaceMarks(_) => plan::replace_marks(current),
+            GroupWork::Stop(StopWork { targets, rules, limits, stored }) => {
+                let mut plan = self.follow(group, targets, rules, current).limited(limits, current);
+                let ledger = self.context.locks.commit_ledger();
+                stored.add_to(&mut plan, targets, current, |at, found| ledger.has_sent(group, at, found));
+                plan
+            }
+        }
+    }
+
+    fn follow(&self, group: &str, targets: &Targets, rules: &Rules, current: &GroupOffsets) -> CommitPlan {
+        for at in targets.keys().filter(|at| !current.contains_key(*at)) {
+            self.context.locks.commit_ledger().set_missing(group, at);
+        }
         plan::plan(targets, current, *rules, |at, found| {
             let author = self.context.author(group, at, found);
             if author == Author::Other && rules.policy == OffsetSyncPolicy::KeepDestination {
@@ -154,7 +196,6 @@ impl GroupBatch {
             let is_inherited = matches!(author, Author::BeforeMirror | Author::Unknown);
             if is_inherited && self.rewinds_inherited(at) { Author::Lockstep } else { author }
         })
-        .limited(limits, current)
     }
 
     /// Returns true for a reversed topic of a transactional link. It keeps the offsets of the transactions that the failover
@@ -166,41 +207,43 @@ impl GroupBatch {
     }
 
     /// Commits the plan. Metadata that is too large blocks only its own partition.
-    async fn commit(
-        &self,
-        connection: &Connection,
-        group: &str,
-        plan: &CommitPlan,
-    ) -> Result<(), GroupCommitError> {
-        if plan.commits.is_empty() {
+    async fn commit(&self, connection: &Connection, progress: &mut Progress) -> Result<(), Error> {
+        let GroupResult { group, plan: Some(plan), committed, rejection, .. } = &mut progress.result else {
             return Ok(());
-        }
-        let OffsetSyncContext { clusters, locks, .. } = &self.context;
-        let _guard = self.context.writer.write_guard(locks).await;
+        };
         let mut outcome = Ok(());
         for batch in groups::batches(&plan.commits) {
             let rejections = match self.send(connection, group, &batch, plan).await {
-                Ok(refusals) => refusals,
-                Err(error) => {
-                    outcome = Err(classify(error));
+                Err(Error::NotSent { .. }) => {
+                    outcome = Err(GroupCommitError::NotSent);
                     break;
                 }
+                sent => sent?,
             };
+            committed.extend(batch.keys().filter(|at| !rejections.contains_key(*at)).cloned());
             if let Some((at, code)) = rejections.iter().find(|(_, code)| **code != OFFSET_METADATA_TOO_LARGE)
             {
+                *rejection = Some(*code);
                 outcome = Err(classify(groups::commit_error(group, at, *code)));
                 break;
             }
             let refused = batch.iter().filter(|(at, _)| rejections.contains_key(*at));
             if let Some((at, position)) = refused.max_by_key(|(_, position)| position.metadata.len()) {
+                *rejection = Some(OFFSET_METADATA_TOO_LARGE);
                 outcome = Err(GroupCommitError::Failed(too_large(at, position)));
             }
         }
+        let metrics = self.context.clusters.metrics();
         match outcome {
-            Ok(()) => clusters.metrics().group_commits.increment(1),
-            Err(_) => clusters.metrics().group_commits_failed.increment(1),
+            Ok(()) => metrics.group_commits.increment(1),
+            Err(_) => metrics.group_commits_failed.increment(1),
         }
-        outcome
+        // Such a group is in sync, and its members keep its positions from expiring.
+        if matches!(outcome, Err(GroupCommitError::InUse)) && plan.unclaimed.len() == plan.commits.len() {
+            outcome = Ok(());
+        }
+        progress.end(outcome);
+        Ok(())
     }
 
     /// Sends one request. The commit is recorded in the ledger first, because the response may never arrive.
@@ -217,11 +260,6 @@ impl GroupBatch {
             locks.commit_ledger().on_send(group, at, position, Instant::now());
         }
         let sent = groups::commit_batch(connection, group, batch, Some(self.gate_for(batch))).await;
-        if matches!(self.context.writer, SyncWriter::Sync { .. })
-            && !matches!(sent, Ok(_) | Err(Error::NotSent { .. }))
-        {
-            locks.doubt_commits(AMBIGUITY_WAIT);
-        }
         for (at, position) in claimed {
             let result = match sent.as_ref().map(|rejections| rejections.get(at)) {
                 Ok(None) => CommitResult::Committed,
@@ -241,23 +279,8 @@ impl GroupBatch {
     }
 }
 
-impl GroupJob {
-    fn query(&self) -> OffsetQuery<'_> {
-        let partitions = match &self.work {
-            GroupWork::Follow(targets, ..) => targets.keys().collect(),
-            GroupWork::ReplaceMarks(partitions) => partitions.iter().collect(),
-        };
-        OffsetQuery { group: &self.group, partitions: Some(partitions) }
-    }
-
-    fn result(&self, outcome: Result<(), GroupCommitError>) -> GroupResult {
-        GroupResult { group: self.group.clone(), plan: None, expires_early: false, outcome }
-    }
-}
-
 fn classify(error: Error) -> GroupCommitError {
     match error {
-        Error::NotSent { .. } => GroupCommitError::NotSent,
         error if error.code().is_some_and(|code| IN_USE.contains(&code)) => GroupCommitError::InUse,
         error => GroupCommitError::Failed(task_error(&error)),
     }
@@ -281,7 +304,6 @@ fn task_error(error: &Error) -> TaskError {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
             TaskError::authorization(format!("{error}; grant READ on the mirror topic at the destination"))
         }
-        _ if error.is_beyond_limits() => cluster_error(Side::Destination, error),
         _ => TaskError::internal(error.to_string()),
     }
 }

@@ -11,8 +11,12 @@ use kafka::client::confirm;
 use kafka::{Client, Error, Metadata};
 use settings::filters::Filters;
 
-use super::read::{COORDINATORS_PER_REQUEST, REQUESTS_MAX};
+use super::read::REQUESTS_MAX;
+use super::requests::Requests;
 use crate::support::concurrency::join_unordered;
+
+/// The number of groups in one vote. A broker before Kafka 3.0 needs a request for each, within one time limit.
+const GROUPS_PER_VOTE: usize = 200;
 
 /// Share groups (KIP-932) have no committed offsets that could be copied.
 const SHARE_GROUP: &str = "share";
@@ -43,11 +47,19 @@ impl Listing {
 
 /// Lists the wanted groups on every broker of `metadata`, and confirms their coordinators.
 pub async fn list(client: &Client, metadata: &Metadata, is_wanted: impl Fn(&str) -> bool) -> Listing {
+    list_within(Requests::of(client), metadata, is_wanted).await
+}
+
+pub(super) async fn list_within(
+    requests: Requests<'_>,
+    metadata: &Metadata,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Listing {
     let brokers: BTreeSet<i32> = metadata.brokers.keys().copied().collect();
     let mut listing = Listing::default();
     let mut claims: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
-    let requests = brokers.iter().map(|broker| list_at(client.clone(), *broker)).collect();
-    for (broker, groups) in join_unordered(REQUESTS_MAX, requests).await {
+    let lists = brokers.iter().map(|broker| list_at(requests, *broker)).collect();
+    for (broker, groups) in join_unordered(REQUESTS_MAX, lists).await {
         match groups {
             Ok(groups) => {
                 listing.total += groups.len();
@@ -72,8 +84,9 @@ pub async fn list(client: &Client, metadata: &Metadata, is_wanted: impl Fn(&str)
     // A broker that responded with an error code, such as one that is still loading offsets, can vote.
     let is_reachable = |broker: &i32| listing.failures.get(broker).is_none_or(|error| error.code().is_some());
     let reachable = brokers.iter().copied().filter(is_reachable).collect();
-    for groups in disputed.chunks(COORDINATORS_PER_REQUEST) {
-        for (group, coordinator) in confirm::coordinators(client, &brokers, &reachable, groups).await {
+    for groups in disputed.chunks(GROUPS_PER_VOTE) {
+        for (group, coordinator) in confirm::coordinators(requests.client, &brokers, &reachable, groups).await
+        {
             match coordinator {
                 Ok(broker) if claims[&group].contains(&broker) => {
                     listing.confirmed.entry(broker).or_default().push(group);
@@ -101,7 +114,8 @@ pub async fn confirm_all(client: &Client, filters: &Filters) -> Result<(), Strin
     list(client, &metadata, |group| filters.includes(group)).await.check_complete()
 }
 
-async fn list_at(client: Client, broker: i32) -> (i32, Result<Vec<ListedGroup>, Error>) {
-    let groups = async { groups::list(&client.control(broker).await?).await };
+async fn list_at(requests: Requests<'_>, broker: i32) -> (i32, Result<Vec<ListedGroup>, Error>) {
+    let groups =
+        async { requests.within("ListGroups", groups::list(&requests.connect(broker).await?)).await };
     (broker, groups.await)
 }

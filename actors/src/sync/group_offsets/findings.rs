@@ -11,7 +11,7 @@ use super::obsolete::{self, ObsoleteOffsets};
 use super::{OffsetSyncContext, kept, moved};
 use crate::status::group_states::GroupStates;
 use crate::status::registry::TaskError;
-use crate::sync::round_report::RoundReport;
+use crate::sync::round_report::{Errors, RoundReport};
 
 pub type GroupsByTopic = BTreeMap<Arc<str>, BTreeSet<String>>;
 
@@ -22,14 +22,14 @@ pub struct Findings {
     pub risks: Vec<RiskChange>,
     /// The groups whose newest offsets wait for other mirrors, by mirror topic.
     pub held: GroupsByTopic,
-    /// The groups that have offsets in each source topic. Only a final sync that has read every group sets it.
-    pub source_groups: Option<GroupsByTopic>,
+    /// The errors of mirror topics. Those in `report` concern groups, which can have the same names.
+    pub topic_errors: Errors,
 }
 
 impl Findings {
     /// Returns true if no request failed, other than a commit for a group that has members.
     pub fn is_complete(&self) -> bool {
-        self.report.errors.values().all(TaskError::is_group_in_use)
+        self.topic_errors.is_empty() && self.report.errors.values().all(TaskError::is_group_in_use)
     }
 
     pub fn add_remark(&mut self, group: &str, remark: String) {
@@ -52,7 +52,10 @@ impl Findings {
         detail: &str,
         groups: &GroupsByTopic,
     ) {
-        self.risks.extend(mirrors.into_iter().map(|mirror| {
+        let is_concerned = |mirror: &&Arc<MirrorTopic>| {
+            groups.contains_key(&mirror.name) || mirror.risks.contains_key(&kind)
+        };
+        self.risks.extend(mirrors.into_iter().filter(is_concerned).map(|mirror| {
             let risk = |groups: &BTreeSet<String>| ObservedRisk {
                 groups: groups.iter().collect(),
                 ..ObservedRisk::new(detail)
@@ -145,10 +148,14 @@ pub const WITHOUT_OFFSET: &str =
 /// Returns the changes that end the risks of a sync that selects no group.
 pub fn clear_risks(link: &Link) -> Vec<RiskChange> {
     use RiskKind::{GroupMovedForward, GroupNotSyncedBack, GroupOffsetObsolete, GroupWithoutOffset};
-    let mut changes = vec![RiskChange::of_link(GroupNotSyncedBack, None)];
+    let mut changes = Vec::new();
+    if link.risks.contains_key(&GroupNotSyncedBack) {
+        changes.push(RiskChange::of_link(GroupNotSyncedBack, None));
+    }
     for mirror in link.mirrors.values().filter(|mirror| !mirror.risks.is_empty() && !mirror.is_fenced()) {
         let kinds = [GroupMovedForward, GroupNotSyncedBack, GroupOffsetObsolete, GroupWithoutOffset];
-        changes.extend(kinds.map(|kind| RiskChange::of_mirror(mirror, kind, None)));
+        let recorded = kinds.into_iter().filter(|kind| mirror.risks.contains_key(kind));
+        changes.extend(recorded.map(|kind| RiskChange::of_mirror(mirror, kind, None)));
     }
     changes
 }

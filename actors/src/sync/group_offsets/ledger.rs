@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::moved::ForwardMoves;
 use super::plan::{Author, is_marked};
+use super::scan::Topics;
 
 /// A position is saved once it has not moved for this long. Consumers commit every five seconds by default, so
 /// the positions of a busy group cause no writes to the catalog.
@@ -46,7 +47,8 @@ pub struct Ledger {
     mirrors: BTreeMap<Arc<str>, MirrorEntries>,
     /// A rewind has made a record in the catalog wrong, so the next save must not wait.
     has_urgent_update: bool,
-    has_new_mirror: bool,
+    /// The source topics whose positions the next round must read at the destination.
+    to_read: Topics,
 }
 
 struct MirrorEntries {
@@ -55,6 +57,10 @@ struct MirrorEntries {
     has_history: bool,
     /// True once a round has read all synced positions. A position that appears later is not an earlier owner's.
     is_watched: bool,
+    /// True once a sweep has left no legacy mark.
+    is_swept: bool,
+    /// The time at which a promotion last read the source. A round that began earlier may have older offsets.
+    superseded_at: Option<Instant>,
     moves: ForwardMoves,
     groups: BTreeMap<Arc<str>, BTreeMap<i32, Entry>>,
 }
@@ -136,6 +142,10 @@ impl Entry {
         self.own.as_ref().is_some_and(|own| own.fingerprint == fingerprint)
     }
 
+    fn has_sent(&self, fingerprint: Fingerprint) -> bool {
+        self.has_record(fingerprint) || self.in_doubt.iter().any(|(sent, _)| *sent == fingerprint)
+    }
+
     fn set_record(&mut self, fingerprint: Fingerprint, now: Instant) {
         self.inherited = Inherited::None;
         if !self.has_record(fingerprint) {
@@ -167,18 +177,47 @@ impl Ledger {
                     ownership,
                     has_history: mirror.former_source.is_some() || mirror.adopted.is_some(),
                     is_watched: false,
+                    is_swept: false,
+                    superseded_at: None,
                     moves: ForwardMoves::default(),
                     groups: BTreeMap::new(),
                 };
                 self.mirrors.insert(mirror.name.clone(), entries);
-                self.has_new_mirror = true;
+                self.to_read.insert(mirror.source_topic.clone());
             }
         }
     }
 
-    /// Returns true if a ledger was started since the last call. The next round must then read every position.
-    pub fn take_new_mirror(&mut self) -> bool {
-        std::mem::take(&mut self.has_new_mirror)
+    /// Makes the next round read the positions of these mirrors, as it does for a new ledger.
+    pub fn request_reads(&mut self, mirrors: &[Arc<MirrorTopic>]) {
+        self.to_read.extend(mirrors.iter().map(|mirror| mirror.source_topic.clone()));
+    }
+
+    pub fn take_topics_to_read(&mut self) -> Topics {
+        std::mem::take(&mut self.to_read)
+    }
+
+    /// Keeps the running round from committing in these mirrors, where it could undo a promotion's commits.
+    pub fn supersede_rounds(&mut self, mirrors: &[Arc<MirrorTopic>], now: Instant) {
+        for mirror in mirrors {
+            if let Some(entries) = self.mirrors.get_mut(&mirror.name) {
+                entries.superseded_at = Some(now);
+            }
+        }
+    }
+
+    pub fn is_superseded(&self, topic: &str, round_started_at: Instant) -> bool {
+        self.mirrors.get(topic).is_some_and(|mirror| mirror.superseded_at >= Some(round_started_at))
+    }
+
+    pub fn set_swept(&mut self, topic: &str) {
+        if let Some(mirror) = self.mirrors.get_mut(topic) {
+            mirror.is_swept = true;
+        }
+    }
+
+    pub fn is_swept(&self, topic: &str) -> bool {
+        self.mirrors.get(topic).is_some_and(|mirror| mirror.is_swept)
     }
 
     /// Records that a round has read all synced positions of the mirror.
@@ -230,7 +269,41 @@ impl Ledger {
     }
 
     pub fn last_synced_back(&self, group: &str, at: &TopicPartition) -> Option<Fingerprint> {
-        self.mirrors.get(&at.topic)?.groups.get(group)?.get(&at.partition)?.synced_back
+        self.known(group, at)?.synced_back
+    }
+
+    /// Returns the destination's last known position, if it is Lockstep's commit.
+    pub fn last_commit(&self, group: &str, at: &TopicPartition) -> Option<Fingerprint> {
+        Some(self.known(group, at)?.own.as_ref()?.fingerprint).filter(|own| own.is_own())
+    }
+
+    /// Returns true if the last read found another client's commit.
+    pub fn is_foreign(&self, group: &str, at: &TopicPartition) -> bool {
+        self.known(group, at)
+            .is_some_and(|entry| entry.foreign_offset.is_some() || entry.synced_back.is_some())
+    }
+
+    pub fn is_in_doubt(&self, group: &str, at: &TopicPartition) -> bool {
+        self.known(group, at).is_some_and(|entry| !entry.in_doubt.is_empty())
+    }
+
+    /// Returns true if the position is this node's last commit, or one that got no response.
+    pub fn has_sent(&self, group: &str, at: &TopicPartition, found: &GroupOffset) -> bool {
+        !found.has_leader_epoch
+            && self.known(group, at).is_some_and(|entry| entry.has_sent(fingerprint(found)))
+    }
+
+    /// Records that the destination has no position.
+    pub fn set_missing(&mut self, group: &str, at: &TopicPartition) {
+        let entries = self.mirrors.get_mut(&at.topic).and_then(|mirror| mirror.groups.get_mut(group));
+        if let Some(entry) = entries.and_then(|entries| entries.get_mut(&at.partition)) {
+            entry.own.take_if(|own| own.fingerprint.is_own());
+            entry.foreign_offset = None;
+        }
+    }
+
+    fn known(&self, group: &str, at: &TopicPartition) -> Option<&Entry> {
+        self.mirrors.get(&at.topic)?.groups.get(group)?.get(&at.partition)
     }
 
     /// Drops the mirrors for which `is_owned` is false, and entries that are no longer used.
@@ -274,7 +347,7 @@ impl Ledger {
         let has_history = self.mirrors.get(&at.topic).is_some_and(|mirror| mirror.has_history);
         let Some(entry) = self.entry(group, at, now) else { return recorded_author(found, record) };
         let seen = fingerprint(found);
-        let is_sent = entry.has_record(seen) || entry.in_doubt.iter().any(|(sent, _)| *sent == seen);
+        let is_sent = entry.has_sent(seen);
         let is_inherited = [Inherited::NotRead, Inherited::Position(seen)].contains(&entry.inherited);
         let author = match recorded_author(found, record.filter(|_| record != entry.used_record)) {
             Author::Lockstep => Author::Lockstep,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
+use kafka::api::fetch::TopicPartition;
 use runtime::backoff::ExponentialBackoff;
 use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use super::OffsetSyncContext;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
+use super::requests::Requests;
 use super::scan::GroupScan;
 use crate::sync::round_report::RoundReport;
 use crate::sync::{ExpectedProducers, SyncWriter};
@@ -32,10 +34,25 @@ const REPEAT: Duration = Duration::from_secs(3_600);
 /// Reasons why marks may remain, by group. The empty name holds a reason that concerns no single group.
 pub type Remaining = BTreeMap<Arc<str>, String>;
 
+#[derive(Default)]
 pub struct SweepResult {
-    pub remaining: Remaining,
-    /// True if at least one cause may be transient, so that an immediate retry can succeed.
-    pub is_retriable: bool,
+    /// The reads that failed. They concern every mirror.
+    pub unchecked: Remaining,
+    /// The marks that were found and not replaced, by mirror topic.
+    marked: BTreeMap<Arc<str>, Remaining>,
+}
+
+impl SweepResult {
+    pub fn remaining(self) -> Remaining {
+        self.marked.into_values().flatten().chain(self.unchecked).collect()
+    }
+
+    /// Returns the remarks of a promotion. A failed read does not matter if an earlier sweep has left no mark.
+    pub fn remarks(&self, topic: &str, was_swept: bool) -> Vec<String> {
+        let unchecked = if was_swept { None } else { self.unchecked.first_key_value() };
+        let causes = self.marked.get(topic).into_iter().flatten().chain(unchecked);
+        causes.map(|(group, cause)| super::with_group(group, cause.clone())).collect()
+    }
 }
 
 /// Returns true if `node` may replace marks in this mirror. Once a mirror is fenced, only the final sync of
@@ -64,10 +81,14 @@ pub struct Schedule {
 }
 
 impl Schedule {
-    pub fn is_due(&self, mirrors: &[Arc<MirrorTopic>], now: Instant) -> bool {
+    /// Returns the time between the last sweep and the next.
+    pub fn pause(&self, mirrors: &[Arc<MirrorTopic>]) -> Duration {
         let has_work = mirrors.iter().any(|mirror| !self.clean.contains(&mirror.name));
-        let is_time = |(at, wait)| now - at >= if has_work { wait } else { REPEAT };
-        !mirrors.is_empty() && self.last.is_none_or(is_time)
+        self.last.map_or(Duration::ZERO, |(_, wait)| if has_work { wait } else { REPEAT })
+    }
+
+    pub fn is_due(&self, mirrors: &[Arc<MirrorTopic>], now: Instant) -> bool {
+        !mirrors.is_empty() && self.last.is_none_or(|(at, _)| now - at >= self.pause(mirrors))
     }
 
     pub fn swept(&mut self, mirrors: &[Arc<MirrorTopic>], is_clean: bool, now: Instant) {
@@ -80,12 +101,24 @@ impl Schedule {
 /// Replaces every mark in these mirrors by empty metadata.
 pub async fn sweep(
     context: &OffsetSyncContext,
+    destination: Requests<'_>,
     mirrors: &[Arc<MirrorTopic>],
-    scan: &mut GroupScan,
 ) -> SweepResult {
     context.locks.commit_ledger().open(mirrors);
-    let (marked, found) = find(context, mirrors, scan).await;
-    let (results, errors) = commit::run_all(context, gate(context), marked, &mut BTreeMap::new()).await;
+    let (marked, found) = find(destination, mirrors).await;
+    if !marked.is_empty() && matches!(context.writer, SyncWriter::Stop(_)) {
+        // Taking the lock waits for the commits that a round started before the fence.
+        drop(context.locks.sync_writes().write().await);
+    }
+    if !marked.is_empty() {
+        context.locks.commit_ledger().request_reads(mirrors);
+    }
+    let mut jobs = Vec::new();
+    for (group, partitions) in &marked {
+        jobs.push(GroupJob { group: group.clone(), work: GroupWork::ReplaceMarks(partitions.clone()) });
+    }
+    let (results, errors) =
+        commit::run_within(context, destination, gate(context), jobs, &mut BTreeMap::new()).await;
     let unchecked = found.errors.into_iter().chain(errors).map(|(group, error)| {
         let message = error.message;
         (
@@ -93,11 +126,8 @@ pub async fn sweep(
             format!("cannot check for the commit metadata '{LEGACY_MARK}' of an earlier version: {message}"),
         )
     });
-    let mut remaining: Remaining = unchecked.collect();
-    let mut is_retriable = !remaining.is_empty();
+    let mut swept = SweepResult { unchecked: unchecked.collect(), ..SweepResult::default() };
     for result in results {
-        is_retriable |=
-            matches!(result.outcome, Err(GroupCommitError::NotSent | GroupCommitError::Failed(_)));
         let cause = match result.outcome {
             Ok(()) => continue,
             Err(GroupCommitError::InUse) => "the group has members at the destination".to_owned(),
@@ -108,33 +138,38 @@ pub async fn sweep(
         };
         let message =
             format!("cannot replace the commit metadata '{LEGACY_MARK}' of an earlier version: {cause}");
-        remaining.insert(result.group.into(), message);
+        for at in marked.get(&result.group).into_iter().flatten() {
+            swept
+                .marked
+                .entry(at.topic.clone())
+                .or_default()
+                .insert(result.group.as_str().into(), message.clone());
+        }
     }
-    SweepResult { remaining, is_retriable }
+    swept
 }
 
 /// Returns the groups that have marks in these mirrors.
 async fn find(
-    context: &OffsetSyncContext,
+    destination: Requests<'_>,
     mirrors: &[Arc<MirrorTopic>],
-    scan: &mut GroupScan,
-) -> (Vec<GroupJob>, RoundReport) {
-    let destination = context.clusters.group_destination();
+) -> (BTreeMap<String, Vec<TopicPartition>>, RoundReport) {
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
     let mut found = RoundReport::default();
-    let metadata = match destination.metadata(Some(&names)).await {
+    let metadata = match destination.metadata(&names).await {
         Ok(metadata) => metadata,
         Err(error) => {
             found.add_general_error(read::cluster_error(Side::Destination, &error));
-            return (Vec::new(), found);
+            return (BTreeMap::new(), found);
         }
     };
     let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
-    let groups = scan.read(Side::Destination, (destination, &metadata), |_| true, topics).await;
-    context.locks.destination_groups.note_size(scan);
+    let groups = GroupScan::within(destination.limit)
+        .read(Side::Destination, (destination.client, &metadata), |_| true, topics)
+        .await;
     found.add(groups.errors);
     let by_name: BTreeMap<&str, &Arc<MirrorTopic>> = names.iter().copied().zip(mirrors).collect();
-    let mut marked = Vec::new();
+    let mut marked = BTreeMap::new();
     for (group, offsets) in groups.positions {
         let mut partitions = Vec::new();
         for (at, _) in offsets.into_iter().filter(|(_, position)| is_marked(position)) {
@@ -150,7 +185,7 @@ async fn find(
             }
         }
         if !partitions.is_empty() {
-            marked.push(GroupJob { group, work: GroupWork::ReplaceMarks(partitions) });
+            marked.insert(group, partitions);
         }
     }
     (marked, found)

@@ -1,77 +1,135 @@
 //! The offset sync's work between rounds: saving the ledger in the catalog, and sweeping for legacy marks.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Feature, Link};
+use catalog::positions::UPDATES_MAX;
+use catalog::{Action, Catalog, Feature, Link};
+use settings::link_keys::OFFSET_SYNC_ENABLE;
 use tokio::time::Instant;
 
-use super::legacy_marks::{self, Remaining, Schedule};
-use super::scan::GroupScan;
-use super::{OffsetSync, OffsetSyncContext, TASK};
+use super::legacy_marks::{self, Remaining};
+use super::requests::Requests;
+use super::{OffsetSyncContext, TASK};
+use crate::status::problem::Problem;
+use crate::sync::context::LinkContext;
+use crate::sync::runner::{LinkTask, Schedule};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The shortest time between two saves, unless a rewind has made a record in the catalog wrong.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
+/// The number of commands in one save. One node can then fill the catalog's limit in half a minute.
+const COMMANDS_PER_SAVE: usize = 10;
+/// The saves go on for this long after the sync was turned off, so that they include its last commits.
+const LAST_SAVES_TIME: Duration = Duration::from_secs(15);
+
+/// Rounds and maintenance each hold this lock. Otherwise a sweep could undo a commit, and a save could miss a rewind.
+pub type SharedMarks = Arc<tokio::sync::Mutex<Marks>>;
+
+#[derive(Default)]
+pub struct Marks {
+    /// A sweep waits for such a round, which replaces marks with the source's metadata.
+    pub has_round_replaced: bool,
+    /// The result of the last sweep.
+    pub remaining: Remaining,
+}
 
 #[derive(Default)]
 pub struct Maintenance {
-    checked_at: Option<Instant>,
+    marks: SharedMarks,
+    saves_until: Option<Instant>,
     saved_at: Option<Instant>,
-    sweeps: Schedule,
-    /// The result of the last sweep.
-    pub remaining_marks: Remaining,
+    sweeps: legacy_marks::Schedule,
+}
+
+impl LinkTask for Maintenance {
+    const NAME: &'static str = "OffsetSyncMaintenance";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        if OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
+            self.saves_until = Some(Instant::now() + LAST_SAVES_TIME);
+        }
+        if self.saves_until > Some(Instant::now()) {
+            return Schedule::After(CHECK_EVERY);
+        }
+        let mirrors = legacy_marks::mirrors(link, context.node);
+        if mirrors.is_empty() || !catalog.supports(Feature::SavedPositions) {
+            return Schedule::Off;
+        }
+        Schedule::After(self.sweeps.pause(&mirrors).max(CHECK_EVERY))
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let mut marks = self.marks.clone().lock_owned().await;
+        let applied = context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+        let is_urgent = context.locks.commit_ledger().has_urgent_update();
+        if is_urgent || self.saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
+            // A stopped topic that is owed offsets still needs the commits that got no response.
+            let is_owned = |topic: &str| {
+                link.mirrors.get(topic).is_some_and(|mirror| mirror.is_managed_by(context.node))
+                    || applied.catalog.unfinished_stop(&link.key(&topic.into())).is_some()
+            };
+            context.locks.commit_ledger().prune(is_owned, Instant::now());
+            save(context).await;
+            self.saved_at = Some(Instant::now());
+        }
+        if applied.catalog.supports(Feature::SavedPositions) {
+            self.sweep(context, &mut marks).await;
+        }
+        Vec::new()
+    }
 }
 
 impl Maintenance {
-    /// Does the work that is due. Returns true after a sweep, which may have changed positions.
-    pub async fn run(&mut self, sync: &OffsetSync) -> bool {
-        let is_urgent = sync.locks.commit_ledger().has_urgent_update();
-        if !is_urgent && self.checked_at.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
-            return false;
-        }
-        self.checked_at = Some(Instant::now());
-        let context = sync.context();
-        let Some(link) = context.applied.catalog.links.get(&sync.link) else { return false };
-        let is_upgraded = context.applied.catalog.supports(Feature::SavedPositions);
-        if is_urgent || self.saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
-            let is_owned = |topic: &str| link.mirrors.get(topic).is_some_and(|m| m.is_managed_by(sync.node));
-            sync.locks.commit_ledger().prune(is_owned, Instant::now());
-            if is_upgraded {
-                save(sync).await;
-            }
-            self.saved_at = Some(Instant::now());
-        }
-        is_upgraded && self.sweep(sync, &context, link).await
+    pub fn new(marks: SharedMarks) -> Self {
+        Self { marks, ..Self::default() }
     }
 
-    async fn sweep(&mut self, sync: &OffsetSync, context: &OffsetSyncContext, link: &Link) -> bool {
-        let mirrors = legacy_marks::mirrors(link, sync.node);
+    async fn sweep(&mut self, link_context: &LinkContext, marks: &mut Marks) {
+        let context = OffsetSyncContext::of_round(link_context);
+        let Some(link) = context.applied.catalog.links.get(&context.link) else { return };
+        let mirrors = legacy_marks::mirrors(link, link_context.node);
         if mirrors.is_empty() {
-            self.remaining_marks.clear();
+            marks.remaining.clear();
         }
-        if !self.sweeps.is_due(&mirrors, Instant::now()) {
-            return false;
+        let awaits_round = OFFSET_SYNC_ENABLE.is_enabled(&link.configs) && !marks.has_round_replaced;
+        if awaits_round || !self.sweeps.is_due(&mirrors, Instant::now()) {
+            return;
         }
-        let remaining = legacy_marks::sweep(context, &mirrors, &mut GroupScan::default()).await.remaining;
+        let destination = Requests::of(context.clusters.group_destination());
+        let remaining = legacy_marks::sweep(&context, destination, &mirrors).await.remaining();
+        if remaining.is_empty() {
+            mirrors.iter().for_each(|mirror| context.locks.commit_ledger().set_swept(&mirror.name));
+        }
         self.sweeps.swept(&mirrors, remaining.is_empty(), Instant::now());
-        let new = remaining.iter().filter(|(group, _)| !self.remaining_marks.contains_key(*group));
+        let new = remaining.iter().filter(|(group, _)| !marks.remaining.contains_key(*group));
         for (group, cause) in new.take(super::REPORTED_MAX) {
             tracing::warn!(link = %link.name, %group, %cause, "{TASK}: legacy commit metadata may remain");
         }
-        self.remaining_marks = remaining;
-        true
+        marks.remaining = remaining;
     }
 }
 
 /// Positions that are not saved now are part of the next save.
-async fn save(sync: &OffsetSync) {
-    let updates = sync.locks.commit_ledger().updates(Instant::now());
-    if updates.is_empty() {
+pub async fn save(context: &LinkContext) {
+    if !context.catalog.applied().catalog.supports(Feature::SavedPositions) {
         return;
     }
-    let action = Action::SavePositions { link: sync.link.clone(), updates: updates.clone() };
-    match sync.catalog.submit(action).await {
-        Ok(_) => sync.locks.commit_ledger().saved(&updates),
-        Err(error) => tracing::info!(%error, "{TASK}: cannot save the synced positions in the catalog yet"),
+    for _ in 0..COMMANDS_PER_SAVE {
+        let updates = context.locks.commit_ledger().updates(Instant::now());
+        if updates.is_empty() {
+            return;
+        }
+        let action = Action::SavePositions { link: context.link.clone(), updates: updates.clone() };
+        if let Err(error) = context.catalog.submit(action).await {
+            tracing::info!(%error, "{TASK}: cannot save the synced positions in the catalog yet");
+            return;
+        }
+        context.locks.commit_ledger().saved(&updates);
+        if updates.len() < UPDATES_MAX {
+            return;
+        }
     }
 }

@@ -65,6 +65,11 @@ pub struct ObsoleteOffsets {
 }
 
 impl ObsoleteOffsets {
+    /// Returns true if the last check found a risk or failed.
+    pub fn has_findings(&self) -> bool {
+        !self.deleted.is_empty() || !self.errors.is_empty()
+    }
+
     /// Checks Lockstep's positions that are missing from `listed`, a complete read of the source.
     pub(super) async fn update(
         &mut self,

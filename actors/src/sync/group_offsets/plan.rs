@@ -46,6 +46,9 @@ pub struct MirrorRange {
     pub log_end: Option<i64>,
 }
 
+/// The offsets in source partitions, by the groups' ids at the destination.
+pub type Positions = BTreeMap<String, GroupOffsets>;
+
 /// The desired positions of one group, by mirror partition.
 pub type Targets = GroupOffsets;
 
@@ -112,6 +115,8 @@ pub struct CommitPlan {
     pub missing: BTreeSet<Arc<str>>,
     /// The mirror topics in which a limit keeps the group from its target.
     pub held: BTreeSet<Arc<str>>,
+    /// The partitions in which a position of unknown origin keeps a stop from committing a stored offset.
+    pub undecided: BTreeSet<TopicPartition>,
 }
 
 impl CommitPlan {

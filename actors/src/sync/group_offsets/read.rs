@@ -7,32 +7,26 @@ use std::sync::Arc;
 
 use catalog::{Link, MirrorTopic, TopicId};
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
+use kafka::api::groups::{GroupOffsets, OffsetQuery};
 use kafka::api::offsets;
 use kafka::client::coordinator;
 use kafka::{Client, Error, ErrorCode, Metadata};
 
 use super::coordinators::{self, Listing};
 use super::plan::MirrorRange;
+use super::requests::{Fetched, Requests};
 use crate::clusters::log::topic_partition;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
 use crate::sync::round_report::{Errors, add_general_error};
 
-/// The maximum number of groups in one request.
+/// The number of groups in a request that must be small, or whose result must be used at once.
 pub const GROUPS_PER_REQUEST: usize = 20;
-/// The number of groups in one request to a broker from which more than [`MANY_GROUPS`] are read.
-const GROUPS_PER_BULK_REQUEST: usize = 100;
-/// Up to this many groups are cheap enough to read in every round.
-pub const MANY_GROUPS: usize = 1_000;
-pub const COORDINATORS_PER_REQUEST: usize = 200;
 
 /// The maximum number of requests in flight.
 pub const REQUESTS_MAX: usize = 16;
 
 pub const GROUP_ID_NOT_FOUND: ErrorCode = ErrorCode(69);
-
-type Positions = BTreeMap<String, Result<GroupOffsets, ErrorCode>>;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Side {
@@ -71,8 +65,7 @@ pub async fn verify_topics<'a>(
     let mut errors = Errors::new();
     let mut unchanged = Vec::with_capacity(mirrors.len());
     for mirror in mirrors {
-        let at_source = topic_mismatch(&source, &mirror.source_topic, mirror.source_topic_id, Side::Source);
-        let mismatch = at_source.or_else(|| suspected_recreation(mirror)).or_else(|| {
+        let mismatch = source_mismatch(&source, mirror).or_else(|| {
             topic_mismatch(&destination, &mirror.name, mirror.destination_topic_id, Side::Destination)
         });
         match mismatch {
@@ -81,6 +74,11 @@ pub async fn verify_topics<'a>(
         }
     }
     Ok((source, destination, unchanged, errors))
+}
+
+pub(super) fn source_mismatch(source: &Metadata, mirror: &MirrorTopic) -> Option<TaskError> {
+    topic_mismatch(source, &mirror.source_topic, mirror.source_topic_id, Side::Source)
+        .or_else(|| suspected_recreation(mirror))
 }
 
 fn suspected_recreation(mirror: &MirrorTopic) -> Option<TaskError> {
@@ -142,6 +140,16 @@ pub async fn listed_groups(
     is_due: impl Fn(&str) -> bool,
     topics: Option<&BTreeSet<Arc<str>>>,
 ) -> ClusterGroups {
+    listed_groups_within(side, Requests::of(client), listing, is_due, topics).await
+}
+
+pub(super) async fn listed_groups_within(
+    side: Side,
+    requests: Requests<'_>,
+    listing: &Listing,
+    is_due: impl Fn(&str) -> bool,
+    topics: Option<&BTreeSet<Arc<str>>>,
+) -> ClusterGroups {
     let Listing { confirmed, unconfirmed, failures, share_groups, .. } = listing;
     let mut found = ClusterGroups {
         is_complete: failures.is_empty(),
@@ -157,29 +165,66 @@ pub async fn listed_groups(
             .insert(group.as_str().into(), TaskError::internal(format!("the {}: {why}", side.name())));
         found.listed.insert(group.clone());
     }
-    let mut requests = Vec::new();
+    let mut queries = Queries::new();
     for (broker, groups) in confirmed {
-        let due: Vec<String> = groups.iter().filter(|group| is_due(group)).cloned().collect();
-        let size = if due.len() > MANY_GROUPS { GROUPS_PER_BULK_REQUEST } else { GROUPS_PER_REQUEST };
-        requests
-            .extend(due.chunks(size).map(|some| positions(client.clone(), *broker, some.to_vec(), topics)));
+        let due = groups.iter().filter(|group| is_due(group));
+        queries.insert(*broker, due.map(|group| OffsetQuery { group, partitions: None }).collect());
         found.listed.extend(groups.iter().cloned());
     }
-    for response in join_unordered(REQUESTS_MAX, requests).await {
-        match response {
-            Ok(groups) => {
-                for (group, offsets) in groups {
-                    match offsets {
-                        Ok(offsets) => drop(found.positions.insert(group, offsets)),
-                        Err(GROUP_ID_NOT_FOUND) => {}
-                        Err(code) => drop(found.errors.insert(group.into(), group_error(side, code))),
-                    }
-                }
+    found.positions = query_all(side, requests, &queries, topics, &mut found.errors).await;
+    found
+}
+
+/// The queries for each coordinator.
+type Queries<'a> = BTreeMap<i32, Vec<OffsetQuery<'a>>>;
+
+async fn query_all(
+    side: Side,
+    requests: Requests<'_>,
+    queries: &Queries<'_>,
+    topics: Option<&BTreeSet<Arc<str>>>,
+    errors: &mut Errors,
+) -> BTreeMap<String, GroupOffsets> {
+    let mut reads = Vec::new();
+    for (broker, queries) in queries {
+        reads.push(query_broker(requests, *broker, queries, topics));
+    }
+    let mut found = BTreeMap::new();
+    for (fetched, result) in join_unordered(REQUESTS_MAX, reads).await {
+        if let Err(error) = result {
+            add_general_error(errors, cluster_error(side, &error));
+        }
+        for (group, offsets) in fetched {
+            match offsets {
+                Ok(offsets) => drop(found.insert(group, offsets)),
+                Err(code) => drop(errors.insert(group.into(), group_error(side, code))),
             }
-            Err(error) => add_general_error(&mut found.errors, cluster_error(side, &error)),
         }
     }
     found
+}
+
+async fn query_broker(
+    requests: Requests<'_>,
+    broker: i32,
+    queries: &[OffsetQuery<'_>],
+    topics: Option<&BTreeSet<Arc<str>>>,
+) -> (Fetched, Result<(), Error>) {
+    let mut found = Fetched::new();
+    let take = |mut fetched: Fetched| {
+        if let Some(topics) = topics {
+            for offsets in fetched.values_mut().flatten() {
+                // An emptied map would keep its allocation.
+                *offsets = std::mem::take(offsets)
+                    .into_iter()
+                    .filter(|(at, _)| topics.contains(&at.topic))
+                    .collect();
+            }
+        }
+        found.extend(fetched);
+    };
+    let result = requests.offsets(broker, queries, false, take).await;
+    (found, result)
 }
 
 /// Keeps only the offsets of mirrored topics, and drops the groups that have none left.
@@ -197,20 +242,38 @@ pub async fn find_coordinators(
     groups: &[&str],
     known: &mut BTreeMap<String, i32>,
 ) -> Errors {
+    find_coordinators_within(side, Requests::of(client), groups, known).await
+}
+
+pub(super) async fn find_coordinators_within(
+    side: Side,
+    requests: Requests<'_>,
+    groups: &[&str],
+    known: &mut BTreeMap<String, i32>,
+) -> Errors {
     let mut errors = Errors::new();
     let unknown: Vec<&str> = groups.iter().copied().filter(|group| !known.contains_key(*group)).collect();
-    for chunk in unknown.chunks(COORDINATORS_PER_REQUEST) {
-        match coordinator::find_for_groups(client, chunk).await {
-            Ok(found) => {
-                for (group, coordinator) in found {
-                    match coordinator {
-                        Ok(broker) => drop(known.insert(group, broker)),
-                        Err(code) => drop(errors.insert(group.into(), group_error(side, code))),
-                    }
-                }
+    if unknown.is_empty() {
+        return errors;
+    }
+    let take = |found: coordinator::CoordinatorsByKey| {
+        for (group, coordinator) in found {
+            match coordinator {
+                Ok(broker) => drop(known.insert(group, broker)),
+                Err(code) => drop(errors.insert(group.into(), group_error(side, code))),
             }
-            Err(error) => add_general_error(&mut errors, cluster_error(side, &error)),
         }
+    };
+    let lookup = async {
+        let connection = requests.within("a new connection", Box::pin(requests.client.any_broker())).await?;
+        let mut lookups = Vec::new();
+        for some in unknown.chunks(coordinator::groups_per_lookup(&connection, &unknown)) {
+            lookups.push(coordinator::find_for_groups(requests.client, some));
+        }
+        requests.pipeline("FindCoordinator", REQUESTS_MAX, lookups, take).await
+    };
+    if let Err(error) = lookup.await {
+        add_general_error(&mut errors, cluster_error(side, &error));
     }
     errors
 }
@@ -227,37 +290,14 @@ pub async fn named_groups(
 ) -> (BTreeMap<String, GroupOffsets>, Errors) {
     let names: Vec<&str> = wanted.keys().map(String::as_str).collect();
     let mut errors = find_coordinators((side, client), &names, coordinators).await;
-    let mut by_coordinator: BTreeMap<i32, Vec<OffsetQuery<'_>>> = BTreeMap::new();
+    let mut by_coordinator = Queries::new();
     for (group, partitions) in wanted {
         if let Some(coordinator) = coordinators.get(group) {
             let query = OffsetQuery { group, partitions: Some(partitions.iter().collect()) };
             by_coordinator.entry(*coordinator).or_default().push(query);
         }
     }
-    let mut requests = Vec::new();
-    for (broker, queries) in &by_coordinator {
-        for queries in queries.chunks(GROUPS_PER_REQUEST) {
-            requests.push(async move {
-                let mut found = groups::offsets(&client.control(*broker).await?, queries, false).await?;
-                for query in queries {
-                    found.entry(query.group.to_owned()).or_insert(Err(GROUP_ID_NOT_FOUND));
-                }
-                Ok::<_, Error>(found)
-            });
-        }
-    }
-    let mut found = BTreeMap::new();
-    for response in join_unordered(REQUESTS_MAX, requests).await {
-        let response =
-            response.inspect_err(|error| add_general_error(&mut errors, cluster_error(side, error)));
-        for (group, offsets) in response.unwrap_or_default() {
-            match offsets {
-                Ok(offsets) => drop(found.insert(group, offsets)),
-                Err(GROUP_ID_NOT_FOUND) => drop(found.insert(group, GroupOffsets::new())),
-                Err(code) => drop(errors.insert(group.into(), group_error(side, code))),
-            }
-        }
-    }
+    let found = query_all(side, Requests::of(client), &by_coordinator, None, &mut errors).await;
     // After an error a group may have another coordinator.
     coordinators.retain(|group, _| found.contains_key(group));
     (found, errors)
@@ -318,25 +358,6 @@ pub async fn log_ends(
         by_source.entry(source).or_default().push(MirrorRange { mirror, start_offset, log_end });
     }
     (by_source, errors)
-}
-
-async fn positions(
-    client: Client,
-    broker: i32,
-    groups: Vec<String>,
-    topics: Option<&BTreeSet<Arc<str>>>,
-) -> Result<Positions, Error> {
-    let query = |group| OffsetQuery { group, partitions: None };
-    let queries: Vec<OffsetQuery<'_>> = groups.iter().map(|group| query(group)).collect();
-    let mut found = groups::offsets(&client.control(broker).await?, &queries, false).await?;
-    if let Some(topics) = topics {
-        for offsets in found.values_mut().flatten() {
-            // An emptied map would keep its allocation.
-            *offsets =
-                std::mem::take(offsets).into_iter().filter(|(at, _)| topics.contains(&at.topic)).collect();
-        }
-    }
-    Ok(found)
 }
 
 async fn high_watermarks(

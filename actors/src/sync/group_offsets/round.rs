@@ -1,29 +1,31 @@
 //! One round of the offset sync: reads the source's offsets, commits them at the destination and reports the
 //! result. The caller schedules the rounds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::MirrorTopic;
+use catalog::{Feature, MirrorTopic};
+use kafka::Metadata;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::GroupOffsets;
 use settings::{filters, link_keys};
 use tokio::time::Instant;
 
 use super::cache::GroupCache;
-use super::commit::{self, GroupCommitError, GroupJob, GroupWork};
+use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::findings::Findings;
-use super::plan::{self, Author, Limits, OffsetSyncPolicy, Rules, Targets};
-use super::quiet::QuietRound;
-use super::read::{self, Side};
+use super::plan::{self, Author, Limits, MirrorRange, OffsetSyncPolicy, Positions, Rules, Targets};
+use super::read::{self, ClusterGroups, Side};
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, share_groups};
 use crate::status::registry::TaskError;
-use crate::sync::SyncWriter;
-use crate::sync::round_report::RoundReport;
+use crate::sync::ExpectedProducers;
+use crate::sync::round_report::{Errors, RoundReport};
 
 pub struct RoundOutcome {
     pub found: Findings,
-    /// An error that kept a group from being synced, which makes promotions wait. Errors of a single topic
-    /// are excluded, because that topic's own promotion detects them and other promotions need not wait.
+    /// The reason why promotions must wait. Errors of a single topic are excluded, because that topic's own
+    /// promotion detects them.
     pub blocker: Option<String>,
 }
 
@@ -35,190 +37,257 @@ pub async fn round(
     cache: &mut GroupCache,
     keeps_marks: bool,
 ) -> RoundOutcome {
-    let mut topic_errors = RoundReport::default();
-    context.locks.commit_ledger().open(mirrors);
-    let mut found = all_groups(context, mirrors, settings, cache, keeps_marks, &mut topic_errors).await;
-    // Without filters, no group is meant to be synced.
-    let blocker = promotion_blocker(&found.report).filter(|_| !settings.filters.is_empty());
-    found.report.add(topic_errors.errors);
-    found.add_moves(context, mirrors, settings.policy == OffsetSyncPolicy::Source);
-    let is_ordered = settings.is_ordered && !mirrors.is_empty();
-    let held = is_ordered.then(|| cache.ordered.report(context, mirrors, &mut found)).flatten();
-    RoundOutcome { found, blocker: blocker.or(held) }
-}
-
-/// Returns the first error that must delay a promotion. A group with members at the destination does not
-/// count, because it has already migrated.
-fn promotion_blocker(found: &RoundReport) -> Option<String> {
-    let (group, error) = found.errors.iter().find(|(_, error)| !error.is_group_in_use())?;
-    Some(super::format_error((group.clone(), error.clone())))
-}
-
-async fn all_groups(
-    context: &OffsetSyncContext,
-    mirrors: &[Arc<MirrorTopic>],
-    settings: &OffsetSettings,
-    cache: &mut GroupCache,
-    keeps_marks: bool,
-    topic_errors: &mut RoundReport,
-) -> Findings {
-    let clusters = &context.clusters;
     let mut found = Findings::default();
+    let mut topic_errors = RoundReport::default();
+    let mut blocker = None;
     if settings.filters.is_empty() {
         let message = format!(
             "no group filter is configured: set {} to, for example, {}",
             link_keys::OFFSET_GROUP_FILTERS,
             filters::EVERY_GROUP
         );
-        found.report.errors.insert("".into(), TaskError::misconfiguration(message));
-        return found;
-    }
-    if mirrors.is_empty() {
+        found.report.add_general_error(TaskError::misconfiguration(message));
+    } else if mirrors.is_empty() {
         *cache = GroupCache::default();
-        return found;
-    }
-    let (source, last_quiet, started_at) = (clusters.group_source(), cache.quiet.take(), Instant::now());
-    let brokers = match source.metadata(Some(&[])).await {
-        Ok(brokers) => brokers,
-        Err(error) => {
-            found.report.errors.insert("".into(), read::cluster_error(Side::Source, &error));
-            return found;
+    } else {
+        let round = Round { context, mirrors, settings, keeps_marks, started_at: Instant::now() };
+        if let Err(error) = round.run(cache, &mut found, &mut topic_errors).await {
+            found.report.add_general_error(error);
+            cache.invalidate();
         }
-    };
-    let topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
-    let is_selected = |group: &str| settings.filters.includes(group);
-    let at_source = cache.scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
-    let is_source_read = at_source.is_complete && at_source.errors.is_empty();
-    if is_source_read
-        && let Some(found) = last_quiet.as_ref().and_then(|last| last.repeat(mirrors, &at_source.positions))
-    {
-        cache.quiet = last_quiet;
-        cache.ordered.confirm(started_at);
-        return found;
+        blocker =
+            promotion_blocker(&found.report, context.applied.catalog.supports(Feature::UnfinishedStops));
     }
-    let quiet = QuietRound::begin(mirrors, &at_source.positions);
-    // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
-    // belong to the new topic.
-    let verified = read::verify_topics(source, clusters.group_destination(), mirrors).await;
-    let (_, destination, mirrors, errors) = match verified {
-        Ok(read) => read,
-        Err(error) => {
-            found.report.errors.insert("".into(), error);
-            return found;
+    if let Some(general) = topic_errors.errors.remove("") {
+        found.report.add_general_error(general);
+    }
+    found.topic_errors = topic_errors.errors;
+    found.add_moves(context, mirrors, settings.policy == OffsetSyncPolicy::Source);
+    let is_ordered = settings.is_ordered && !mirrors.is_empty();
+    let held = is_ordered.then(|| cache.ordered.report(context, mirrors, &mut found)).flatten();
+    RoundOutcome { found, blocker: blocker.or(held) }
+}
+
+/// Returns the first error that must delay a promotion. A group with members at the destination has already migrated.
+///
+/// A promotion reads the source itself. If it can store what the destination does not take, it waits only for a sync
+/// that cannot work at all.
+fn promotion_blocker(found: &RoundReport, can_store: bool) -> Option<String> {
+    let blocks =
+        |error: &TaskError| if can_store { error.is_misconfiguration() } else { !error.is_group_in_use() };
+    let (group, error) = found.errors.iter().find(|(_, error)| blocks(error))?;
+    Some(super::with_group(group, error.message.clone()))
+}
+
+struct Round<'a> {
+    context: &'a OffsetSyncContext,
+    mirrors: &'a [Arc<MirrorTopic>],
+    settings: &'a OffsetSettings,
+    keeps_marks: bool,
+    started_at: Instant,
+}
+
+/// The source's offsets, and the check of the topics in which they have changed.
+#[derive(Default)]
+struct Reading {
+    groups: ClusterGroups,
+    positions: Positions,
+    /// The groups that may need a commit.
+    due: Positions,
+    /// The mirrors whose topic ids were found unchanged, and their metadata.
+    verified: Vec<Arc<MirrorTopic>>,
+    destination: Metadata,
+    topic_errors: Errors,
+    /// True if the source has other brokers than those that listed the groups.
+    is_outdated: bool,
+}
+
+impl Round<'_> {
+    async fn run(
+        &self,
+        cache: &mut GroupCache,
+        found: &mut Findings,
+        topic_errors: &mut RoundReport,
+    ) -> Result<(), TaskError> {
+        let Self { context, settings, .. } = *self;
+        let to_read = context.locks.commit_ledger().take_topics_to_read();
+        let is_full = cache.begin_round(&to_read, self.started_at);
+        let mut reading = Box::pin(self.read(cache, is_full)).await?;
+        if reading.is_outdated {
+            reading = Box::pin(self.read(cache, is_full)).await?;
         }
-    };
-    // A fenced broker may still respond as the coordinator.
-    cache.coordinators.retain(|_, broker| destination.brokers.contains_key(broker));
-    topic_errors.add(errors);
-    found.report.add(at_source.errors);
-    let mut positions = at_source.positions;
-    read::keep_mirrored(&mut positions, &mirrors);
-    let positions: BTreeMap<_, _> =
-        positions.into_iter().map(|(group, offsets)| (settings.at_destination(&group), offsets)).collect();
-    // If the listing is incomplete, keep the cached groups, because they may still exist.
-    let is_known = |group: &str| {
-        settings
-            .at_source(group)
-            .is_some_and(|group| !at_source.is_complete || at_source.listed.contains(group))
-    };
-    cache.retain(is_known);
-    if at_source.is_complete {
-        context.locks.source_groups.note_size(&cache.scan);
+        let is_source_read = reading.groups.is_complete && reading.groups.errors.is_empty();
+        found.report.add(std::mem::take(&mut reading.groups.errors));
+        topic_errors.add(std::mem::take(&mut reading.topic_errors));
+        self.follow_listing(&reading.groups, cache, found);
+
+        let positions = &reading.positions;
+        let unchanged = self.mirrors_without(topic_errors);
+        match settings.is_ordered {
+            true => {
+                cache.ordered.advance(context, &unchanged, (positions, is_source_read), self.started_at).await
+            }
+            false => cache.ordered = Default::default(),
+        }
+        topic_errors.add(Box::pin(self.sync_due(&reading, cache, found)).await);
+        cache.failed_topics = topic_errors.errors.keys().cloned().collect();
+        let groups = cache.groups.iter().filter(|(group, _)| positions.contains_key(*group));
+        found.add_groups(groups, &self.mirrors_without(topic_errors));
+        if is_source_read {
+            let count = positions.values().map(GroupOffsets::len).sum();
+            let has_changed =
+                std::mem::replace(&mut cache.position_count, count) != count || !reading.due.is_empty();
+            if is_full || has_changed || cache.obsolete.has_findings() {
+                cache.obsolete.update(context, settings, &unchanged, positions).await;
+            }
+            found.add_obsolete(&cache.obsolete, &unchanged);
+        }
+        Ok(())
+    }
+
+    fn mirrors_without(&self, topic_errors: &RoundReport) -> Vec<&Arc<MirrorTopic>> {
+        self.mirrors.iter().filter(|mirror| !topic_errors.errors.contains_key(&mirror.name)).collect()
+    }
+
+    async fn read(&self, cache: &mut GroupCache, is_full: bool) -> Result<Reading, TaskError> {
+        let source = self.context.clusters.group_source();
+        let brokers = match cache.source_brokers.take() {
+            Some(brokers) => brokers,
+            None => {
+                source.metadata(Some(&[])).await.map_err(|error| read::cluster_error(Side::Source, &error))?
+            }
+        };
+        let topics = self.mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
+        let is_selected = |group: &str| self.settings.filters.includes(group);
+        let mut groups = cache.scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
+        let positions = self.settings.by_destination_group(std::mem::take(&mut groups.positions));
+        let mut due = Positions::new();
+        for (group, offsets) in &positions {
+            if cache.groups.get(group).is_none_or(|known| known.is_due(offsets, Instant::now())) {
+                due.insert(group.clone(), offsets.clone());
+            }
+        }
+        let changed: BTreeSet<&Arc<str>> = due.values().flatten().map(|(at, _)| &at.topic).collect();
+        // A group can vanish with its topic, or move to a broker that this round does not know.
+        let has_lost_positions = groups.errors.is_empty()
+            && positions.values().map(GroupOffsets::len).sum::<usize>() < cache.position_count;
+        let needs_check = |mirror: &&Arc<MirrorTopic>| {
+            is_full
+                || has_lost_positions
+                || changed.contains(&mirror.source_topic)
+                || cache.failed_topics.contains(&mirror.name)
+        };
+        let mirrors: Vec<_> = self.mirrors.iter().filter(needs_check).cloned().collect();
+        let mut reading = Reading { groups, positions, due, ..Reading::default() };
+        if !mirrors.is_empty() {
+            // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
+            // belong to the new topic.
+            let (at_source, destination, verified, errors) =
+                read::verify_topics(source, self.context.clusters.group_destination(), &mirrors).await?;
+            // A fenced broker may still respond as the coordinator.
+            cache.coordinators.retain(|_, broker| destination.brokers.contains_key(broker));
+            reading.is_outdated = at_source.brokers != brokers.brokers;
+            reading.verified = verified.into_iter().cloned().collect();
+            reading.destination = destination;
+            reading.topic_errors = errors;
+        }
+        if !reading.is_outdated && reading.groups.errors.is_empty() {
+            cache.source_brokers = Some(brokers);
+        }
+        Ok(reading)
+    }
+
+    /// Forgets the groups that the source no longer lists, and remarks on those that cannot be synced.
+    fn follow_listing(&self, at_source: &ClusterGroups, cache: &mut GroupCache, found: &mut Findings) {
+        // If the listing is incomplete, keep the cached groups, because they may still exist.
+        cache.retain(|group| {
+            self.settings
+                .at_source(group)
+                .is_some_and(|group| !at_source.is_complete || at_source.listed.contains(group))
+        });
+        if !at_source.is_complete {
+            return;
+        }
         let remark = share_groups::remark(&at_source.share_groups);
-        context.locks.share_group_remark.lock().clone_from(&remark);
+        self.context.locks.share_group_remark.lock().clone_from(&remark);
         found.report.remarks.extend(remark.map(|remark| ("".into(), remark)));
         let is_listed =
             |group: &str| at_source.listed.contains(group) || at_source.share_groups.contains(group);
         // Brokers silently omit the groups that Lockstep may not describe.
-        for group in settings.filters.literal_names().filter(|group| !is_listed(group)) {
+        for group in self.settings.filters.literal_names().filter(|group| !is_listed(group)) {
             let remark = "is not listed by the source: either it does not exist yet, or Lockstep needs DESCRIBE on \
                  it there";
             found.report.remarks.insert(group.into(), remark.into());
         }
     }
-    match settings.is_ordered {
-        true => cache.ordered.advance(context, &mirrors, (&positions, is_source_read), started_at).await,
-        false => cache.ordered = Default::default(),
-    }
-    let wanted = positions.values().flat_map(|offsets| offsets.keys()).collect();
-    let (ends, errors) = read::log_ends(clusters.group_destination(), &destination, &mirrors, &wanted).await;
-    topic_errors.add(errors);
-    let limits = match settings.is_ordered {
-        true => {
-            cache
-                .ordered
-                .limits((clusters.group_destination(), &destination), (&mirrors, settings), &positions, &ends)
-                .await
-        }
-        false => BTreeMap::new(),
-    };
-    let now = Instant::now();
-    let mut groups = BTreeMap::new();
-    for (group, offsets) in &positions {
-        let targets = plan::targets(offsets, &ends);
-        let cached = cache.groups.entry(group.clone()).or_default();
-        if cached.needs_check(&targets, now) {
-            let rules = Rules { policy: settings.policy, renews: cached.needs_renewal(now), keeps_marks };
-            groups.insert(group.clone(), (targets, rules));
-        }
-    }
-    // An offset beyond the mirror's end is committed again when the mirror grows.
-    let is_in_sync = groups.is_empty()
-        && !cache.ordered.is_busy
-        && positions.values().flatten().all(|(at, position)| {
-            ends.get(at)
-                .into_iter()
-                .flatten()
-                .all(|range| range.log_end >= Some(position.offset.max(range.start_offset)))
-        });
-    let round = Round { context, settings, limits, now };
-    round.sync_groups(groups, cache, &mut found).await;
-    let checked: Vec<_> =
-        mirrors.iter().copied().filter(|m| !topic_errors.errors.contains_key(&m.name)).collect();
-    found.add_groups(cache.groups.iter().filter(|(group, _)| positions.contains_key(*group)), &checked);
-    if is_source_read && matches!(context.writer, SyncWriter::Stop(_)) {
-        let by_topic = found.source_groups.insert(BTreeMap::new());
-        for (group, offsets) in &positions {
-            for at in offsets.keys() {
-                by_topic.entry(at.topic.clone()).or_default().insert(group.clone());
+
+    /// Returns the errors of topics. Without a due group, it sends no request.
+    async fn sync_due(&self, reading: &Reading, cache: &mut GroupCache, found: &mut Findings) -> Errors {
+        let Reading { due, destination, .. } = reading;
+        let client = self.context.clusters.group_destination();
+        let mirrors: Vec<_> = reading.verified.iter().collect();
+        let wanted = due.values().flat_map(|offsets| offsets.keys()).collect();
+        let (ranges, errors) = read::log_ends(client, destination, &mirrors, &wanted).await;
+        let limits = match self.settings.is_ordered {
+            true => {
+                cache.ordered.limits((client, destination), (&mirrors, self.settings), due, &ranges).await
+            }
+            false => BTreeMap::new(),
+        };
+        let now = Instant::now();
+        let mut groups = BTreeMap::new();
+        for (group, offsets) in due {
+            let targets = plan::targets(offsets, &ranges);
+            let cached = cache.groups.entry(group.clone()).or_default();
+            if cached.needs_check(&targets, now) {
+                cached.in_sync = None;
+                let rules = Rules {
+                    policy: self.settings.policy,
+                    renews: cached.needs_renewal(now),
+                    keeps_marks: self.keeps_marks,
+                };
+                groups.insert(group.clone(), (targets, rules));
             }
         }
+        self.sync_groups(groups, limits, cache, found).await;
+        for (group, offsets) in due {
+            let cached = cache.groups.entry(group.clone()).or_default();
+            let is_settled = cached.in_sync.is_some() && have_mirrors_reached(offsets, &ranges);
+            cached.settled = is_settled.then(|| offsets.clone());
+        }
+        errors
     }
-    if is_source_read {
-        cache.obsolete.update(context, settings, &mirrors, &positions).await;
-        found.add_obsolete(&cache.obsolete, &mirrors);
-        let has_errors = !(found.report.errors.is_empty() && topic_errors.errors.is_empty());
-        cache.quiet = quiet.filter(|_| is_in_sync && !has_errors).map(|quiet| quiet.finish(&found));
+
+    /// Returns a factory for gates that also close once a promotion has read newer offsets than this round.
+    fn gate(&self) -> MakeGate {
+        let make_gate = self.context.gate(self.settings);
+        let locks = self.context.locks.clone();
+        let started_at = self.started_at;
+        Arc::new(move |mirrors: ExpectedProducers| {
+            let may_sync = make_gate(mirrors.clone());
+            let locks = locks.clone();
+            Arc::new(move || {
+                may_sync()
+                    && !mirrors.keys().any(|topic| locks.commit_ledger().is_superseded(topic, started_at))
+            })
+        })
     }
-    found
-}
 
-struct Round<'a> {
-    context: &'a OffsetSyncContext,
-    settings: &'a OffsetSettings,
-    limits: BTreeMap<String, Limits>,
-    now: Instant,
-}
-
-impl Round<'_> {
     async fn sync_groups(
         &self,
         mut groups: BTreeMap<String, (Targets, Rules)>,
+        mut limits: BTreeMap<String, Limits>,
         cache: &mut GroupCache,
         Findings { report: found, held, .. }: &mut Findings,
     ) {
-        let wanted = groups.iter().map(|(group, (targets, rules))| GroupJob {
-            group: group.clone(),
-            work: GroupWork::Follow(
-                targets.clone(),
-                *rules,
-                self.limits.get(group).cloned().unwrap_or_default(),
-            ),
-        });
-        let wanted: Vec<GroupJob> = wanted.collect();
+        let now = Instant::now();
+        let mut jobs = Vec::new();
+        for (group, (targets, rules)) in &groups {
+            let work = GroupWork::Follow(targets.clone(), *rules, limits.remove(group).unwrap_or_default());
+            jobs.push(GroupJob { group: group.clone(), work });
+        }
         let (results, errors) =
-            commit::run_all(self.context, self.context.gate(self.settings), wanted, &mut cache.coordinators)
-                .await;
+            commit::run_all(self.context, self.gate(), jobs, &mut cache.coordinators).await;
         found.add(errors);
         for result in results {
             let Some((targets, _)) = groups.remove(&result.group) else { continue };
@@ -235,20 +304,15 @@ impl Round<'_> {
             }
             match result.outcome {
                 Ok(()) => {
-                    cached.mark_in_sync(targets, self.now);
+                    cached.mark_in_sync(targets, now);
                     cached.expires_early = result.expires_early;
                     for topic in held_topics {
                         cached.in_sync = None;
                         held.entry(topic).or_default().insert(result.group.clone());
                     }
                 }
-                Err(GroupCommitError::InUse) => cached.in_use_at = Some(self.now),
-                Err(GroupCommitError::NotSent) => {
-                    if let SyncWriter::Stop(_) = self.context.writer {
-                        let message = "the commit was not sent: this node currently holds no lease";
-                        found.errors.insert(result.group.into(), TaskError::internal(message.into()));
-                    }
-                }
+                Err(GroupCommitError::InUse) => cached.in_use_at = Some(now),
+                Err(GroupCommitError::NotSent) => {}
                 Err(GroupCommitError::Failed(error)) => {
                     cache.coordinators.remove(&result.group);
                     found.errors.insert(result.group.into(), error);
@@ -256,6 +320,15 @@ impl Round<'_> {
             }
         }
     }
+}
+
+/// Returns false if an offset must be committed again when its mirror grows or recovers.
+fn have_mirrors_reached(offsets: &GroupOffsets, ranges: &BTreeMap<TopicPartition, Vec<MirrorRange>>) -> bool {
+    offsets.iter().all(|(at, position)| {
+        let has_reached =
+            |range: &MirrorRange| range.log_end >= Some(position.offset.max(range.start_offset));
+        ranges.get(at).is_some_and(|mirrors| mirrors.iter().all(has_reached))
+    })
 }
 
 #[cfg(test)]
@@ -266,11 +339,12 @@ mod tests {
     fn only_an_unsynced_group_blocks_a_promotion() {
         let mut found = RoundReport::default();
         found.errors.insert("moved".into(), TaskError::group_in_use("has members".into()));
-        assert_eq!(promotion_blocker(&found), None);
+        assert_eq!(promotion_blocker(&found, false), None);
         found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
-        assert_eq!(promotion_blocker(&found).as_deref(), Some("'readers': grant READ"));
+        assert_eq!(promotion_blocker(&found, false).as_deref(), Some("'readers': grant READ"));
+        assert_eq!(promotion_blocker(&found, true), None);
         found.errors.insert("".into(), TaskError::misconfiguration("no ListGroups".into()));
-        assert_eq!(promotion_blocker(&found).as_deref(), Some("no ListGroups"));
+        assert_eq!(promotion_blocker(&found, true).as_deref(), Some("no ListGroups"));
     }
 
     #[test]

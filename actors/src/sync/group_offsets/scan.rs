@@ -12,27 +12,30 @@ use kafka::{Client, Metadata};
 use tokio::time::Instant;
 
 use super::coordinators::{self, Listing};
-use super::read::{self, ClusterGroups, MANY_GROUPS, Side};
+use super::read::{self, ClusterGroups, Side};
+use super::requests::{CLIENT_LIMIT, Requests};
 
 /// The time in which every unrelated group gets its turn.
 const ROTATION: Duration = Duration::from_secs(20);
+/// A turn has at least this many groups, which take two requests.
+const TURN_GROUPS_MIN: usize = 1_000;
 /// A listing is reused for one second for every this many groups in it, up to [`ROTATION`].
 const LISTED_PER_SECOND: usize = 5_000;
 
 pub type Topics = BTreeSet<Arc<str>>;
 
 /// The groups that had no offsets in these topics when they were last read.
-#[derive(Clone, Default)]
-pub struct Unrelated {
+#[derive(Default)]
+struct Unrelated {
     topics: Topics,
     groups: BTreeSet<String>,
 }
 
 #[derive(Default)]
 pub struct GroupScan {
-    pub unrelated: Unrelated,
-    /// The number of selected groups in the latest listing.
-    pub selected: usize,
+    unrelated: Unrelated,
+    /// The time limit of a request, if it is not the client's.
+    limit: Option<Duration>,
     /// The unrelated group that had the latest turn, and the time of that turn.
     last_turn: Option<(String, Instant)>,
     /// The latest listing, and the time until which it is reused.
@@ -40,8 +43,8 @@ pub struct GroupScan {
 }
 
 impl GroupScan {
-    pub fn knowing(unrelated: Unrelated) -> Self {
-        Self { unrelated, ..Self::default() }
+    pub fn within(limit: Duration) -> Self {
+        Self { limit: Some(limit), ..Self::default() }
     }
 
     /// Returns the offsets of the selected groups in `topics`. A new scan reads every group, and so does one that
@@ -53,6 +56,7 @@ impl GroupScan {
         is_selected: impl Fn(&str) -> bool,
         topics: Topics,
     ) -> ClusterGroups {
+        let requests = Requests { client, limit: self.limit.unwrap_or(CLIENT_LIMIT) };
         if !topics.is_subset(&self.unrelated.topics) {
             (self.unrelated, self.listing) = (Unrelated::default(), None);
         }
@@ -63,16 +67,21 @@ impl GroupScan {
         let (listing, until) = match self.listing.take().filter(is_current) {
             Some(current) => current,
             None => {
-                let listing = coordinators::list(client, metadata, is_selected).await;
+                let listing = coordinators::list_within(requests, metadata, is_selected).await;
                 let lifetime = Duration::from_secs((listing.total / LISTED_PER_SECOND) as u64).min(ROTATION);
                 (listing, Instant::now() + lifetime)
             }
         };
-        self.selected = listing.confirmed.values().map(Vec::len).sum();
         self.take_turns(Instant::now());
         let Unrelated { topics, groups } = &mut self.unrelated;
-        let mut found =
-            read::listed_groups(side, client, &listing, |group| !groups.contains(group), Some(topics)).await;
+        let mut found = read::listed_groups_within(
+            side,
+            requests,
+            &listing,
+            |group| !groups.contains(group),
+            Some(topics),
+        )
+        .await;
         groups.extend(found.positions.iter().filter(|(_, at)| at.is_empty()).map(|(group, _)| group.clone()));
         found.positions.retain(|_, offsets| !offsets.is_empty());
         // After an error a group may have another coordinator.
@@ -86,7 +95,8 @@ impl GroupScan {
         let (last, at) = self.last_turn.take().unwrap_or((String::new(), now));
         let share = (groups.len() as f64 * (now - at).div_duration_f64(ROTATION)).ceil() as usize;
         let in_turn = groups.range::<String, _>((Excluded(&last), Unbounded)).chain(groups.iter());
-        let mut due: Vec<String> = in_turn.take(share.max(MANY_GROUPS).min(groups.len())).cloned().collect();
+        let mut due: Vec<String> =
+            in_turn.take(share.max(TURN_GROUPS_MIN).min(groups.len())).cloned().collect();
         for group in &due {
             groups.remove(group);
         }
@@ -113,7 +123,7 @@ mod tests {
 
     #[test]
     fn few_groups_are_all_read_in_every_round() {
-        assert!(turns(MANY_GROUPS, 3).iter().all(|turn| turn.len() == MANY_GROUPS));
+        assert!(turns(TURN_GROUPS_MIN, 3).iter().all(|turn| turn.len() == TURN_GROUPS_MIN));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use catalog::Link;
 use settings::filters::Filters;
 use settings::link_keys;
 
-use super::plan::OffsetSyncPolicy;
+use super::plan::{OffsetSyncPolicy, Positions};
 
 /// The policy that leaves the destination's own commits alone.
 pub const KEEP_DESTINATION: &str = "keep-destination";
@@ -48,6 +48,11 @@ impl OffsetSettings {
     /// Returns the destination id of a source group.
     pub fn at_destination(&self, group: &str) -> String {
         format!("{}{group}", self.prefix)
+    }
+
+    /// Gives the source's groups their destination ids.
+    pub(super) fn by_destination_group(&self, positions: Positions) -> Positions {
+        positions.into_iter().map(|(group, offsets)| (self.at_destination(&group), offsets)).collect()
     }
 
     /// Returns the source group that a destination group is synced from, if there is one.

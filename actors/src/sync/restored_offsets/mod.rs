@@ -10,26 +10,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::restored_offsets::{RestoredOffset, RestoredOffsets};
-use catalog::stop::StoppedPartition;
-use catalog::{Action, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Action, Catalog, Link, MirrorTopic, NodeId};
+use futures_util::future::join_all;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
-use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
 use tokio::time::Instant;
 
 use self::plan::{Step, next_step};
+use super::context::LinkContext;
 use super::group_offsets::coordinators;
 use super::group_offsets::plan::target;
 use super::group_offsets::read::{self, Side};
 use super::group_offsets::settings::OffsetSettings;
-use super::locks::SyncLocks;
 use super::round_report::{Errors, RoundReport};
+use super::runner::{LinkTask, Schedule};
 use super::{SyncWriter, is_synced_by};
-use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
-use crate::support::catalog_port::CatalogPort;
+use crate::status::problem::{Problem, Subject};
+use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
 
 /// The task name that users see while offsets are pending.
@@ -39,61 +38,61 @@ pub const TASK: &str = "RestoreGroupOffsets";
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// An offset stays saved for at least this long. A coordinator that learns late of the deletion drops new commits too.
 const DELETION_SETTLES_AFTER: Duration = Duration::from_secs(10);
-/// The time limit at a stop, which must not hold up a failover for long.
-const AT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The maximum number of groups that a report names. The rest are only counted.
+/// The maximum number of offsets that an error names.
 const REPORTED_MAX: usize = 50;
 
 /// Committed offsets by group.
 pub(crate) type Groups = BTreeMap<String, GroupOffsets>;
 
+#[derive(Default)]
 pub(crate) struct OffsetRestore {
-    pub link: LinkId,
-    pub node: NodeId,
-    pub clusters: Arc<LinkClusters>,
-    pub locks: Arc<SyncLocks>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub registry: Arc<StatusRegistry>,
+    /// The time at which this node first saw the saved offsets of each mirror.
+    first_seen: BTreeMap<Arc<str>, Instant>,
 }
 
 type Pending<'a> = Vec<(&'a Arc<MirrorTopic>, &'a Arc<RestoredOffsets>)>;
 
-impl OffsetRestore {
-    /// Runs until the task is aborted.
-    pub async fn run(self) {
-        let mut first_seen: BTreeMap<Arc<str>, Instant> = BTreeMap::new();
-        loop {
-            tokio::time::sleep(ROUND_INTERVAL).await;
-            let applied = self.catalog.applied();
-            let Some(link) = applied.catalog.links.get(&self.link) else { continue };
-            let of_link = applied.catalog.restored_offsets.iter().filter(|(key, _)| key.link == self.link);
-            let mut pending: Pending<'_> =
-                of_link.filter_map(|(key, saved)| Some((link.mirrors.get(&key.topic)?, saved))).collect();
-            pending.retain(|(mirror, _)| is_synced_by(link, mirror, self.node));
-            let since = |topic: &Arc<str>| first_seen.get(topic).copied().unwrap_or_else(Instant::now);
-            first_seen =
-                pending.iter().map(|(mirror, _)| (mirror.name.clone(), since(&mirror.name))).collect();
-            if pending.is_empty() {
-                self.registry.clear_task(&self.link, TASK);
-                continue;
-            }
-            let mut report = RoundReport::default();
-            if let Err(error) = self.round(link, &pending, &first_seen, &mut report).await {
-                report.add_general_error(error);
-            }
-            let RoundReport { errors, remarks } = report.bounded(REPORTED_MAX);
-            self.registry.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+fn pending<'a>(catalog: &'a Catalog, link: &'a Link, node: NodeId) -> Pending<'a> {
+    let of_link = catalog.restored_offsets.iter().filter(|(key, _)| key.link == link.id);
+    let mirrors = of_link.filter_map(|(key, saved)| Some((link.mirrors.get(&key.topic)?, saved)));
+    mirrors.filter(|(mirror, _)| is_synced_by(link, mirror, node)).collect()
+}
+
+impl LinkTask for OffsetRestore {
+    const NAME: &'static str = TASK;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        if pending(catalog, link, context.node).is_empty() {
+            self.first_seen.clear();
+            return Schedule::Off;
         }
+        Schedule::After(ROUND_INTERVAL)
     }
 
-    async fn round(
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let applied = context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+        let pending = pending(&applied.catalog, link, context.node);
+        let since = |topic: &Arc<str>| self.first_seen.get(topic).copied().unwrap_or_else(Instant::now);
+        self.first_seen =
+            pending.iter().map(|(mirror, _)| (mirror.name.clone(), since(&mirror.name))).collect();
+        let mut report = RoundReport::default();
+        if let Err(error) = self.restore(context, link, &pending, &mut report).await {
+            report.add_general_error(error);
+        }
+        report.into_problems(Subject::Group)
+    }
+}
+
+impl OffsetRestore {
+    async fn restore(
         &self,
+        context: &LinkContext,
         link: &Link,
         pending: &Pending<'_>,
-        first_seen: &BTreeMap<Arc<str>, Instant>,
         report: &mut RoundReport,
     ) -> Result<(), TaskError> {
-        let (started, destination) = (Instant::now(), self.clusters.group_destination());
+        let (started, destination) = (Instant::now(), context.clusters.group_destination());
         let ends = high_watermarks(destination, pending).await?;
         let groups: BTreeSet<&str> =
             pending.iter().flat_map(|(_, saved)| saved.keys()).map(|id| &**id).collect();
@@ -104,20 +103,20 @@ impl OffsetRestore {
             wanted if wanted.is_empty() => Groups::new(),
             wanted => {
                 let topics = pending.iter().map(|(mirror, _)| mirror.source_topic.clone()).collect();
-                read_groups(Side::Source, self.clusters.group_source(), &topics, Some(&wanted)).await?
+                read_groups(Side::Source, context.clusters.group_source(), &topics, Some(&wanted)).await?
             }
         };
         let topics = pending.iter().map(|(mirror, _)| mirror.name.clone()).collect();
         let found = read_groups(Side::Destination, destination, &topics, Some(&groups)).await?;
-        let writer =
-            SyncWriter::Sync { catalog: self.catalog.clone(), link: link.id.clone(), node: self.node };
+        let mut commits = Groups::new();
+        let mut actions = Vec::new();
         for (mirror, saved) in pending {
-            let (mut commits, mut done) = (Groups::new(), Vec::new());
+            let mut done = Vec::new();
             for (group, at, saved) in each_offset(mirror, saved) {
                 let source = TopicPartition { topic: mirror.source_topic.clone(), partition: at.partition };
                 let is_synced =
                     synced.get(&**group).is_some_and(|id| offset_of(&at_source, id, &source).is_some());
-                let position = position(mirror, &at, saved, i64::MAX);
+                let position = position(mirror, &at, saved);
                 let waits_for = match next_step(saved, offset_of(&found, group, &at), is_synced) {
                     Step::Done => {
                         done.push((group.clone(), at.partition));
@@ -134,74 +133,27 @@ impl OffsetRestore {
                     format!("has no offset in {}[{}] yet, and waits for {waits_for}", at.topic, at.partition);
                 report.remarks.insert(group.as_str().into(), remark);
             }
-            if !commits.is_empty() {
-                let gate =
-                    writer.gate(&self.clusters, [(mirror.name.clone(), mirror.producer)].into(), |_| true);
-                let _writes = writer.write_guard(&self.locks).await;
-                report.add(commit(destination, &commits, &gate).await);
-            }
             let has_settled =
-                first_seen.get(&mirror.name).is_some_and(|at| started - *at >= DELETION_SETTLES_AFTER);
-            if let Some(producer) = mirror.producer.filter(|_| has_settled && !done.is_empty()) {
-                let action =
-                    Action::OffsetsRestored { mirror: link.key(&mirror.name), producer, offsets: done };
-                // The next round submits the same offsets again.
-                if let Err(error) = self.catalog.submit(action).await {
-                    tracing::info!(topic = %mirror.name, %error, "the restored offsets are still in the catalog");
-                }
+                self.first_seen.get(&mirror.name).is_some_and(|at| started - *at >= DELETION_SETTLES_AFTER);
+            if let Some(producer) = mirror.producer
+                && has_settled
+                && !done.is_empty()
+            {
+                actions.push(Action::OffsetsRestored {
+                    mirror: link.key(&mirror.name),
+                    producer,
+                    offsets: done,
+                });
             }
+        }
+        report.add(commit(context, link, &commits).await);
+        let submissions = actions.into_iter().map(|action| context.catalog.submit(action));
+        // The next round submits the same offsets again.
+        if let Some(error) = join_all(submissions).await.into_iter().find_map(Result::err) {
+            tracing::info!(%error, "the restored offsets are still in the catalog");
         }
         Ok(())
     }
-}
-
-/// Commits the saved offsets of a stopping mirror for the groups that still have none. Returns a remark for each
-/// group that may be left without its offset.
-pub(crate) async fn at_stop(
-    (clusters, locks): (&LinkClusters, &SyncLocks),
-    catalog: &dyn CatalogPort,
-    (key, mirror): (&MirrorKey, &MirrorTopic),
-    ends: &[StoppedPartition],
-    gate: &Gate,
-) -> Vec<String> {
-    let Some(saved) = catalog.applied().catalog.restored_offsets.get(key).cloned() else { return Vec::new() };
-    // Taking the lock waits for the commits that the tasks have started.
-    drop(locks.sync_writes().write().await);
-    let (destination, topics) = (clusters.group_destination(), [mirror.name.clone()].into());
-    let groups: BTreeSet<&str> = saved.keys().map(String::as_str).collect();
-    let link = catalog.applied().catalog.links.get(&key.link).cloned();
-    let settings = link.and_then(|link| OffsetSettings::of(&link.configs));
-    let unchecked = TaskError::internal("its offsets could not be read, so check that it has them".into());
-    let mut errors: Errors = groups.iter().map(|group| ((*group).into(), unchecked.clone())).collect();
-    let attempts = async {
-        loop {
-            if let Ok(found) = read_groups(Side::Destination, destination, &topics, Some(&groups)).await {
-                let mut commits = Groups::new();
-                for (group, at, saved) in each_offset(mirror, &saved) {
-                    let is_synced = settings.as_ref().is_some_and(|sync| sync.at_source(group).is_some());
-                    if let Some(end) = ends.get(at.partition as usize)
-                        && next_step(saved, offset_of(&found, group, &at), is_synced) != Step::Done
-                    {
-                        let position = position(mirror, &at, saved, end.records_end);
-                        commits.entry(group.clone()).or_default().insert(at, position);
-                    }
-                }
-                errors = commit(destination, &commits, gate).await;
-                if errors.values().all(TaskError::is_group_in_use) {
-                    return;
-                }
-            }
-            tokio::time::sleep(ROUND_INTERVAL).await;
-        }
-    };
-    // After a timeout, `errors` holds the result of the last complete attempt.
-    let _ = tokio::time::timeout(AT_STOP_TIMEOUT, attempts).await;
-    let errors = RoundReport { errors, ..RoundReport::default() }.bounded(REPORTED_MAX).errors;
-    let remark = |(group, error): (Arc<str>, TaskError)| match group.is_empty() {
-        true => format!("the offsets from before the restore: {}", error.message),
-        false => format!("the offsets of group '{group}' from before the restore: {}", error.message),
-    };
-    errors.into_iter().map(remark).collect()
 }
 
 fn each_offset<'a>(
@@ -217,8 +169,12 @@ fn offset_of(groups: &Groups, group: &str, at: &TopicPartition) -> Option<i64> {
     Some(groups.get(group)?.get(at)?.offset)
 }
 
-fn position(mirror: &MirrorTopic, at: &TopicPartition, saved: &RestoredOffset, end: i64) -> GroupOffset {
-    target(&GroupOffset::new(saved.offset, &saved.metadata), mirror.start_offset(at.partition as usize), end)
+fn position(mirror: &MirrorTopic, at: &TopicPartition, saved: &RestoredOffset) -> GroupOffset {
+    target(
+        &GroupOffset::new(saved.offset, &saved.metadata),
+        mirror.start_offset(at.partition as usize),
+        i64::MAX,
+    )
 }
 
 /// Returns the high watermarks of the mirror partitions. A recreated topic, a failed partition and a partition whose
@@ -276,17 +232,24 @@ async fn read_groups(
 }
 
 /// Commits the offsets, and returns the error of each group that did not get them.
-async fn commit(destination: &Client, commits: &Groups, gate: &Gate) -> Errors {
+async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors {
+    let destination = context.clusters.group_destination();
+    let writer =
+        &SyncWriter::Sync { catalog: context.catalog.clone(), link: link.id.clone(), node: context.node };
     let (ids, mut brokers): (Vec<&str>, _) = (commits.keys().map(String::as_str).collect(), BTreeMap::new());
     let lookup_errors = read::find_coordinators((Side::Destination, destination), &ids, &mut brokers).await;
     let mut requests = Vec::new();
     for (group, offsets) in commits {
         let (broker, lookup_error) =
             (brokers.get(group), lookup_errors.get(&**group).or(lookup_errors.get("")));
+        let producers = offsets.keys().map(|at| (at.topic.clone(), link.mirrors[&at.topic].producer));
+        let gate = writer.gate(&context.clusters, producers.collect(), |_| true);
         requests.push(async move {
             let Some(broker) = broker else { return Some((group, lookup_error?.clone())) };
             let sent = async {
-                groups::commit(&destination.control(*broker).await?, group, offsets, Some(gate.clone())).await
+                let connection = destination.control(*broker).await?;
+                let _writes = writer.write_guard(&context.locks).await;
+                groups::commit(&connection, group, offsets, Some(gate)).await
             };
             Some((group, commit_error(&sent.await.err()?, offsets)))
         });

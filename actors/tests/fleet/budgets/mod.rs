@@ -7,4 +7,5 @@
 mod cost;
 mod hold;
 mod link;
+mod offsets;
 mod wire;

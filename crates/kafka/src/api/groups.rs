@@ -277,6 +277,11 @@ fn collect_offsets<'a>(
     Ok(StableOffsets { offsets, pending })
 }
 
+/// Returns true if one request on this connection can read several groups.
+pub fn reads_many_groups(connection: &Connection) -> bool {
+    connection.version(&OFFSET_FETCH).is_ok_and(|(version, ..)| version >= BATCHED_FETCH_VERSION)
+}
+
 /// Returns true if commits on this connection set their own retention time. Otherwise the broker's
 /// `offsets.retention.minutes` applies to them.
 pub fn commits_set_retention(connection: &Connection) -> bool {

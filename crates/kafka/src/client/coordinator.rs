@@ -12,7 +12,7 @@ use crate::client::Client;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, Since, Str, Tags, Until};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection, SharedResult};
+use crate::net::connection::{Api, CONTROL_FRAME_BYTES_MAX, Connection, SharedResult};
 
 pub(crate) static FIND_COORDINATOR: Api = api!(
     FindCoordinator,
@@ -41,6 +41,17 @@ pub type CoordinatorsByKey = BTreeMap<String, Result<i32, ErrorCode>>;
 /// Returns the errors of [`Connection::call`].
 pub async fn find_for_groups(client: &Client, groups: &[&str]) -> Result<CoordinatorsByKey, Error> {
     find(&client.any_broker().await?, groups, GROUP_KEY_TYPE).await
+}
+
+/// Returns how many of these groups one request on this connection can look up.
+pub fn groups_per_lookup(connection: &Connection, groups: &[&str]) -> usize {
+    // Besides the key, an entry of the response has a host name of up to 253 bytes, numbers and an error message.
+    const ENTRY_BYTES: usize = 500;
+    if !connection.version(&FIND_COORDINATOR).is_ok_and(|(version, ..)| version >= BATCHED_LOOKUP_VERSION) {
+        return 1;
+    }
+    let longest = groups.iter().map(|group| group.len()).max().unwrap_or_default();
+    (CONTROL_FRAME_BYTES_MAX / (ENTRY_BYTES + longest)).max(1)
 }
 
 /// Returns the coordinators of these groups according to one broker.

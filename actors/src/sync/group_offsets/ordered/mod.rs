@@ -17,18 +17,16 @@ use kafka::api::groups::GroupOffset;
 use kafka::{Client, Metadata};
 use tokio::time::Instant;
 
-use self::readings::{Observation, Positions, Readings, are_memberships_settled};
+use self::readings::{Observation, Readings, are_memberships_settled};
 use super::OffsetSyncContext;
 use super::findings::Findings;
-use super::plan::{self, Limits, MirrorRange};
+use super::plan::{self, Limits, MirrorRange, Positions};
 use super::read::{Side, cluster_error};
 use super::settings::OffsetSettings;
 use crate::clusters::high_watermarks::{TopicEnds, is_same_topic};
 use crate::clusters::log_offsets::{self, OffsetKind};
-use crate::status::registry::TaskError;
-use crate::sync::SyncWriter;
 
-/// Offsets that are held back for longer are reported, and delay a promotion. The final sync can wait this long itself.
+/// Offsets that are held back for longer are reported, and delay a promotion.
 const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// The state between rounds. Losing it only delays the offsets.
@@ -41,8 +39,8 @@ pub struct OrderedOffsets {
     synced_at: Option<Instant>,
     /// The same time for the last round in which no group's commit failed. Users see its age.
     committed_at: Option<Instant>,
-    /// True if the last round had to take a reading.
-    pub is_busy: bool,
+    /// The high watermarks of running mirrors. One is read again only if it differs from its source's log end.
+    known_ends: BTreeMap<Arc<str>, (Arc<MirrorTopic>, Vec<i64>)>,
 }
 
 impl OrderedOffsets {
@@ -57,16 +55,24 @@ impl OrderedOffsets {
         self.readings.follow_rewinds(positions, is_complete);
         let own = mirrors.iter().map(|mirror| &*mirror.name).collect();
         let link = context.applied.catalog.links.get(&context.link);
-        self.is_busy = *positions != self.readings.released
+        let is_busy = *positions != self.readings.released
             || link.is_some_and(|link| !are_memberships_settled(link, &own));
-        match self.is_busy {
+        match is_busy {
             true => self.error = Box::pin(self.read(context, &own, positions, started_at)).await.err(),
             false => self.confirm(started_at),
         }
     }
 
+    pub fn has_released(&self) -> bool {
+        self.readings.released_at.is_some()
+    }
+
+    pub fn forget_ends(&mut self) {
+        self.known_ends.clear();
+    }
+
     /// Records that no group had committed anything new at this time.
-    pub fn confirm(&mut self, at: Instant) {
+    fn confirm(&mut self, at: Instant) {
         self.error = None;
         self.readings.confirm(at);
     }
@@ -80,8 +86,21 @@ impl OrderedOffsets {
     ) -> Result<(), String> {
         let applied = context.catalog.read().await.map_err(|error| format!("the catalog: {error}"))?;
         let link = applied.catalog.links.get(&context.link).ok_or("the link was deleted")?;
-        let source_ends = ends(Side::Source, context.clusters.group_source(), link).await?;
-        let mut mirror_ends = ends(Side::Destination, context.clusters.group_destination(), link).await?;
+        let mirrors: Vec<_> = link
+            .mirrors
+            .values()
+            .filter(|mirror| mirror.is_mirrored() || mirror.ordering.holds_offsets())
+            .collect();
+        // Only fresh metadata shows a new partition of the source, which may hold results too.
+        let source_ends = ends(Side::Source, context.clusters.group_source(), &mirrors).await?;
+        self.known_ends.retain(|topic, (mirror, known)| {
+            link.mirrors.get(topic).is_some_and(|now| Arc::ptr_eq(now, mirror))
+                && source_ends.get(topic) == Some(known)
+        });
+        let moved: Vec<_> =
+            mirrors.into_iter().filter(|mirror| !self.known_ends.contains_key(&mirror.name)).collect();
+        let mut mirror_ends = ends(Side::Destination, context.clusters.group_destination(), &moved).await?;
+        mirror_ends.extend(self.known_ends.iter().map(|(topic, (_, known))| (topic.clone(), known.clone())));
         // A mirror that has stopped meanwhile can end in fence markers or in the records of clients.
         let latest = context.catalog.applied();
         mirror_ends.retain(|topic, _| {
@@ -90,6 +109,11 @@ impl OrderedOffsets {
                 .mirror(&link.key(topic))
                 .is_some_and(|now| now.is_fenced() == link.mirrors[topic].is_fenced())
         });
+        for mirror in moved {
+            if let Some(ends) = mirror_ends.get(&mirror.name) {
+                self.known_ends.insert(mirror.name.clone(), (mirror.clone(), ends.clone()));
+            }
+        }
         let seen =
             Observation { started_at, positions, link, source_ends, mirror_ends, ended_at: Instant::now() };
         let updates = self.readings.advance(&seen, own);
@@ -151,14 +175,7 @@ impl OrderedOffsets {
             (self.committed_at, self.committed_at.is_none());
     }
 
-    /// Adds the age of the offsets and the reason for a wait to a round's findings. Returns what delays a promotion.
-    pub(super) fn report(
-        &mut self,
-        context: &OffsetSyncContext,
-        mirrors: &[Arc<MirrorTopic>],
-        found: &mut Findings,
-    ) -> Option<String> {
-        self.report_age(found);
+    pub(super) fn hold_message(&self, context: &OffsetSyncContext) -> String {
         let cause = match (&self.error, &self.readings.waits_for) {
             (Some(error), _) => format!("the mirrors cannot be compared with their sources: {error}"),
             (None, Some(topic)) => {
@@ -168,22 +185,25 @@ impl OrderedOffsets {
         };
         let is_transactional =
             context.applied.catalog.links.get(&context.link).is_some_and(|link| link.is_transactional());
-        let message = format!(
+        format!(
             "{}={} holds the newest offsets back, because {cause}",
             Link::CONSISTENCY_KEY,
             if is_transactional { Link::TRANSACTIONAL } else { Link::ORDERED }
-        );
-        if let SyncWriter::Stop(_) = context.writer {
-            let groups = found.held.values().flatten();
-            found
-                .report
-                .errors
-                .extend(groups.map(|group| (group.as_str().into(), TaskError::internal(message.clone()))));
-            return None;
-        }
+        )
+    }
+
+    /// Adds the age of the offsets and the reason for a wait to a round's findings. Returns what delays a promotion.
+    pub(super) fn report(
+        &mut self,
+        context: &OffsetSyncContext,
+        mirrors: &[Arc<MirrorTopic>],
+        found: &mut Findings,
+    ) -> Option<String> {
+        self.report_age(found);
         if found.held.is_empty() || self.synced_at.is_some_and(|at| at.elapsed() <= USUAL_WAIT_MAX) {
             return None;
         }
+        let message = self.hold_message(context);
         found.add_remark("", message.clone());
         mirrors
             .iter()
@@ -208,7 +228,10 @@ fn within_cut(
 
 /// Returns the source's log ends or the mirrors' high watermarks, by mirror topic. A log end includes the records that
 /// were acknowledged with `acks=1`.
-async fn ends(side: Side, client: &Client, link: &Link) -> Result<TopicEnds, String> {
+async fn ends(side: Side, client: &Client, mirrors: &[&Arc<MirrorTopic>]) -> Result<TopicEnds, String> {
+    if mirrors.is_empty() {
+        return Ok(TopicEnds::new());
+    }
     type Topic = fn(&MirrorTopic) -> (&Arc<str>, TopicId);
     let (topic_of, kind): (Topic, _) = match side {
         Side::Source => (|mirror| (&mirror.source_topic, mirror.source_topic_id), OffsetKind::LogEnd),
@@ -216,11 +239,6 @@ async fn ends(side: Side, client: &Client, link: &Link) -> Result<TopicEnds, Str
             (|mirror| (&mirror.name, mirror.destination_topic_id), OffsetKind::HighWatermark)
         }
     };
-    let mirrors: Vec<_> = link
-        .mirrors
-        .values()
-        .filter(|mirror| mirror.is_mirrored() || mirror.ordering.holds_offsets())
-        .collect();
     let names: Vec<&str> = mirrors.iter().map(|mirror| &**topic_of(mirror).0).collect();
     let metadata =
         client.metadata(Some(&names)).await.map_err(|error| cluster_error(side, &error).message)?;

@@ -7,20 +7,17 @@ use std::time::Duration;
 use catalog::ordering::{Membership, MembershipUpdate};
 use catalog::stop::StopKind;
 use catalog::{Link, MirrorStatus, MirrorTopic};
-use kafka::api::groups::GroupOffsets;
 use tokio::time::Instant;
 
 use crate::clusters::high_watermarks::TopicEnds;
 use crate::config::topic::may_be_compacted;
+use crate::sync::group_offsets::plan::Positions;
 
 /// The maximum number of readings that wait. A further one replaces the newest, so that the oldest are released.
 pub const PENDING_MAX: usize = 8;
 
 /// The time in which compacted mirrors must pass a reading.
 pub const COMPACTION_WINDOW: Duration = Duration::from_secs(30);
-
-/// The offsets in source partitions, by the groups' ids at the destination.
-pub type Positions = BTreeMap<String, GroupOffsets>;
 
 /// What one round has read, in the order of the reads. Both kinds of ends are keyed by mirror topic, and lack the topics
 /// that could not be read.

@@ -6,6 +6,7 @@ use catalog::stop::{Stop, StopKind, StoppedPartition};
 
 use super::readings::{COMPACTION_WINDOW, PENDING_MAX};
 use super::*;
+use crate::status::registry::TaskError;
 use crate::support::fixture::{self, HERE, owned_by};
 
 struct Case {

@@ -10,14 +10,19 @@ mod tests;
 use std::time::Duration;
 
 use catalog::risks::{RiskChange, RiskKind};
-use catalog::{Feature, Link};
+use catalog::{Catalog, Feature, Link};
 use kafka::Client;
 
 use self::coverage::{Coverage, UnsyncedOffsets};
-use super::OffsetSync;
 use super::coordinators::{self, Listing};
-use super::read::{self, MANY_GROUPS, Side};
+use super::read::{self, Side};
+use super::record_risks;
+use super::requests::GROUPS_PER_BULK_REQUEST;
+use super::settings::OffsetSettings;
+use crate::status::problem::Problem;
+use crate::sync::context::LinkContext;
 use crate::sync::link_task_owner;
+use crate::sync::runner::{LinkTask, Schedule};
 
 /// With this pause between checks, the risk appears about as soon as those of the other tasks.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -32,31 +37,45 @@ struct Check {
     listed_groups: usize,
 }
 
-/// Repeats the check on one node of the link, until the task is aborted.
-pub(super) async fn watch(sync: &OffsetSync) {
-    let mut listed_groups = 0;
-    loop {
-        tokio::time::sleep(PAUSE + PAUSE_PER_GROUP * listed_groups as u32).await;
-        let applied = sync.catalog.applied();
-        let catalog = &applied.catalog;
-        let Some(link) = catalog.links.get(&sync.link) else { continue };
-        let runs_here = link_task_owner(catalog, link) == Some(sync.node);
-        if !runs_here || !is_running(link) || !catalog.supports(Feature::OffsetsOutsideLink) {
-            continue;
+/// Repeats the check on one node of the link.
+#[derive(Default)]
+pub(super) struct UnsyncedWatch {
+    listed_groups: usize,
+}
+
+impl LinkTask for UnsyncedWatch {
+    const NAME: &'static str = "UnsyncedOffsets";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        let has_work = OffsetSettings::of(&link.configs).is_some()
+            || link.risks.contains_key(&RiskKind::GroupWithoutOffset);
+        let is_due = has_work
+            && catalog.supports(Feature::OffsetsOutsideLink)
+            && link_task_owner(catalog, link) == Some(context.node)
+            && is_running(link);
+        if is_due {
+            Schedule::After(PAUSE + PAUSE_PER_GROUP * self.listed_groups as u32)
+        } else {
+            Schedule::Off
         }
-        let checked = match Coverage::of(catalog, link) {
-            Some(coverage) => check(sync.clusters.group_source(), &coverage).await,
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let applied = context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+        let checked = match Coverage::of(&applied.catalog, link) {
+            Some(coverage) => check(context.clusters.group_source(), &coverage).await,
             None => Check::default(),
         };
-        listed_groups = checked.listed_groups;
+        self.listed_groups = checked.listed_groups;
         let risk = checked.found.risk();
         // A failed read can raise a warning, but cannot end one.
         let is_known = !checked.has_failed || risk.as_ref().is_some_and(|risk| !risk.is_chosen);
-        if is_known
-            && sync.catalog.applied().catalog.links.get(&sync.link).is_some_and(|link| is_running(link))
-        {
-            sync.record(vec![RiskChange::of_link(RiskKind::GroupWithoutOffset, risk)]).await;
+        if is_known && context.applied_link().is_some_and(|link| is_running(&link)) {
+            record_risks(context, vec![RiskChange::of_link(RiskKind::GroupWithoutOffset, risk)]).await;
         }
+        Vec::new()
     }
 }
 
@@ -74,7 +93,7 @@ async fn check(source: &Client, coverage: &Coverage<'_>) -> Check {
     let mut found = UnsyncedOffsets::default();
     for (broker, groups) in &listing.confirmed {
         // Only one chunk's offsets are in memory at a time.
-        for chunk in groups.chunks(MANY_GROUPS) {
+        for chunk in groups.chunks(GROUPS_PER_BULK_REQUEST) {
             let chunk = Listing { confirmed: [(*broker, chunk.to_vec())].into(), ..Listing::default() };
             let read = read::listed_groups(Side::Source, source, &chunk, |_| true, None).await;
             has_failed |= !read.errors.is_empty();

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
@@ -15,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::findings::{GroupsByTopic, WITHOUT_OFFSET};
 use super::read::{self, REQUESTS_MAX, Side, Wanted, cluster_error};
+use super::requests::Requests;
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
 use super::{coordinators, format_error};
@@ -22,44 +22,17 @@ use crate::clusters::high_watermarks::TopicEnds;
 use crate::support::concurrency::try_join_ordered;
 use crate::sync::round_report::Errors;
 
-/// A read serves other stops for this many times its own duration, so that many stops spend little time on reads.
-const REUSE_FACTOR: u32 = 10;
-const REUSE_MIN: Duration = Duration::from_secs(1);
-
 /// The synced groups that consume each source topic, or the reason why they are not known.
 type Consumers = Result<GroupsByTopic, String>;
 
-/// The latest read of the source's consumers and the end of its use. The stops of a link share it.
-#[derive(Default)]
-pub struct SourceConsumers(tokio::sync::Mutex<Option<(Consumers, Instant)>>);
-
-impl SourceConsumers {
-    /// Returns the risk of a stopping mirror within `limit`.
-    pub(crate) async fn risk(
-        &self,
-        source: &Client,
-        settings: &OffsetSettings,
-        mirror: &MirrorTopic,
-        limit: Duration,
-    ) -> RiskChange {
-        self.shared(mirror, limit, consumers(source, settings)).await
-    }
-
-    async fn shared(
-        &self,
-        mirror: &MirrorTopic,
-        limit: Duration,
-        read: impl Future<Output = Consumers>,
-    ) -> RiskChange {
-        let mut latest = self.0.lock().await;
-        let started = Instant::now();
-        if let Some((found, _)) = latest.as_ref().filter(|(_, until)| started < *until) {
-            return active_at_source(mirror, found);
-        }
-        let found = within(started + limit, read).await;
-        let until = Instant::now() + REUSE_MIN.max(started.elapsed() * REUSE_FACTOR);
-        active_at_source(mirror, &latest.insert((found, until)).0)
-    }
+/// Returns a risk for each mirror about the synced groups that still consume its source topic.
+pub(super) async fn consumer_risks(
+    source: Requests<'_>,
+    settings: &OffsetSettings,
+    mirrors: &[Arc<MirrorTopic>],
+) -> Vec<RiskChange> {
+    let found = within(Instant::now() + source.limit, Box::pin(consumers(source.client, settings))).await;
+    mirrors.iter().map(|mirror| active_at_source(mirror, &found)).collect()
 }
 
 /// Returns the risks that a stop of these mirrors would have for groups. It ends at `deadline`.
@@ -279,24 +252,4 @@ async fn missing_offsets(
         }
     }
     Ok(missing)
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::future::join_all;
-
-    use super::*;
-    use crate::support::fixture;
-
-    #[tokio::test(start_paused = true)]
-    async fn many_stops_wait_for_a_silent_coordinator_once_and_say_that_groups_were_not_checked() {
-        let (link, shared) = (fixture::link(&[("orders", vec![])]), SourceConsumers::default());
-        let (mirror, limit, started) = (&link.mirrors["orders"], Duration::from_secs(2), Instant::now());
-        let risks = join_all((0..5_000).map(|_| shared.shared(mirror, limit, std::future::pending()))).await;
-        assert_eq!(started.elapsed(), limit);
-        assert!(risks.iter().all(|risk| risk.kind == RiskKind::NotChecked));
-        tokio::time::sleep(limit * REUSE_FACTOR).await;
-        let later = shared.shared(mirror, limit, async { Ok(GroupsByTopic::new()) }).await;
-        assert_eq!((later.kind, later.observed), (RiskKind::GroupActiveAtSource, None));
-    }
 }

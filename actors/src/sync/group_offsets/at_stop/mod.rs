@@ -1,0 +1,324 @@
+//! The group offset steps of a stop (ADR 28). Each step reads the groups once for a whole set of topics, and sends one
+//! commit for each group that has moved.
+//!
+//! - `attempt` reads the source and commits.
+//! - `outcome` sorts the results of the groups by topic.
+
+mod attempt;
+mod outcome;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::Feature;
+use catalog::restored_offsets::RestoredOffset;
+use catalog::risks::{RiskChange, RiskKind};
+use catalog::stop::{StopKind, StoppedPartition};
+use catalog::unfinished::{OwedOffset, Unfinished};
+use futures_util::FutureExt;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::GroupOffset;
+use tokio::time::Instant;
+
+use self::attempt::{Attempt, Ranges, SourceOffsets, Stored};
+use self::outcome::Outcomes;
+use super::affected;
+pub use super::affected::forecast;
+pub(crate) use super::affected::{Backlog, backlogs, consumers_among};
+use super::findings::Findings;
+use super::legacy_marks::{self, SweepResult};
+use super::obsolete::ObsoleteOffsets;
+use super::owed::owe;
+use super::plan::{self, MirrorRange, OffsetSyncPolicy};
+use super::read::{self, Side};
+use crate::clusters::log::topic_partition;
+use crate::status::problem::{Problem, ProblemKind};
+use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
+use crate::sync::wait::Wait;
+
+type Ends = BTreeMap<Arc<str>, Vec<StoppedPartition>>;
+
+/// The number of repetitions after the fence for a step that depends on the source, which may never return.
+const SOURCE_RETRIES_MAX: usize = 2;
+
+/// Syncs the offsets of a promotion that is about to become final. Returns those that the destination did not take.
+pub async fn read_before_fence(set: &StopSet<'_>) -> ByTopic<Unfinished> {
+    sync_before_fence(set).boxed().await.unwrap_or_else(|wait| set.all(&Err(wait)))
+}
+
+async fn sync_before_fence(set: &StopSet<'_>) -> Result<ByTopic<Unfinished>, Wait> {
+    let attempt = Attempt::before_fence(set);
+    let Some(settings) = &attempt.settings else { return Ok(set.all(&Ok(Unfinished::default()))) };
+    let mut source = attempt.read_source(settings).await;
+    if let Some(error) = source.error {
+        return Err(Wait::GroupSync(error));
+    }
+    let mut topic_errors = std::mem::take(&mut source.topic_errors);
+    let verified = attempt.verify_destination(&source, &Stored::new(), &mut topic_errors).await?;
+    let wanted = source.positions.values().flat_map(|offsets| offsets.keys()).collect();
+    let (ranges, errors) =
+        read::log_ends(attempt.destination().client, &verified.metadata, &verified.mirrors, &wanted).await;
+    topic_errors.extend(errors);
+
+    attempt.context.locks.commit_ledger().supersede_rounds(set.mirrors, Instant::now());
+    let mut outcomes = attempt.commit(&source, &ranges, &Stored::new(), &verified.metadata).await;
+    attempt.context.locks.commit_ledger().request_reads(set.mirrors);
+
+    let can_store = attempt.supports(Feature::UnfinishedStops);
+    let mut results = ByTopic::new();
+    for mirror in set.mirrors {
+        let outcome = outcomes.take(&mirror.name);
+        let result = match topic_errors.remove(&mirror.name) {
+            Some(error) => Err(Wait::GroupSync(error.message)),
+            None => outcome.before_fence(can_store),
+        };
+        results.insert(mirror.name.clone(), result);
+    }
+    Ok(results)
+}
+
+/// Commits the last offsets of fenced mirrors. A topic without `ends` is gone, and gets no commit.
+pub async fn write(set: &StopSet<'_>, ends: &Ends) -> ByTopic<StepOutcome> {
+    write_after_fence(set, ends).boxed().await.unwrap_or_else(|wait| set.all(&Err(wait)))
+}
+
+async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<StepOutcome>, Wait> {
+    let attempt = Attempt::after_fence(set);
+    let can_store = attempt.supports(Feature::UnfinishedStops);
+    let may_retry = set.attempt < SOURCE_RETRIES_MAX;
+    let mut found = Findings::default();
+    let (source, sweep) = tokio::join!(
+        last_read(&attempt, set, ends, &mut found).boxed(),
+        replace_marks(&attempt, set).boxed()
+    );
+    // A node of an earlier version fences without reading the source first.
+    if let Some(error) = source.error.as_ref().or(sweep.unchecked.values().next())
+        && !can_store
+        && may_retry
+    {
+        return Err(Wait::GroupOffsets(error.clone()));
+    }
+
+    let ranges = final_ranges(set, ends);
+    let stored = stored_offsets(&attempt, set, ends);
+    let mut topic_errors = source.topic_errors.clone();
+    let verified = attempt.verify_destination(&source, &stored, &mut topic_errors).await?;
+    if !verified.mirrors.is_empty() {
+        // Taking the lock waits for the commits that the tasks started before the fence.
+        drop(set.context.locks.sync_writes().write().await);
+    }
+    let (ranges, stored) = verified.restrict(ranges, stored);
+    let mut outcomes = attempt.commit(&source, &ranges, &stored, &verified.metadata).await;
+    add_risks(&attempt, set, &source, &outcomes, &mut found).await;
+
+    let share_groups = set.context.locks.share_group_remark.lock().clone();
+    let mut results = ByTopic::new();
+    for mirror in set.mirrors {
+        let topic = &mirror.name;
+        let mut outcome = outcomes.take(topic);
+        outcome.remarks.extend(source.error.iter().map(|error| {
+            format!(
+                "commits that reached the source since the promotion became final may be missing: {error}"
+            )
+        }));
+        outcome.remarks.extend(topic_errors.remove(topic).map(|error| error.message));
+        outcome.remarks.extend(sweep.remarks(topic, set.context.locks.commit_ledger().is_swept(topic)));
+        let mut result = outcome.after_fence(topic, can_store, may_retry);
+        if let (Ok(step), Some(remark)) = (&mut result, &share_groups) {
+            step.problems.push(Problem::of_topic(ProblemKind::StopRemark, topic, remark));
+        }
+        results.insert(topic.clone(), result);
+    }
+    for risk in found.risks {
+        if let Some(Ok(step)) = risk.mirror.as_ref().and_then(|(topic, _)| results.get_mut(topic)) {
+            step.risks.push(risk);
+        }
+    }
+    Ok(results)
+}
+
+fn is_promotion(set: &StopSet<'_>) -> bool {
+    set.mirrors.iter().filter_map(|mirror| mirror.stop.as_ref()).any(|stop| stop.kind == StopKind::Promote)
+}
+
+fn has_source_responded(set: &StopSet<'_>, ends: &Ends) -> bool {
+    let mut partitions = set.mirrors.iter().filter_map(|mirror| ends.get(&mirror.name)).flatten();
+    partitions.any(|partition| partition.source_end.is_some())
+}
+
+/// Reads the source's consumers and, for a promotion, then its offsets. They include the last commit of each group
+/// that had left.
+async fn last_read(
+    attempt: &Attempt<'_>,
+    set: &StopSet<'_>,
+    ends: &Ends,
+    found: &mut Findings,
+) -> SourceOffsets {
+    let Some(settings) = &attempt.settings else { return SourceOffsets::none() };
+    // A failover must not wait a second time for a source that has not responded.
+    if !is_promotion(set) && !has_source_responded(set, ends) {
+        return SourceOffsets::none();
+    }
+    found.risks.extend(affected::consumer_risks(attempt.source(), settings, set.mirrors).await);
+    for mirror in set.mirrors {
+        // Positions on a stopped topic are not meant to reach the source.
+        found.risks.push(RiskChange::of_mirror(mirror, RiskKind::GroupNotSyncedBack, None));
+    }
+    if !is_promotion(set) {
+        SourceOffsets::none()
+    } else if set.context.applied_link().is_some_and(|link| link.is_paused()) {
+        SourceOffsets::failed("the link is paused".into())
+    } else {
+        attempt.read_source(settings).await
+    }
+}
+
+/// Replaces the remaining marks, even if some nodes are not upgraded yet. No node needs them after the stop.
+async fn replace_marks(attempt: &Attempt<'_>, set: &StopSet<'_>) -> SweepResult {
+    if attempt.settings.is_none() || !is_promotion(set) {
+        return SweepResult::default();
+    }
+    legacy_marks::sweep(&attempt.context, attempt.destination(), set.mirrors).await
+}
+
+/// Returns the offsets of the mirrored records. A failed partition is left out, as in a round.
+fn final_ranges(set: &StopSet<'_>, ends: &Ends) -> Ranges {
+    let mut ranges = Ranges::new();
+    for mirror in set.mirrors {
+        let partitions = mirror.partitions.iter().zip(ends.get(&mirror.name).into_iter().flatten());
+        for (index, (_, end)) in
+            partitions.enumerate().filter(|(_, (partition, _))| partition.failure.is_none())
+        {
+            ranges.entry(topic_partition(&mirror.source_topic, index as u32)).or_default().push(
+                MirrorRange {
+                    mirror: topic_partition(&mirror.name, index as u32),
+                    start_offset: mirror.start_offset(index),
+                    log_end: Some(end.records_end),
+                },
+            );
+        }
+    }
+    ranges
+}
+
+/// Returns the offsets that a promotion or a restore has saved in the catalog, limited to the mirrored records.
+fn stored_offsets(attempt: &Attempt<'_>, set: &StopSet<'_>, ends: &Ends) -> Stored {
+    let catalog = &attempt.context.applied.catalog;
+    let is_synced =
+        |group: &str| attempt.settings.as_ref().is_some_and(|settings| settings.at_source(group).is_some());
+    let mut stored = Stored::new();
+    for mirror in set.mirrors {
+        let key = set.context.key(&mirror.name);
+        let place = |partition: i32, offset: i64, metadata: &str| {
+            let end = ends.get(&mirror.name)?.get(partition as usize)?.records_end;
+            let position = plan::target(
+                &GroupOffset::new(offset, metadata),
+                mirror.start_offset(partition as usize),
+                end,
+            );
+            Some((TopicPartition { topic: mirror.name.clone(), partition }, position))
+        };
+        let owed = catalog.unfinished_stop(&key).into_iter().flat_map(|stop| &stop.steps.groups);
+        // A group that was excluded since belongs to its consumers.
+        for (group, offsets) in owed.filter(|(group, _)| is_synced(group)) {
+            for (partition, OwedOffset { offset, metadata, replaces }) in &offsets.value {
+                let Some((at, position)) = place(*partition, *offset, metadata) else { continue };
+                stored.entry(group.clone()).or_default().owed.insert(at, owe(&position, *replaces));
+            }
+        }
+        for (group, offsets) in catalog.restored_offsets.get(&key).into_iter().flat_map(|saved| saved.iter())
+        {
+            for (partition, saved) in offsets {
+                let Some((at, position)) = place(*partition, saved.offset, &saved.metadata) else { continue };
+                let GroupOffset { offset, metadata, .. } = position;
+                let of_group = stored.entry(group.clone()).or_default();
+                of_group.is_synced = is_synced(group);
+                of_group
+                    .restored
+                    .insert(at, RestoredOffset { offset, metadata, former_offset: saved.former_offset });
+            }
+        }
+    }
+    stored
+}
+
+/// Updates the risks that the rounds have recorded. A risk stays as it is if the attempt could not check it.
+async fn add_risks(
+    attempt: &Attempt<'_>,
+    set: &StopSet<'_>,
+    source: &SourceOffsets,
+    outcomes: &Outcomes,
+    found: &mut Findings,
+) {
+    let Some(settings) = &attempt.settings else { return };
+    found.add_moves(&attempt.context, set.mirrors, settings.policy == OffsetSyncPolicy::Source);
+    if !source.is_complete {
+        return;
+    }
+    let read: Vec<_> =
+        set.mirrors.iter().filter(|mirror| !source.topic_errors.contains_key(&mirror.name)).collect();
+    found.risks.extend(read.iter().filter_map(|mirror| outcomes.missing_offsets(mirror)));
+    let mut obsolete = ObsoleteOffsets::default();
+    let check = Box::pin(obsolete.update(&attempt.context, settings, &read, &source.positions));
+    if tokio::time::timeout(set.limit, check).await.is_ok() {
+        found.add_obsolete(&obsolete, &read);
+    }
+}
+
+/// Commits the pending offsets of stopped topics, unless a group or an operator has changed the position since.
+///
+/// # Errors
+/// Returns what the offsets that stay pending wait for.
+pub async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
+    let mut stored = Stored::new();
+    for (topic, steps) in &set.topics {
+        for (group, owed) in steps.groups.iter().filter(|(_, owed)| owed.is_pending()) {
+            for (&partition, offset) in &owed.value {
+                let at = TopicPartition { topic: topic.clone(), partition };
+                stored.entry(group.clone()).or_default().owed.insert(at, offset.clone());
+            }
+        }
+    }
+    if stored.is_empty() {
+        return Ok(());
+    }
+    let stop_set = StopSet {
+        context: set.context,
+        mirrors: &[],
+        gate: set.gate,
+        limit: set.limit,
+        attempt: set.attempt,
+    };
+    let attempt = Attempt::after_fence(&stop_set);
+    // This read makes the client look up coordinators at a broker that responds.
+    let brokers = attempt
+        .destination()
+        .metadata(&[])
+        .await
+        .map_err(|error| Wait::for_cluster(Side::Destination, error))?;
+    let mut outcomes =
+        attempt.commit(&SourceOffsets::none(), &Ranges::new(), &stored, &brokers).boxed().await;
+    let mut wait = None;
+    let mut ended_risks = Vec::new();
+    for (topic, steps) in &mut set.topics {
+        let outcome = outcomes.take(topic);
+        wait = wait.or(outcome.pending_wait());
+        let mirror = attempt.context.applied.catalog.mirror(&set.context.key(topic));
+        let is_promoted = |mirror: &&Arc<catalog::MirrorTopic>| {
+            mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote)
+        };
+        let was_owed = !steps.groups.is_empty();
+        steps.groups.retain(|_, owed| !owed.is_pending());
+        steps.groups.extend(outcome.unfinished.groups);
+        if let Some(mirror) = mirror.filter(is_promoted)
+            && was_owed
+            && steps.groups.is_empty()
+        {
+            ended_risks.push(RiskChange::of_mirror(mirror, RiskKind::GroupWithoutOffset, None));
+        }
+    }
+    if let Err(error) = set.context.catalog.record_risks(&set.context.link, ended_risks).await {
+        tracing::warn!(%error, "the catalog still reports missing offsets that the groups now have");
+    }
+    wait.map_or(Ok(()), Err)
+}

@@ -1,0 +1,223 @@
+//! Schedules the rounds of the offset sync, and publishes their results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use tokio::time::Instant;
+
+use super::back::BackSync;
+use super::cache::{GroupCache, RENEW_INTERVAL};
+use super::findings::{self, Findings};
+use super::maintenance::{self, Maintenance, SharedMarks};
+use super::opposite::OppositeWatch;
+use super::round::{RoundOutcome, round};
+use super::scan::GroupScan;
+use super::settings::OffsetSettings;
+use super::unsynced::UnsyncedWatch;
+use super::{OffsetSyncContext, TASK, record_risks};
+use crate::status::group_states::GroupStates;
+use crate::status::problem::{Problem, Subject};
+use crate::status::registry::TaskError;
+use crate::sync::context::LinkContext;
+use crate::sync::runner::{self, LinkTask, Schedule};
+use crate::sync::{is_synced_by, link_task_owner};
+
+/// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
+/// round, so a round must fall within its quiet period. It also applies to ordered offsets, which a later round releases.
+const FREQUENT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Slow rounds start no closer together than this, unless the interval is shorter. That makes 80 rounds a minute.
+const HURRIED_PERIOD_MIN: Duration = Duration::from_millis(750);
+
+/// The interval between attempts to clear the risks of a sync that was turned off.
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs the sync and its two companions until the future is dropped.
+pub(crate) async fn run(context: LinkContext) {
+    let marks = SharedMarks::default();
+    let sync = OffsetSync { marks: marks.clone(), started_at: Instant::now(), state: None };
+    tokio::join!(
+        Box::pin(runner::run(context.clone(), sync)),
+        Box::pin(runner::run(context.clone(), Maintenance::new(marks))),
+        Box::pin(runner::run(context, UnsyncedWatch::default())),
+    );
+}
+
+struct OffsetSync {
+    marks: SharedMarks,
+    started_at: Instant,
+    /// `None` until the first round after the sync was turned on.
+    state: Option<State>,
+}
+
+struct State {
+    settings: OffsetSettings,
+    keeps_marks: bool,
+    /// The duration of the last round.
+    took: Duration,
+    cache: GroupCache,
+    back: BackSync,
+    opposite: OppositeWatch,
+}
+
+impl OffsetSync {
+    /// A marked position cannot be renewed without replacing its mark, and it must not expire.
+    fn keeps_marks(&self, catalog: &Catalog) -> bool {
+        !catalog.supports(Feature::SavedPositions) && self.started_at.elapsed() < RENEW_INTERVAL
+    }
+}
+
+impl LinkTask for OffsetSync {
+    const NAME: &'static str = TASK;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        let Some(settings) = OffsetSettings::of(&link.configs) else {
+            self.state = None;
+            context.registry.set_group_states(&link.id, GroupStates::default());
+            context.locks.group_sync_error().send_replace(None);
+            context.locks.share_group_remark.lock().take();
+            let has_risks = link_task_owner(catalog, link) == Some(context.node)
+                && !findings::clear_risks(link).is_empty();
+            return if has_risks { Schedule::CleanUp(CLEAN_UP_INTERVAL) } else { Schedule::Off };
+        };
+        match &self.state {
+            Some(state) if state.has_rules(&settings, self.keeps_marks(catalog)) => {
+                Schedule::Every(round_period(effective_interval(settings.interval, link), state.took))
+            }
+            _ => Schedule::Now,
+        }
+    }
+
+    async fn round(&mut self, link_context: &LinkContext) -> Vec<Problem> {
+        let mut marks = self.marks.clone().lock_owned().await;
+        let context = OffsetSyncContext::of_round(link_context);
+        let Some(link) = context.applied.catalog.links.get(&context.link) else { return Vec::new() };
+        let settings = OffsetSettings::of(&link.configs);
+        if settings.as_ref().is_none_or(|settings| settings.filters.is_empty()) {
+            record_risks(link_context, findings::clear_risks(link)).await;
+        }
+        let Some(settings) = settings else { return Vec::new() };
+        let keeps_marks = self.keeps_marks(&context.applied.catalog);
+        let state = State::following(self.state.take(), settings, keeps_marks);
+        let state = self.state.insert(state);
+        let begun = Instant::now();
+        let RoundOutcome { found, blocker } = state.both_directions(link_context, &context, link).await;
+        state.took = begun.elapsed();
+
+        let Findings { mut report, states, risks, topic_errors, .. } = found;
+        marks.has_round_replaced = !keeps_marks;
+        for (group, cause) in &marks.remaining {
+            report.remarks.entry(group.clone()).or_insert_with(|| cause.clone());
+        }
+        context.locks.group_sync_error().send_replace(blocker);
+        link_context.registry.set_group_states(&link.id, states);
+        record_risks(link_context, risks).await;
+        if context.locks.commit_ledger().has_urgent_update() {
+            maintenance::save(link_context).await;
+        }
+        let mut problems = report.into_problems(Subject::Group);
+        problems
+            .extend(topic_errors.into_iter().map(|(topic, error)| error.into_problem(Subject::Topic(topic))));
+        problems
+    }
+}
+
+impl State {
+    fn has_rules(&self, settings: &OffsetSettings, keeps_marks: bool) -> bool {
+        self.settings == *settings && self.keeps_marks == keeps_marks
+    }
+
+    /// Returns the state for the next round. After a change of the rules, that round reads everything.
+    fn following(earlier: Option<Self>, settings: OffsetSettings, keeps_marks: bool) -> Self {
+        let mut cache = match earlier {
+            Some(state) if state.has_rules(&settings, keeps_marks) => return state,
+            Some(state) => state.cache,
+            None => GroupCache::default(),
+        };
+        cache.scan = GroupScan::default();
+        cache.invalidate();
+        Self {
+            settings,
+            keeps_marks,
+            took: Duration::ZERO,
+            cache,
+            back: BackSync::default(),
+            opposite: OppositeWatch::default(),
+        }
+    }
+
+    /// Runs one round for this node's mirrors. Positions are synced back first, so that the round finds them at the
+    /// source. An error in that direction does not delay a promotion.
+    async fn both_directions(
+        &mut self,
+        link_context: &LinkContext,
+        context: &OffsetSyncContext,
+        link: &Link,
+    ) -> RoundOutcome {
+        let settings = &self.settings;
+        let owned = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, link_context.node));
+        let mirrors: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
+        context.locks.commit_ledger().open(&mirrors);
+        let sent_back = self.back.run(context, (link, settings), &mirrors).await;
+        let RoundOutcome { mut found, blocker } =
+            round(context, &mirrors, settings, &mut self.cache, self.keeps_marks).await;
+        if sent_back.is_complete() && found.report.errors.values().all(TaskError::is_group_in_use) {
+            for mirror in mirrors.iter().filter(|mirror| !found.topic_errors.contains_key(&mirror.name)) {
+                context.locks.commit_ledger().set_watched(&mirror.name);
+            }
+        }
+        found.merge(sent_back);
+        if !link.is_paused() && link_task_owner(&context.applied.catalog, link) == Some(link_context.node) {
+            self.opposite.run(context, (link, settings), &mut found).await;
+        }
+        RoundOutcome { found, blocker }
+    }
+}
+
+/// Returns the time from the start of one round to the start of the next.
+///
+/// An offset that changes just after a round starts must be synced by the end of the next round, within
+/// `every`. A quarter of `every` is held in reserve, because a round takes longer when many offsets have
+/// changed. The result is at least half of `every`, however long the rounds take.
+fn round_period(every: Duration, took: Duration) -> Duration {
+    every.saturating_sub(took + every / 4).max(every / 2).max(HURRIED_PERIOD_MIN.min(every * 3 / 4))
+}
+
+fn effective_interval(wanted: Duration, link: &Link) -> Duration {
+    let is_promoting = || link.mirrors.values().any(|mirror| mirror.status == MirrorStatus::PendingStopped);
+    if wanted > FREQUENT_INTERVAL && (link.orders_offsets() || is_promoting()) {
+        FREQUENT_INTERVAL
+    } else {
+        wanted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_come_sooner_while_a_mirror_is_promoted() {
+        let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
+        let mut link = crate::support::fixture::link(&[("orders", vec![])]);
+        assert_eq!(effective_interval(hour, &link), hour);
+        link.mirrors
+            .values_mut()
+            .for_each(|mirror| Arc::make_mut(mirror).status = MirrorStatus::PendingStopped);
+        assert_eq!(
+            [effective_interval(second, &link), effective_interval(hour, &link)],
+            [second, FREQUENT_INTERVAL]
+        );
+    }
+
+    #[test]
+    fn rounds_begin_early_enough_to_end_in_time() {
+        let ms = Duration::from_millis;
+        assert_eq!(
+            [0, 2_000, 9_000].map(|took| round_period(ms(10_000), ms(took))),
+            [7_500, 5_500, 5_000].map(ms)
+        );
+        assert_eq!([1_000, 100].map(|every| round_period(ms(every), ms(900))), [750, 75].map(ms));
+    }
+}

@@ -1,0 +1,204 @@
+//! Tests the cost of offset rounds, and the offsets of a stop whose groups or clusters have trouble.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI16, Ordering::Relaxed};
+
+use broker::{ApiKey, Caller, Fault};
+use catalog::{Action, MirrorStatus};
+use kafka_protocol::messages as m;
+use kafka_protocol::messages::offset_commit_response::{
+    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
+};
+use tokio::time::{Instant, sleep};
+
+use super::cost::Cost;
+use super::link::{FIRST_COMMIT, LinkFleet, Shape, allows_writes, committed, topic};
+use crate::SECOND;
+
+const COORDINATOR_NOT_AVAILABLE: i16 = 15;
+const UNKNOWN_MEMBER_ID: i16 = 25;
+const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+const LAST_COMMIT: i64 = 8;
+/// This group reads the first three topics.
+const GROUP: &str = "group-0";
+
+fn configure(world: &LinkFleet, key: &str, value: &str) {
+    let link = world.link();
+    let mut configs: BTreeMap<_, _> = link.configs.clone();
+    configs.insert(key.into(), value.into());
+    let action = Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs };
+    world.consensus.apply(action).expect("accepted");
+}
+
+fn promote(world: &LinkFleet) {
+    let link = world.link();
+    let actions =
+        link.mirrors.keys().map(|topic| Action::PromoteMirror { mirror: link.key(topic) }).collect();
+    world.consensus.apply(Action::Batch { actions }).expect("accepted");
+}
+
+async fn until_stopped(world: &LinkFleet) {
+    world.wait_until("all have stopped", || world.count(MirrorStatus::Stopped) == world.shape.topics).await;
+}
+
+/// Rejects the commits of [`GROUP`] with the returned code, unless that is 0.
+fn reject_commits(world: &LinkFleet, code: i16) -> Arc<AtomicI16> {
+    let code = Arc::new(AtomicI16::new(code));
+    let current = code.clone();
+    world.west.interceptors().add(move |_: &Caller, request: &m::OffsetCommitRequest| {
+        if current.load(Relaxed) == 0 || request.group_id.as_str() != GROUP {
+            return Fault::Pass;
+        }
+        let partition = OffsetCommitResponsePartition::default().with_error_code(current.load(Relaxed));
+        let rejected = OffsetCommitResponseTopic::default().with_partitions(vec![partition]);
+        let topics = request.topics.iter().map(|topic| rejected.clone().with_name(topic.name.clone()));
+        Fault::Answer(m::OffsetCommitResponse::default().with_topics(topics.collect()))
+    });
+    code
+}
+
+/// Returns the refusal of each step that a stopped topic is owed, which is `None` for a pending step.
+fn owed(world: &LinkFleet) -> Vec<Option<String>> {
+    let catalog = world.consensus.catalog();
+    let steps = catalog.unfinished_stops(&world.link().id).flat_map(|(_, stop)| stop.steps.steps());
+    steps.map(|(_, refusal)| refusal.map(str::to_owned)).collect()
+}
+
+fn offsets_of_group(world: &LinkFleet) -> [i64; 3] {
+    [0, 1, 2].map(|number| committed(&world.west, GROUP, &topic(number)).expect("an offset"))
+}
+
+/// Measures a minute in which one group commits every second.
+async fn busy_minute(world: &LinkFleet) -> Cost {
+    let commits = async {
+        for second in 0..60 {
+            world.commit(&world.east, GROUP, &topic(0), second % 10);
+            sleep(SECOND).await;
+        }
+    };
+    world.measure(commits).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_take_less_than_half_of_the_idle_budget() {
+    const TOPICS: usize = 600;
+    let world = LinkFleet::protected(Shape::of(TOPICS)).await;
+    let idle = world.measure(sleep(60 * SECOND)).await;
+    configure(&world, "consumer.offset.sync.enable", "false");
+    sleep(5 * SECOND).await;
+    let off = world.measure(sleep(60 * SECOND)).await;
+    println!("idle: {idle}off: {off}");
+    assert!(idle.offset_reads() <= 100 * idle.committed_offsets);
+    assert!(idle.requests() <= off.requests() + 500);
+    assert!(idle.rows() <= off.rows() + 100 * TOPICS);
+    assert_eq!(off.requests_of(ApiKey::OffsetFetch), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_group_causes_no_reads_of_other_mirrors() {
+    const TOPICS: usize = 80;
+    let world = LinkFleet::protected(Shape::of(TOPICS)).await;
+    configure(&world, catalog::Link::CONSISTENCY_KEY, catalog::Link::ORDERED);
+    sleep(10 * SECOND).await;
+    let idle = world.measure(sleep(60 * SECOND)).await;
+    let busy = busy_minute(&world).await;
+    println!("idle: {idle}busy: {busy}");
+    let rows = |cost: &Cost| cost.west[&(ApiKey::Metadata as i16)].rows;
+    assert!(rows(&busy) <= rows(&idle) + 15 * TOPICS);
+    assert!(busy.offset_reads() <= 100 * busy.committed_offsets);
+    sleep(3 * SECOND).await;
+    assert_eq!(world.unequal_offset(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_sends_one_commit_for_each_moved_group() {
+    let world = LinkFleet::protected(Shape::of(60)).await;
+    let promotion = async {
+        promote(&world);
+        sleep(10 * SECOND).await;
+        world.commit_all(&world.east, LAST_COMMIT);
+        until_stopped(&world).await;
+    };
+    let cost = world.measure(promotion).await;
+    println!("{cost}");
+    world.assert_cut_over();
+    // A round and the promotion can both have read a group before either has committed it.
+    assert!(cost.requests_of(ApiKey::OffsetCommit) <= 30 + 5);
+    let reads_max = 10.0 + 100.0 * cost.elapsed.as_secs_f64() / 60.0;
+    assert!(cost.offset_reads() as f64 <= reads_max * cost.committed_offsets as f64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_coordinator_keeps_no_topic_closed_and_gets_its_offsets_without_the_source() {
+    let world = LinkFleet::protected(Shape { brokers: 3, ..Shape::of(20) }).await;
+    let is_silent = Arc::new(AtomicBool::new(true));
+    let flag = is_silent.clone();
+    world.west.interceptors().add(move |_: &Caller, request: &m::OffsetFetchRequest| {
+        let is_concerned = request.groups.iter().any(|group| group.group_id.as_str() == GROUP);
+        if is_concerned && flag.load(Relaxed) { Fault::Delay(60 * SECOND) } else { Fault::Pass }
+    });
+    sleep(SECOND).await;
+    world.commit_all(&world.east, LAST_COMMIT);
+    let started = Instant::now();
+    promote(&world);
+    world.wait_until("the fence", || world.link().mirrors.values().all(|mirror| mirror.is_fenced())).await;
+    world.east_wire.stall_for(3_600 * SECOND);
+    until_stopped(&world).await;
+    println!("stopped after {:?}", started.elapsed());
+    assert!(world.topics().all(|topic| allows_writes(&world.west, &topic)));
+    assert!(owed(&world).contains(&None));
+    assert_eq!(offsets_of_group(&world), [FIRST_COMMIT; 3]);
+    is_silent.store(false, Relaxed);
+    world.wait_until("nothing is owed", || owed(&world).is_empty()).await;
+    world.assert_cut_over();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_command_commits_refused_offsets_but_not_over_a_reset() {
+    for (code, cause) in [(UNKNOWN_MEMBER_ID, "has members"), (GROUP_AUTHORIZATION_FAILED, "grant READ")] {
+        let world = LinkFleet::protected(Shape::of(6)).await;
+        let code = reject_commits(&world, code);
+        world.commit_all(&world.east, LAST_COMMIT);
+        promote(&world);
+        until_stopped(&world).await;
+        let refusals = owed(&world);
+        assert_eq!(
+            refusals.iter().flatten().filter(|refusal| refusal.contains(cause)).count(),
+            3,
+            "{refusals:?}"
+        );
+        code.store(0, Relaxed);
+        world.commit(&world.west, GROUP, &topic(1), 2);
+        world
+            .consensus
+            .apply(Action::RetryUnfinished { link: world.link().id.clone(), topic: None })
+            .expect("accepted");
+        world.wait_until("nothing is owed", || owed(&world).is_empty()).await;
+        assert_eq!(offsets_of_group(&world), [LAST_COMMIT, 2, LAST_COMMIT]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_has_migrated_is_owed_nothing() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    reject_commits(&world, UNKNOWN_MEMBER_ID);
+    (0..3).for_each(|number| world.commit(&world.west, GROUP, &topic(number), FIRST_COMMIT + 1));
+    world.commit_all(&world.east, LAST_COMMIT);
+    promote(&world);
+    until_stopped(&world).await;
+    assert_eq!(owed(&world), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_coordinator_holds_the_fence_while_the_catalog_cannot_store_offsets() {
+    let world = LinkFleet::protected(Shape { level: 19, ..Shape::of(6) }).await;
+    let code = reject_commits(&world, COORDINATOR_NOT_AVAILABLE);
+    world.commit_all(&world.east, LAST_COMMIT);
+    promote(&world);
+    sleep(60 * SECOND).await;
+    assert!(!world.link().mirrors[&*topic(0)].is_fenced());
+    code.store(0, Relaxed);
+    until_stopped(&world).await;
+    world.assert_cut_over();
+}
