@@ -1,5 +1,5 @@
 //! The task `ConsistentCut`, which stages a link's records and seals the cuts of `failover.consistency=transactional`
-//! (ADR 26). The owner of the link's first partition runs it.
+//! (ADR 26). The link's manager runs it.
 //!
 //! - `members` decides which mirrors are held.
 //! - `term` runs the rounds, and `scan` hands their batches to `plan`, which computes the cuts.
@@ -80,10 +80,11 @@ impl CutTask {
         }
     }
 
-    /// A stopped link has no owner, so the Raft leader deletes its staging topics.
+    /// Until a stopped link has a manager, the Raft leader deletes its staging topics.
     fn runs_here(&self, link: &Link) -> bool {
         !link.is_landing()
-            && first_owner(link).or_else(|| self.catalog.status().leader) == Some(self.catalog.node())
+            && link.manager.node_or(|| first_owner(link).or_else(|| self.catalog.status().leader))
+                == Some(self.catalog.node())
     }
 
     async fn manage_members(&self, context: &Context) {

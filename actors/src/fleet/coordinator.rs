@@ -6,6 +6,8 @@
 //! places partitions and another changes voters. Each task waits for the outcome of its command, so no change
 //! is in flight twice.
 
+mod managers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,6 +77,8 @@ struct CoordinatorTerm {
     reachability: ReachabilityTracker,
     /// The nodes that lose partitions through a command that may be in flight.
     losing: BTreeSet<NodeId>,
+    /// The nodes that lose the management of links in the same way.
+    losing_links: BTreeSet<NodeId>,
 }
 
 impl Coordinator {
@@ -113,7 +117,7 @@ impl Coordinator {
             self.changed.send_replace(());
         }
         term.reported_rates.record(&applied.catalog, from, heartbeat.rates);
-        if term.losing.contains(&from) {
+        if term.losing.contains(&from) || term.losing_links.contains(&from) {
             return CoordinatorResponse::NoLease(NoLeaseReason::BeingTakenOver);
         }
         let accepts_partitions = |id: &NodeId, node: &catalog::Node| {
@@ -148,6 +152,7 @@ impl Coordinator {
     pub async fn run(&self) {
         tokio::select! {
             () = self.track_leadership() => {}
+            () = self.name_managers() => {}
             () = self.place() => {}
             () = self.change_voters() => {}
         }
@@ -204,6 +209,7 @@ impl Coordinator {
             reported_rates: ReportedRates::default(),
             reachability: ReachabilityTracker::default(),
             losing: BTreeSet::new(),
+            losing_links: BTreeSet::new(),
         });
         self.tick(now, began + QUORUM_ACK_AGE_MAX);
     }

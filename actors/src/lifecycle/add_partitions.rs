@@ -157,6 +157,7 @@ mod tests {
             facts: Default::default(),
             ordering: Default::default(),
             cut: Default::default(),
+            manager: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -172,6 +173,7 @@ mod tests {
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            manager: Default::default(),
             risks: Default::default(),
         }
     }

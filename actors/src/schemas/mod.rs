@@ -1,6 +1,6 @@
 //! The task `SchemaSync` (ADR 27). The crate `schemas` does the copying, and this task keeps its phases in the catalog.
 //!
-//! The owner of the link's first partition runs it, and the Raft leader does so for a link without one.
+//! The link's manager runs it.
 
 mod registries;
 mod work;
@@ -91,10 +91,10 @@ impl SchemaTask {
         self.link_in(&self.catalog.applied().catalog)
     }
 
-    /// The Raft leader releases the registry, because the owner may have been lost with the source.
+    /// Until the link has a manager, the Raft leader releases the registry, because the owner may be lost.
     fn runs_here(&self, link: &Link) -> bool {
-        let owner = first_owner(link).filter(|_| !link.schemas.phase.has_ended());
-        owner.or_else(|| self.catalog.status().leader) == Some(self.catalog.node())
+        let owner = || if link.schemas.phase.has_ended() { None } else { first_owner(link) };
+        link.manager.node_or(|| owner().or_else(|| self.catalog.status().leader)) == Some(self.catalog.node())
     }
 
     fn own_job(&self, catalog: &Catalog, link: &Link) -> Job {

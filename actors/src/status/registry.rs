@@ -379,14 +379,17 @@ impl StatusRegistry {
         stats
     }
 
-    /// Removes the link's partitions for which `keep` returns false. The state of a whole topic, such as its
-    /// wait reason, is removed with partition 0, because the owner of that partition runs the topic's jobs.
-    pub(crate) fn retain(&self, link: &LinkId, keep: impl Fn(&Arc<str>, u32) -> bool) {
+    /// Removes what only a topic's manager reports, such as its wait reason, unless `keep` returns true.
+    pub(crate) fn retain_topics(&self, link: &LinkId, keep: impl Fn(&Arc<str>) -> bool) {
         let mut inner = self.inner.lock();
-        inner.waiting.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
-        inner.add_partition_errors.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
-        inner.left_out.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
-        inner.mirrors.retain(|mirror, partitions| {
+        inner.waiting.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic));
+        inner.add_partition_errors.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic));
+        inner.left_out.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic));
+    }
+
+    /// Removes the link's partitions for which `keep` returns false.
+    pub(crate) fn retain(&self, link: &LinkId, keep: impl Fn(&Arc<str>, u32) -> bool) {
+        self.inner.lock().mirrors.retain(|mirror, partitions| {
             if mirror.link == *link {
                 partitions.retain(|partition, _| keep(&mirror.topic, *partition));
             }
@@ -410,10 +413,10 @@ mod tests {
         for topic in ["gone", "stays"] {
             registry.set_waiting(&key(topic), Some("the destination".into()));
         }
-        registry.retain(&LinkId("l".into()), |topic, _| &**topic == "stays");
+        registry.retain_topics(&LinkId("l".into()), |topic| &**topic == "stays");
         assert_eq!(registry.waiting_for(&key("gone")), None);
         assert_eq!(registry.waiting_for(&key("stays")).as_deref(), Some("the destination"));
-        registry.retain(&LinkId("another".into()), |_, _| false);
+        registry.retain_topics(&LinkId("another".into()), |_| false);
         assert!(registry.waiting_for(&key("stays")).is_some(), "the mirror belongs to another link");
     }
 

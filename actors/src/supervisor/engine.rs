@@ -149,7 +149,7 @@ impl Engine {
         &self.status_registry
     }
 
-    /// Hands this node's partitions over to other nodes, if any are available, and then stops the actors.
+    /// Hands this node's partitions and links over to other nodes, if any are available, and then stops the actors.
     ///
     /// Partitions that are not handed over within `within` stop on this node. Returns true if every partition
     /// was handed over and every actor stopped. The `run` method of [`Engine::member`] must keep running
@@ -163,7 +163,12 @@ impl Engine {
         // remaining partitions at once.
         let (hurry_at, deadline) = (Instant::now() + within * 3 / 4, Instant::now() + within);
         let node = self.port.node();
-        let owns_none = |catalog: &Catalog| catalog.owned_by(node) == 0;
+        let owns_none = |catalog: &Catalog| {
+            let has_successor =
+                catalog.nodes.iter().any(|(id, other)| *id != node && other.state == NodeState::Active);
+            let manages = catalog.links.values().any(|link| link.manager.involves(node));
+            catalog.owned_by(node) == 0 && !(manages && has_successor)
+        };
         let handed_over = async {
             if owns_none(&self.port.applied().catalog) {
                 return true;

@@ -8,5 +8,6 @@
 pub mod engine;
 pub(crate) mod in_doubt;
 pub mod link;
+mod managers;
 pub(crate) mod plan;
 pub(crate) mod reconciler;

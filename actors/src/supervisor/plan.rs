@@ -88,7 +88,7 @@ pub fn plan(link: &Link, node: NodeId, running: &RunningEpochs, leaving: &Leavin
     let releases = leaving.iter().filter(|key| !running.contains_key(*key));
     let releases = releases.filter_map(|key| owned(link, node, key)).collect();
     let mut jobs = jobs(link, node);
-    jobs.retain(|(topic, _)| !leaving.contains(&(topic.clone(), 0)));
+    jobs.retain(|(topic, _)| link.manager.assignment.is_some() || !leaving.contains(&(topic.clone(), 0)));
     LinkPlan { stops, starts, releases, jobs }
 }
 
@@ -199,6 +199,7 @@ mod tests {
             facts: Default::default(),
             ordering: Default::default(),
             cut: Default::default(),
+            manager: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -214,6 +215,7 @@ mod tests {
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            manager: Default::default(),
             risks: Default::default(),
         }
     }

@@ -17,10 +17,12 @@ use crate::fleet::lags;
 use crate::status::registry::LinkView;
 use crate::supervisor::in_doubt::InDoubtPartitions;
 use crate::supervisor::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeContext, released};
+use crate::supervisor::managers::ManagerChanges;
 use crate::supervisor::plan::{self, LeavingPartitions, RunningEpochs};
 use crate::support::supervision::{Backoff, TaskLabel, TaskSpec, Tasks, describe_failure, named};
 use crate::sync;
 use crate::sync::acls::write_block;
+use crate::sync::locks::SyncLocks;
 
 pub enum ReconcilerMessage {
     /// The applied catalog has changed.
@@ -47,6 +49,7 @@ struct RunningLink {
     link: Arc<Link>,
     leaving: LeavingPartitions,
     start_configs: StartConfigs,
+    locks: Arc<SyncLocks>,
     stopping: bool,
 }
 
@@ -61,6 +64,7 @@ pub struct ReconcilerState {
     tasks: Tasks<&'static str>,
     /// The tasks of the governors, by cluster id.
     governors: Tasks<Arc<str>>,
+    managers: ManagerChanges,
     stop: Option<oneshot::Sender<()>>,
 }
 
@@ -86,6 +90,7 @@ impl Actor for Reconciler {
             backoffs: BTreeMap::new(),
             tasks,
             governors: Tasks::new(myself.get_cell()),
+            managers: ManagerChanges::new(myself.get_cell()),
             stop: None,
         })
     }
@@ -112,7 +117,10 @@ impl Actor for Reconciler {
         event: SupervisionEvent,
         state: &mut ReconcilerState,
     ) -> Result<(), ActorProcessingErr> {
-        if state.tasks.handle(&event) || state.governors.handle(&event) {
+        if state.tasks.handle(&event)
+            || state.governors.handle(&event)
+            || state.managers.releases.handle(&event)
+        {
             return Ok(());
         }
         if let SupervisionEvent::ActorFailed(cell, error) = event {
@@ -205,11 +213,14 @@ impl ReconcilerState {
                 None => self.start_link(myself, link, leaving, restart_configs).await,
             }
         }
+        self.managers
+            .follow(&self.node_context.catalog, catalog, |id| Some(self.links.get(id)?.locks.clone()));
         if self.links.is_empty()
             && let Some(reply) = self.stop.take()
         {
             self.tasks.cancel_all();
             self.governors.cancel_all();
+            self.managers.releases.cancel_all();
             let _ = reply.send(());
             myself.stop(None);
         }
@@ -259,7 +270,9 @@ impl ReconcilerState {
         let node_context = self.node_context.clone();
         let in_doubt = self.in_doubt.get(&link.id).cloned().unwrap_or_default();
         let link = link.clone();
+        let locks = SyncLocks::new();
         let arguments = LinkArguments {
+            locks: locks.clone(),
             link: link.clone(),
             source,
             destination,
@@ -273,7 +286,14 @@ impl ReconcilerState {
                 let id = link.id.clone();
                 self.links.insert(
                     id,
-                    RunningLink { actor, link, leaving, start_configs: restart_configs, stopping: false },
+                    RunningLink {
+                        actor,
+                        link,
+                        leaving,
+                        start_configs: restart_configs,
+                        locks,
+                        stopping: false,
+                    },
                 );
             }
             Err(error) => self.restart_later(myself, &link, &error),
@@ -304,6 +324,12 @@ impl ReconcilerState {
             owner == Some(self.node_context.node)
         };
         self.node_context.status_registry.retain(id, owned);
+        let link = applied.catalog.links.get(id);
+        let is_managed = |topic: &Arc<str>| {
+            link.and_then(|link| link.mirrors.get(topic))
+                .is_some_and(|m| m.is_managed_by(self.node_context.node))
+        };
+        self.node_context.status_registry.retain_topics(id, is_managed);
     }
 
     /// Cleans up after a supervisor has ended. `in_doubt` is `None` if the supervisor did not confirm a clean
@@ -329,7 +355,8 @@ impl ReconcilerState {
 fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
     let owners = || link.mirrors.values().flat_map(|m| &m.partitions).filter_map(|p| p.assignment.as_ref());
     catalog.nodes.get(&node).is_some_and(|node| node.state == NodeState::Active)
-        // The Raft leader runs these three, also while it is drained.
+        || link.manager.involves(node)
+        // Until the link has a manager, the Raft leader runs these three, also while it is drained.
         || link.running_operation().is_some()
         || write_block::has_unsettled(catalog, link)
         || !link.cuts.staging_topics.is_empty()

@@ -41,6 +41,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         facts: Default::default(),
         ordering: Default::default(),
         cut: Default::default(),
+        manager: Default::default(),
         writers: Default::default(),
     };
     Link {
@@ -56,6 +57,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         operations: Default::default(),
         cuts: Default::default(),
         schemas: Default::default(),
+        manager: Default::default(),
         risks: Default::default(),
     }
 }

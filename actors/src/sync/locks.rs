@@ -25,6 +25,8 @@ pub struct SyncLocks {
     config_sync_requests: Notify,
     adoption_checks: Semaphore,
     group_sync_error: watch::Sender<Option<String>>,
+    /// The last manager epoch whose takeover `commits_in_doubt_until` includes.
+    taken_over: Mutex<u64>,
     commit_ledger: Mutex<Ledger>,
     commits_in_doubt_until: Mutex<Option<Instant>>,
     /// Joins the steps that mirrors have in common when they stop together.
@@ -43,6 +45,7 @@ impl SyncLocks {
             config_sync_requests: Notify::new(),
             adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
             group_sync_error: watch::Sender::default(),
+            taken_over: Mutex::default(),
             commit_ledger: Mutex::default(),
             commits_in_doubt_until: Mutex::default(),
             batcher: Batcher::default(),
@@ -81,8 +84,17 @@ impl SyncLocks {
         *until = (*until).max(Some(Instant::now() + wait));
     }
 
-    pub(crate) fn has_commits_in_doubt(&self) -> bool {
-        self.commits_in_doubt_until.lock().is_some_and(|until| Instant::now() < until)
+    /// Notes that a commit of the manager before `epoch` may still reach the destination within `wait`.
+    pub(crate) fn take_over(&self, epoch: u64, wait: Duration) {
+        self.doubt_commits(wait);
+        *self.taken_over.lock() = epoch;
+    }
+
+    pub(crate) fn has_commits_in_doubt(&self, link: &catalog::Link) -> bool {
+        // A task can see a takeover in the catalog before the reconciler does.
+        let manager = link.manager.assignment.as_ref();
+        manager.is_some_and(|manager| manager.unclean && manager.epoch > *self.taken_over.lock())
+            || self.commits_in_doubt_until.lock().is_some_and(|until| Instant::now() < until)
     }
 
     /// Returns the semaphore that limits how many partitions are compared with their source for adoption.

@@ -356,6 +356,7 @@ mod tests {
             facts: Default::default(),
             ordering: Default::default(),
             cut: Default::default(),
+            manager: Default::default(),
             writers: Default::default(),
         }
     }

@@ -97,12 +97,12 @@ pub(crate) fn is_checked_by(mirror: &MirrorTopic, node: NodeId) -> bool {
     (mirror.is_mirrored() || is_paused) && mirror.is_managed_by(node)
 }
 
-/// Returns the node that runs link-wide tasks: the owner of the link's first assigned partition or, if none
-/// is assigned, the first active node.
+/// Returns the node that runs link-wide tasks, which is the link's manager. Until the link has one, it is the owner of
+/// the first assigned partition or else the first active node.
 pub(crate) fn link_task_owner(catalog: &Catalog, link: &Link) -> Option<NodeId> {
-    first_owner(link).or_else(|| {
+    link.manager.node_or(|| {
         let active = catalog.nodes.iter().find(|(_, node)| node.state == NodeState::Active);
-        active.or_else(|| catalog.nodes.iter().next()).map(|(id, _)| *id)
+        first_owner(link).or(active.or_else(|| catalog.nodes.iter().next()).map(|(id, _)| *id))
     })
 }
 

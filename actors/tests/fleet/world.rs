@@ -43,7 +43,7 @@ fn description(id: u64, level: u32) -> NodeDescription {
 }
 
 impl TestFleet {
-    /// Starts a fleet of `nodes` nodes. Node `1 + i % nodes` owns partition `i` of the mirror.
+    /// Starts a fleet of `nodes` nodes. Node `1 + i % nodes` owns partition `i` of the mirror, and node 1 manages it.
     pub async fn start(nodes: u64, partitions: u32) -> Self {
         Self::start_with_delay(nodes, partitions, Duration::ZERO).await
     }
@@ -56,6 +56,11 @@ impl TestFleet {
         for command in world.commands() {
             world.consensus.apply(command).expect("accepted");
         }
+        let step = catalog::manager::ManagerStep::Name { node: node(1), lost: [].into() };
+        world
+            .consensus
+            .apply(Action::AdvanceManager { link: mirror().link, epoch: 0, step })
+            .expect("a manager");
         let moves = (0..partitions).map(|partition| Move {
             mirror: mirror(),
             partition,

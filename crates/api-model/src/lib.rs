@@ -221,6 +221,10 @@ pub struct LinkRow {
     pub health_counts: Vec<HealthCount>,
     pub tasks: Vec<TaskRow>,
     pub category_counts: Vec<CategoryCount>,
+    /// The name of the node that sets up, syncs and stops the link's mirrors. It is absent until every node runs a
+    /// version that has managers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manager: Option<String>,
     /// The latest failover, promotion or failback of the whole link.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub operation: Option<OperationSummary>,

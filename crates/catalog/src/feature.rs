@@ -91,6 +91,8 @@ pub enum Feature {
     OffsetsOutsideLink,
     /// Every node knows the risk `ACCESS_NOT_COPIED`, `acl.sync.accepted.readers` and `acl.sync.destination.closed`.
     AccessChecks,
+    /// The catalog names one manager for each link.
+    Managers,
     /// A promotion can limit the time for which it blocks writes.
     BlockTimeout,
     /// The catalog keeps what a stop still owes its topic.
@@ -139,6 +141,7 @@ impl Feature {
             | Self::Schemas => 19,
             Self::AccessChecks
             | Self::BlockTimeout
+            | Self::Managers
             | Self::OffsetsOutsideLink
             | Self::OverridesCleared
             | Self::UnfinishedStops => 20,

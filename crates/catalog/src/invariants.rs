@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::model::Catalog;
+use crate::model::{Assignment, Catalog, MirrorStatus};
 
 impl Catalog {
     /// Checks that the parts of the catalog agree with each other.
@@ -31,6 +31,21 @@ impl Catalog {
                 return Err(format!(
                     "{key:?} is handed over to node {receiver}, which is not another member"
                 ));
+            }
+        }
+        self.check_managers()
+    }
+
+    /// Checks that each running mirror has the manager of its link.
+    pub(crate) fn check_managers(&self) -> Result<(), String> {
+        let node = |assignment: &Option<Assignment>| assignment.as_ref().map(|assignment| assignment.node);
+        for link in self.links.values() {
+            for mirror in link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped) {
+                if node(&mirror.manager.assignment) != node(&link.manager.assignment)
+                    || mirror.manager.is_changing != link.manager.hand_over.is_some()
+                {
+                    return Err(format!("topic '{}' has another manager than its link", mirror.name));
+                }
             }
         }
         Ok(())

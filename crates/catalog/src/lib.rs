@@ -51,6 +51,7 @@ pub mod fillers;
 pub mod fleet;
 mod invariants;
 pub mod link_operation;
+pub mod manager;
 pub mod model;
 pub mod ordering;
 pub mod persistent;

@@ -64,7 +64,7 @@ pub struct PositionUpdate {
     pub topic: Arc<str>,
     /// Identifies the mirror among all mirrors that have had this name.
     pub producer: ProducerIdentity,
-    /// The assignment epoch of partition 0 under which the sync committed. `None` for an operator's reset.
+    /// The assignment epoch of the manager under which the sync committed. `None` for an operator's reset.
     pub assignment_epoch: Option<u64>,
     /// The group's id at the destination.
     pub group: Arc<str>,

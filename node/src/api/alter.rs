@@ -130,6 +130,7 @@ mod tests {
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            manager: Default::default(),
             risks: Default::default(),
         }
     }

@@ -127,6 +127,7 @@ pub async fn create(
         operations: Default::default(),
         cuts: Default::default(),
         schemas: Default::default(),
+        manager: Default::default(),
         risks: Default::default(),
     };
     selection::check_acl_sync(api, &applied.catalog, &mut link, &mut selected, should_probe).await;

@@ -110,7 +110,9 @@ pub(super) fn sync_errors_of(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Find
         .filter(|(task, _)| ![auto_create::TASK, schemas::TASK].contains(&task.as_str()));
     let own = syncs.filter_map(|(task, errors)| {
         let is_by_topic = [topic_configs::TASK, log_starts::TASK].contains(&task.as_str());
-        let error = errors.get(&*mirror.name).filter(|_| is_by_topic).or(errors.get(""))?;
+        // The count of further groups in use concerns no mirror.
+        let general = errors.get("").filter(|error| error.error_code != GROUP_IN_USE);
+        let error = if is_by_topic { errors.get(&*mirror.name).or(general)? } else { general? };
         Some(task_error(task, error).with_severity(Warning))
     });
     own.collect()

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 
 use super::history::History;
 use super::measures::FleetMeasures;
-use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, error_row, link_owners, owners};
+use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, error_row, link_owners, reporters};
 
 /// The timeout of a status request. It is short because a user is waiting, and a healthy node responds within
 /// milliseconds.
@@ -85,7 +85,7 @@ impl StatusCollector {
         self.gather(catalog, mirrors.iter().map(|(link, _)| link.id.clone()).collect(), mirrors, false).await
     }
 
-    /// Returns the partitions of one mirror topic. Only their owners are asked.
+    /// Returns the partitions of one mirror topic. Only their owners and its manager are asked.
     pub async fn mirror_on_owners(
         &self,
         catalog: &Catalog,
@@ -93,11 +93,11 @@ impl StatusCollector {
         mirror: &MirrorTopic,
     ) -> FleetSnapshot {
         let request = StatusRequest { mirrors: vec![link.key(&mirror.name)], ..StatusRequest::default() };
-        self.query_nodes(catalog, owners(mirror), &request).await
+        self.query_nodes(catalog, reporters(mirror), &request).await
     }
 
     /// Collects the status of links and mirror topics in chunks. The first request goes to every node. Later
-    /// requests go only to the owners that have responded so far.
+    /// requests go only to the owners and managers that have responded so far.
     async fn gather(
         &self,
         catalog: &Catalog,
@@ -119,7 +119,7 @@ impl StatusCollector {
         };
         let mut snapshot = self.query_nodes(catalog, catalog.nodes.keys().copied().collect(), &first).await;
         for part in chunks {
-            let nodes = part.iter().flat_map(|(_, mirror)| owners(mirror));
+            let nodes = part.iter().flat_map(|(_, mirror)| reporters(mirror));
             let nodes = nodes.filter(|node| !snapshot.unresponsive.contains_key(node)).collect();
             let found = self.query_nodes(catalog, nodes, &request_for(part)).await;
             snapshot.mirrors.extend(found.mirrors);

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors::status::group_states::GroupStates;
-use actors::status::registry::{LinkView, StatusRegistry, TaskError, TaskView};
+use actors::status::registry::{GROUP_IN_USE, LinkView, StatusRegistry, TaskError, TaskView};
 use api_model::states::{Health, LinkError, LinkState, PartitionState};
 use api_model::{ErrorRow, LagRow, LeftOutConfig};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
@@ -196,7 +196,13 @@ pub fn error_row(error: TaskError) -> ErrorRow {
 fn add_error(all: &mut BTreeMap<String, ErrorRow>, subject: String, error: ErrorRow) {
     match all.get_mut(&subject) {
         None => drop(all.insert(subject, error)),
-        Some(known) => join(&mut known.error_message, &error.error_message),
+        Some(known) => {
+            join(&mut known.error_message, &error.error_message);
+            // A group in use is only a warning, and must not hide a real error.
+            if known.error_code == GROUP_IN_USE {
+                known.error_code = error.error_code;
+            }
+        }
     }
 }
 
@@ -361,6 +367,13 @@ pub fn has_compared_logs(state: &PartitionState) -> bool {
 /// Returns the nodes that own partitions of a mirror topic.
 pub fn owners(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
     mirror.partitions.iter().filter_map(|p| Some(p.assignment.as_ref()?.node)).collect()
+}
+
+/// Returns the nodes that have a status of the mirror topic. Its manager knows what it waits for.
+pub fn reporters(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
+    let mut nodes = owners(mirror);
+    nodes.extend(mirror.first_assignment().map(|manager| manager.node));
+    nodes
 }
 
 pub fn node_name(catalog: &Catalog, node: NodeId) -> String {

@@ -282,8 +282,8 @@ fn no_response() -> TaskError {
     TaskError::internal(format!("the clusters did not respond within {} s", PLAN_MAX.as_secs()))
 }
 
-/// Returns the node that runs auto-create for the link: the owner of its first assigned partition or, if none
-/// is assigned, the Raft leader.
+/// Returns the node that runs auto-create for the link, which is its manager. Until the link has one, it is the owner
+/// of its first assigned partition or else the Raft leader.
 ///
 /// The link task owner is only the fallback, because nothing replaces a lost node that owns no partition of
 /// the link. A Raft leader exists whenever a mirror can be created at all.
@@ -293,7 +293,9 @@ pub(super) fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<Nod
             node.state == NodeState::Active && node.level >= Feature::LeaderAutoCreates.level()
         })
     };
-    first_owner(link).or(raft_leader.filter(can_create)).or_else(|| link_task_owner(catalog, link))
+    link.manager.node_or(|| {
+        first_owner(link).or(raft_leader.filter(can_create)).or_else(|| link_task_owner(catalog, link))
+    })
 }
 
 /// Returns the interval between two listings of a source with this many partitions. The rest of

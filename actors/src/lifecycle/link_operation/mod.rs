@@ -1,7 +1,7 @@
 //! The task `LinkOperation`, which continues the failover, promotion or failback of a whole link (ADR 23).
 //!
-//! The Raft leader runs it, because a stopped link has no partition owner. The task keeps only timers, and the
-//! catalog checks each of its steps, so the next leader can take over at any point.
+//! The link's manager runs it, or the Raft leader until the link has one. The task keeps only timers, and the
+//! catalog checks each of its steps, so a successor can take over at any point.
 //!
 //! - The loop in `stop::promotions` releases a held promotion.
 //! - [`failback`] plans the mirrors of the reverse link.
@@ -46,8 +46,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 const OFFSETS_PER_COMMAND: usize = 10_000;
 
 /// Returns true if this node takes the steps of the link's operations.
-pub(crate) fn runs_operations(port: &dyn CatalogPort, _catalog: &Catalog, _link: &Link) -> bool {
-    port.status().leader == Some(port.node())
+pub(crate) fn runs_operations(port: &dyn CatalogPort, _catalog: &Catalog, link: &Link) -> bool {
+    link.manager.node_or(|| port.status().leader) == Some(port.node())
 }
 
 /// Lists a task for as long as it has a remark.

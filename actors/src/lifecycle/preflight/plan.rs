@@ -152,6 +152,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         facts: Default::default(),
         ordering: Default::default(),
         cut: Default::default(),
+        manager: Default::default(),
         writers: Default::default(),
     }
 }

@@ -95,7 +95,7 @@ impl StopJob {
         // The sync starts no commit for a landing mirror, but one of its earlier commits could still replace the cut's.
         drop(self.locks.sync_writes().write().await);
         let has_groups = mirror.cut.sealed.as_ref().is_some_and(|sealed| !sealed.offsets.is_empty());
-        if has_groups && self.locks.has_commits_in_doubt() {
+        if has_groups && self.locks.has_commits_in_doubt(&self.link()) {
             return Err("the requests of an earlier offset sync to expire".into());
         }
         let lease = self.clusters.lease().gate(self.clusters.lease().current_generation(), Duration::ZERO);

@@ -18,6 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(500);
 pub(super) fn topics(link: &Link, node: NodeId) -> LinkTopics {
     let is_needed = |mirror: &MirrorTopic| {
         link.mirrors.len() <= ALL_METADATA_MAX
+            || link.manager.named() == Some(node)
             || mirror.partitions.iter().any(|p| p.assignment.as_ref().is_some_and(|a| a.node == node))
     };
     let mirrors =

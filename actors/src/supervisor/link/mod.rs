@@ -90,6 +90,7 @@ pub struct LinkArguments {
     pub source: ClientConfig,
     pub destination: ClientConfig,
     pub node_context: NodeContext,
+    pub locks: Arc<SyncLocks>,
     pub leaving: LeavingPartitions,
     /// The in-doubt partitions from the link's previous supervisor, if one ran in this process.
     pub in_doubt: InDoubtPartitions,
@@ -168,7 +169,7 @@ impl Actor for LinkSupervisor {
         myself: ActorRef<LinkMessage>,
         arguments: LinkArguments,
     ) -> Result<LinkSupervisorState, ActorProcessingErr> {
-        let LinkArguments { link, source, destination, node_context, leaving, in_doubt } = arguments;
+        let LinkArguments { link, source, destination, node_context, locks, leaving, in_doubt } = arguments;
         let client = |config: ClientConfig, cluster_id: &Arc<str>| {
             Client::for_cluster(config, node_context.dial.clone(), cluster_id.clone())
         };
@@ -187,7 +188,6 @@ impl Actor for LinkSupervisor {
         pacer.configure(&link, node);
         let clusters = LinkClusters::new(metrics, source, destination, settings, clock, lease);
         let pipeline = Pipeline::new(clusters.clone(), credit, pacer);
-        let locks = SyncLocks::new();
         node_context.status_registry.set_pipeline(
             &link.id,
             Arc::new(pipeline.credit().clone()),

@@ -96,7 +96,7 @@ impl LinkSupervisorState {
         });
         match Actor::spawn_linked(None, PartitionMirror, arguments, myself.get_cell()).await {
             Ok((actor, _)) => {
-                if unclean && *partition == 0 {
+                if unclean && *partition == 0 && mirror.manager.assignment.is_none() {
                     // The former owner also ran the topic's offset sync.
                     self.locks.doubt_commits(TAKEOVER_WAIT);
                 }
@@ -198,6 +198,10 @@ impl LinkSupervisorState {
         in_doubt.forget_moved(Instant::now(), |topic, partition| {
             let elsewhere = owner(topic, partition).flatten().is_some_and(|owner| owner != here);
             elsewhere && !runs(topic, partition)
+        });
+        node_context.status_registry.retain_topics(&link.id, |topic| {
+            let mirror = link.mirrors.get(topic);
+            mirror.is_some_and(|mirror| mirror.first_assignment().is_none_or(|manager| manager.node == here))
         });
     }
 }

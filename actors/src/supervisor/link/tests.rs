@@ -47,6 +47,7 @@ async fn start_supervisor(link: Link, inherited: InDoubtPartitions) -> Supervise
     };
     let link = Arc::new(link);
     let arguments = LinkArguments {
+        locks: SyncLocks::new(),
         link: link.clone(),
         source: client(),
         destination: client(),

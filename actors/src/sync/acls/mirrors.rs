@@ -167,7 +167,7 @@ pub fn is_responsible_for_any(catalog: &Catalog, link: &Link, node: NodeId) -> b
 }
 
 pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
-    mirror.first_assignment().map(|assignment| assignment.node)
+    mirror.managing_node()
 }
 
 /// Returns true if the link has a mirror whose name it did not have before.

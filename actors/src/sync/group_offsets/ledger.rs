@@ -412,6 +412,15 @@ impl Ledger {
 
     /// Returns the positions for one save: rewinds first, then those that have not moved for the longest time.
     pub fn updates(&mut self, now: Instant) -> Vec<PositionUpdate> {
+        self.oldest_updates(now, UPDATES_MAX)
+    }
+
+    /// Returns the positions for the next manager, including those that still move.
+    pub fn unsaved(&mut self) -> Vec<PositionUpdate> {
+        self.oldest_updates(Instant::now() + SAVE_AFTER, catalog::positions::POSITIONS_MAX)
+    }
+
+    fn oldest_updates(&mut self, now: Instant, count_max: usize) -> Vec<PositionUpdate> {
         let mut due = Vec::new();
         for (topic, MirrorEntries { ownership, groups, .. }) in &self.mirrors {
             for (group, entries) in groups.iter().filter(|(group, _)| group.len() <= GROUP_ID_BYTES_MAX) {
@@ -432,8 +441,8 @@ impl Ledger {
             }
         }
         due.sort_by_key(|(order, _)| *order);
-        self.has_urgent_update = due.get(UPDATES_MAX).is_some_and(|((can_wait, _), _)| !can_wait);
-        due.into_iter().take(UPDATES_MAX).map(|(_, update)| update).collect()
+        self.has_urgent_update = due.get(count_max).is_some_and(|((can_wait, _), _)| !can_wait);
+        due.into_iter().take(count_max).map(|(_, update)| update).collect()
     }
 
     /// Records that the catalog has accepted these updates.

@@ -7,5 +7,6 @@
 mod cost;
 mod hold;
 mod link;
+mod manager;
 mod offsets;
 mod wire;

@@ -269,12 +269,14 @@ impl Catalog {
         };
         match action {
             Action::FailPartition { mirror, partition, .. } => owner(mirror, *partition),
-            // The owner of partition 0 manages the topic.
             Action::MirrorReady { mirror, .. }
             | Action::AdoptionVerified { mirror, .. }
             | Action::FailMirror { mirror, .. }
             | Action::FenceMirror { mirror, .. }
-            | Action::MirrorStopped { mirror, .. } => owner(mirror, 0),
+            | Action::MirrorStopped { mirror, .. } => {
+                let manager = self.mirror(mirror).and_then(|mirror| mirror.first_assignment());
+                Initiator::Node(manager.and_then(|manager| self.node_name(manager.node)))
+            }
             Action::RecordStart { description, .. } | Action::AdmitNode { description, .. } => {
                 Initiator::Node(Some(description.name.clone()))
             }

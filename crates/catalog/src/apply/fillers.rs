@@ -36,8 +36,7 @@ impl Catalog {
         assignment_epoch: u64,
         configs: ReplacedConfigs,
     ) -> ApplyResult {
-        self.owned_partition(key, 0, assignment_epoch)?;
-        let mirror = self.mirror_mut(key)?;
+        let mirror = self.managed_mirror(key, assignment_epoch)?;
         // A stop restores only the configs that were recorded when it became final.
         if mirror.is_fenced() {
             return Err(stale_partition(key, 0));

@@ -190,7 +190,8 @@ impl Catalog {
     pub(super) fn unassign_all(&mut self, key: &MirrorKey) -> Result<(), CommandError> {
         let mirror = self.mirror_mut(key)?;
         let taken = mirror.partitions.iter_mut().filter_map(|partition| partition.assignment.take());
-        let highest = taken.map(|assignment| assignment.epoch).max().unwrap_or_default();
+        let manager = std::mem::take(&mut mirror.manager).assignment;
+        let highest = taken.chain(manager).map(|assignment| assignment.epoch).max().unwrap_or_default();
         self.fleet.deleted_epoch_max = self.fleet.deleted_epoch_max.max(highest);
         self.fleet.hand_overs.retain(|hand_over, _| hand_over.mirror != *key);
         Ok(())

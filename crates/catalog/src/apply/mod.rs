@@ -14,6 +14,7 @@ mod first_copy;
 mod fleet;
 mod lifecycle;
 mod link_operation;
+mod manager;
 mod overrides;
 mod ownership;
 mod risks;
@@ -198,10 +199,10 @@ impl Catalog {
                 let is_resolved = partition.failure.as_ref().and_then(Divergence::from_failure).is_none();
                 Ok(if is_resolved { replace(&mut partition.divergence, None) } else { Outcome::Unchanged })
             }
-            Action::RecordOverriddenConfigs { mirror, assignment_epoch, at_source } => {
-                self.owned_partition(&mirror, 0, assignment_epoch)?;
-                Ok(replace(&mut self.mirror_mut(&mirror)?.overridden_source_configs, at_source))
-            }
+            Action::RecordOverriddenConfigs { mirror, assignment_epoch, at_source } => Ok(replace(
+                &mut self.managed_mirror(&mirror, assignment_epoch)?.overridden_source_configs,
+                at_source,
+            )),
             Action::RecordRisks { link, changes } => self.record_risks(&link, changes, at_ms),
             Action::RecordTopicChecks { link, checks } => self.record_topic_checks(&link, checks, at_ms),
             Action::ClearOverrides { mirror, key } => self.clear_overrides(&mirror, key.as_deref()),
@@ -250,6 +251,7 @@ impl Catalog {
             Action::IssueToken { id, token } => self.issue_token(id, token, at_ms),
             Action::AddAuthority { authority } => self.add_authority(authority),
             Action::RemoveAuthority { certificate } => self.remove_authority(&certificate),
+            Action::AdvanceManager { link, epoch, step } => self.advance_manager(&link, epoch, step),
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),
             Action::PromoteMirror { mirror } => self.promote(&mirror, at_ms),
@@ -413,6 +415,7 @@ impl Catalog {
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            manager: Default::default(),
             risks: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
@@ -493,6 +496,7 @@ impl Catalog {
             facts: Default::default(),
             ordering: crate::ordering::MirrorOrdering::new(is_ordered),
             cut: Default::default(),
+            manager: self.manager_of_new_mirror(&new.mirror.link),
             writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

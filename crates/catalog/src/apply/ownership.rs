@@ -141,6 +141,7 @@ impl Catalog {
                 }
             }
         }
+        self.replace_restarted_manager(id);
     }
 
     /// Cancels each handover for which `which(owner, receiver)` returns true.

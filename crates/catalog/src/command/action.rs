@@ -186,7 +186,7 @@ pub enum Action {
     MirrorStopped {
         mirror: MirrorKey,
         producer: ProducerIdentity,
-        /// The assignment epoch of partition 0. A newer owner repeats the fence, so a former owner must not
+        /// The assignment epoch of the manager. A successor repeats the fence, so a former manager must not
         /// complete the stop before it.
         assignment_epoch: u64,
         /// The final offsets, indexed by partition.
@@ -264,11 +264,11 @@ pub enum Action {
         assignment_epoch: u64,
     },
     // Level 14 from here on.
-    /// Records the source topic's values of the configs that the mirror overrides. The owner of partition 0
+    /// Records the source topic's values of the configs that the mirror overrides. The manager
     /// submits this when the values change.
     RecordOverriddenConfigs {
         mirror: MirrorKey,
-        /// The assignment epoch of partition 0.
+        /// The assignment epoch of the manager.
         assignment_epoch: u64,
         at_source: BTreeMap<String, String>,
     },
@@ -380,7 +380,7 @@ pub enum Action {
     /// Adds or updates entries of a mirror's replaced configs. Their earlier temporary values are kept.
     RecordReplacedConfigs {
         mirror: MirrorKey,
-        /// The assignment epoch of partition 0.
+        /// The assignment epoch of the manager.
         assignment_epoch: u64,
         configs: ReplacedConfigs,
     },
@@ -507,6 +507,12 @@ pub enum Action {
     RetryUnfinished {
         link: LinkId,
         topic: Option<Arc<str>>,
+    },
+    /// Changes the manager of a link, if the link's manager epoch is still `epoch`.
+    AdvanceManager {
+        link: LinkId,
+        epoch: u64,
+        step: crate::manager::ManagerStep,
     },
 }
 

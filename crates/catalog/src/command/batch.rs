@@ -23,6 +23,7 @@ impl Action {
                 | Self::SettlePrefix { .. }
                 | Self::BeginFill { .. }
                 | Self::FailMirror { .. }
+                | Self::AdvanceManager { .. }
                 | Self::AdvanceFirstCopy { .. }
                 | Self::FailPartition { .. }
                 | Self::PauseMirror { .. }

@@ -116,6 +116,7 @@ impl Action {
             | Self::LandOnCut { .. }
             | Self::MirrorLanded { .. }
             | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
+            Self::AdvanceManager { .. } => Feature::Managers.level(),
             Self::AdvanceSchemas { .. } => Feature::Schemas.level(),
             Self::AdvanceFirstCopy { .. } => Feature::FirstCopy.level(),
             Self::RecordUnfinished { .. } | Self::AdvanceUnfinished { .. } | Self::RetryUnfinished { .. } => {

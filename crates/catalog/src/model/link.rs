@@ -29,6 +29,7 @@ pub struct Link {
     pub operations: crate::link_operation::Operations,
     pub cuts: crate::cuts::LinkCuts,
     pub schemas: crate::schemas::SchemaSync,
+    pub manager: crate::manager::LinkManager,
 }
 
 impl Link {

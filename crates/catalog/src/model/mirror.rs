@@ -95,16 +95,26 @@ pub struct MirrorTopic {
     /// Whether the link's group offsets wait for this mirror.
     pub ordering: crate::ordering::MirrorOrdering,
     pub cut: crate::cuts::MirrorCut,
+    pub manager: crate::manager::MirrorManager,
 }
 
 impl MirrorTopic {
-    /// Returns the assignment of partition 0, whose owner manages the topic.
+    /// Returns the assignment whose epoch the commands of the mirror's manager name. It stays valid during a handover.
+    ///
+    /// A mirror has a manager from its placement until it stops. That is the link's manager or, until the link has one,
+    /// the owner of partition 0.
     pub fn first_assignment(&self) -> Option<&Assignment> {
-        self.partitions.first()?.assignment.as_ref()
+        let first_owner = self.partitions.first()?.assignment.as_ref()?;
+        Some(self.manager.assignment.as_ref().unwrap_or(first_owner))
+    }
+
+    /// Returns the node that may set up, sync and stop the mirror now.
+    pub fn managing_node(&self) -> Option<NodeId> {
+        if self.manager.is_changing { None } else { Some(self.first_assignment()?.node) }
     }
 
     pub fn is_managed_by(&self, node: NodeId) -> bool {
-        self.first_assignment().is_some_and(|assignment| assignment.node == node)
+        self.managing_node() == Some(node)
     }
 
     /// Returns true if the mirror was created with a compact-only cleanup policy, so none of its records may

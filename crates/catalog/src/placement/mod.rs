@@ -7,11 +7,13 @@
 //! - `view`: the load of each member, and the action that each partition needs.
 //! - `repair`: immediately moves the partitions that cannot stay with their owner.
 //! - `balance`: gradually moves other partitions, when the imbalance justifies it.
+//! - [`managers`]: a separate plan for the managers of links.
 //! - `limits`: the thresholds and rate limits.
 //! - `shutdown`: the final handovers of a node that is shutting down.
 
 mod balance;
 mod limits;
+pub mod managers;
 mod repair;
 mod shutdown;
 mod view;

@@ -347,6 +347,7 @@ fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Resu
             ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),
             ("Topic health", health_counts(&row)),
         ]);
+        fields.extend(row.manager.clone().map(|node| ("Manager", node)));
         fields.extend(operation::fields(row.operation.as_ref(), row.auto_create_ended));
         format!("{}\n\n{}", output::fields(&fields), config_table(&config_rows))
     })

@@ -34,6 +34,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         operations: Default::default(),
         cuts: Default::default(),
         schemas: Default::default(),
+        manager: Default::default(),
         risks: Default::default(),
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };

@@ -23,6 +23,7 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
         operations: Default::default(),
         cuts: Default::default(),
         schemas: Default::default(),
+        manager: Default::default(),
         risks: Default::default(),
     };
     let errors = || BTreeMap::from([(String::new(), error_row(TaskError::internal("panicked".into())))]);

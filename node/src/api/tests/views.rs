@@ -75,6 +75,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         facts: Default::default(),
         ordering: Default::default(),
         cut: Default::default(),
+        manager: Default::default(),
         writers: Default::default(),
     };
     let parent = Link {
@@ -90,6 +91,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         operations: Default::default(),
         cuts: Default::default(),
         schemas: Default::default(),
+        manager: Default::default(),
         risks: Default::default(),
     };
     let mut catalog = Catalog::default();

@@ -37,7 +37,7 @@ pub use self::partitions::observed;
 use self::partitions::unobserved;
 use crate::protection::{self, Facts};
 use crate::status::health::{self, LinkHealth, MirrorHealth};
-use crate::status::snapshot::{FleetSnapshot, ObservedLink};
+use crate::status::snapshot::{FleetSnapshot, ObservedLink, node_name};
 
 /// The tasks that every link shows. The last one does not exist in Confluent's API.
 pub const TASKS: [&str; 5] =
@@ -177,6 +177,7 @@ pub fn link(
             .latest
             .as_ref()
             .map(|latest| link_operation::summary(catalog, link, latest)),
+        manager: link.manager.named().map(|node| node_name(catalog, node)),
         auto_create_ended: link.operations.has_ended_auto_create,
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),

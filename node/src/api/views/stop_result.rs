@@ -126,6 +126,7 @@ mod tests {
             facts: Default::default(),
             ordering: Default::default(),
             cut: Default::default(),
+            manager: Default::default(),
             writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
         }
     }

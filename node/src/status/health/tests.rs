@@ -146,6 +146,7 @@ impl TestFleet {
             facts: Default::default(),
             ordering: Default::default(),
             cut: Default::default(),
+            manager: Default::default(),
             writers: Default::default(),
         };
         let link = Link {
@@ -161,6 +162,7 @@ impl TestFleet {
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            manager: Default::default(),
             risks: Default::default(),
         };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };

@@ -1,0 +1,121 @@
+//! Replaces the manager of a link, and counts what an idle link costs.
+
+use broker::ApiKey;
+use catalog::command::NodeDescription;
+use catalog::fleet::LEVEL;
+use catalog::link_operation::OperationRequest;
+use catalog::{Action, MirrorStatus, NodeId, NodeState};
+use tokio::time::{Instant, sleep};
+
+use super::cost::{Budget, Cost};
+use super::link::{FIRST_COMMIT, LinkFleet, Shape};
+use crate::SECOND;
+use crate::world::node;
+
+const PROMOTE: OperationRequest = OperationRequest::Promote { blocks_writes: true, back: None };
+
+impl LinkFleet {
+    fn manager(&self) -> NodeId {
+        self.link().manager.node().expect("a manager")
+    }
+
+    async fn wait_for_successor(&self, former: NodeId) {
+        self.wait_until("another manager", || self.link().manager.node().is_some_and(|now| now != former))
+            .await;
+    }
+
+    fn is_in_doubt(&self) -> bool {
+        self.link().manager.assignment.as_ref().expect("a manager").unclean
+    }
+
+    fn drain_manager(&self) -> NodeId {
+        let node = self.manager();
+        self.consensus.apply(Action::SetNodeState { node, state: NodeState::Draining }).expect("accepted");
+        node
+    }
+
+    async fn sync_commit(&self, offset: i64) {
+        self.commit_all(&self.east, offset);
+        self.wait_until("offsets are synced", || self.unequal_offset().is_none()).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_successor_of_a_drained_manager_rewinds_its_latest_commits() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    world.sync_commit(FIRST_COMMIT + 3).await;
+    world.wait_for_successor(world.drain_manager()).await;
+    assert!(!world.is_in_doubt());
+    world.sync_commit(FIRST_COMMIT - 3).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_without_a_response_leaves_the_handover_in_doubt() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    world.west_wire.stall_from(ApiKey::OffsetCommit);
+    world.commit_all(&world.east, FIRST_COMMIT + 1);
+    world.wait_until("a commit is in flight", || world.west_wire.has_stalled()).await;
+    let drained_at = Instant::now();
+    world.wait_for_successor(world.drain_manager()).await;
+    assert!((3 * SECOND..4 * SECOND).contains(&drained_at.elapsed()));
+    assert!(world.is_in_doubt());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_outlives_its_manager_and_a_stopped_link_keeps_one() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    let lost = world.manager();
+    world.consensus.set_leader(Some(node(1 + lost.0 % 3)));
+    world.request(PROMOTE);
+    sleep(5 * SECOND).await;
+    world.consensus.cut_off(lost);
+    let lost_at = Instant::now();
+    world.wait_for_successor(lost).await;
+    assert!(lost_at.elapsed() <= 3 * SECOND);
+    world.wait_until_ended().await;
+    assert_eq!(world.count(MirrorStatus::Stopped), 6);
+    world.assert_cut_over();
+    let leaving = world.manager();
+    assert!(world.consensus.engine(leaving).leave(5 * SECOND).await);
+    assert_ne!(world.manager(), leaving);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_continues_when_the_fleet_gets_managers() {
+    for is_final in [false, true] {
+        let world = LinkFleet::protected(Shape { level: 19, ..Shape::of(6) }).await;
+        world.request(PROMOTE);
+        sleep(5 * SECOND).await;
+        if is_final {
+            world
+                .wait_until("a fence", || world.link().mirrors.values().any(|mirror| mirror.is_fenced()))
+                .await;
+        }
+        assert_eq!(world.link().manager.named(), None);
+        for (node, known) in world.consensus.catalog().nodes {
+            assert!(world.consensus.engine(node).stop(5 * SECOND).await);
+            let description = NodeDescription {
+                name: known.name,
+                address: known.address,
+                level: LEVEL,
+                version: known.version,
+            };
+            world.consensus.apply(Action::RecordStart { node, description }).expect("accepted");
+            world.run_node(node.0, world.counted_dial()).await;
+        }
+        world.wait_until("a manager", || world.link().manager.node().is_some()).await;
+        world.wait_until_ended().await;
+        world.assert_cut_over();
+    }
+}
+
+async fn idle_minute(shape: Shape) -> Cost {
+    let world = LinkFleet::protected(shape).await;
+    sleep(30 * SECOND).await;
+    world.measure(sleep(60 * SECOND)).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_link_stays_within_its_budget() {
+    idle_minute(Shape::of(60)).await.assert_within(Budget::IDLE);
+}
