@@ -77,6 +77,9 @@ pub enum SubmitError {
         leader.map_or("the fleet has no Raft leader at the moment; try again".to_owned(), |id| format!("node {id} is the Raft leader; send the request to that node"))
     )]
     NoLeader { leader: Option<NodeId> },
+    /// The command was not proposed, because its time ran out behind earlier commands. Retry.
+    #[error("the fleet is busy with earlier commands, so this one was not proposed; try again")]
+    Busy,
     /// The outcome is in doubt: the command may still be applied. Check the catalog before retrying.
     #[error("the request timed out; the command may still be applied")]
     Deadline,

@@ -24,8 +24,9 @@ use crate::store::Applied;
 /// partitions takes about 8 MB) and far below the codec's decoding limit.
 pub(crate) const COMMAND_BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// The maximum size of a forwarded command, which must fit in one transport call.
-const FORWARD_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// The maximum size of a forwarded command, which must fit in one transport call of 8 MiB. The failback of
+/// 20,000 topics with the longest names and ten partitions each takes about 7 MB.
+const FORWARD_BYTES_MAX: usize = 8 * 1024 * 1024 - 1024;
 
 /// The delay before the leader is looked up again. It is shorter than an election and longer than a round
 /// trip.
@@ -43,6 +44,7 @@ impl Inner {
     ) -> Result<Outcome, SubmitError> {
         loop {
             let leader = self.wait_for_leader(deadline).await?;
+            let attempted_at = Instant::now();
             let submitted = if leader == self.identity.node_id {
                 self.propose_locally(action.clone(), deadline).await
             } else {
@@ -56,6 +58,12 @@ impl Inner {
                     return Ok(reply?);
                 }
                 SubmitOutcome::Refused(rejection) => return Err(rejection.into()),
+                // A leader takes this long only if the command has waited for its turn.
+                SubmitOutcome::NotProposed(None)
+                    if attempted_at.elapsed() > self.lease && Instant::now() + RETRY_DELAY >= deadline =>
+                {
+                    return Err(self.queue_timeout());
+                }
                 SubmitOutcome::NotProposed(_) => self.wait_before_retry(deadline).await?,
                 SubmitOutcome::InDoubt if self.stopped().is_some() => return Err(SubmitError::Stopped),
                 SubmitOutcome::InDoubt => return Err(SubmitError::Deadline),
@@ -175,6 +183,17 @@ impl Inner {
             voters.all(|id| id == self.identity.node_id)
         };
         !is_alone && self.quorum_ack_age().is_some_and(|age| age > self.lease)
+    }
+
+    /// Returns the error for a command whose time has run out behind earlier commands.
+    pub(crate) fn queue_timeout(&self) -> SubmitError {
+        let leader = self.raft.metrics().borrow().current_leader;
+        let has_leader = match leader {
+            Some(leader) if leader == self.identity.node_id => !self.has_lost_quorum(),
+            Some(leader) => self.rpc.seen_within(leader, self.lease),
+            None => false,
+        };
+        if has_leader { SubmitError::Busy } else { SubmitError::NoLeader { leader: None } }
     }
 
     /// Waits until this node knows a leader.

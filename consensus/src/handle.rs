@@ -300,13 +300,18 @@ impl Consensus {
     ///
     /// The change may be applied even if the future is dropped.
     pub async fn submit(&self, action: Action) -> Result<Outcome, SubmitError> {
-        self.inner.submit(action).await
+        self.submit_together(vec![action]).await.pop().expect("each action has a result")
+    }
+
+    /// Works like [`Consensus::submit`] for each action, but packs them into few Raft entries. The results have the
+    /// order of the actions, although the catalog may apply them in another order.
+    pub async fn submit_together(&self, actions: Vec<Action>) -> Vec<Result<Outcome, SubmitError>> {
+        self.inner.submit_together(actions).await
     }
 
     /// Returns a receiver of the applied catalog, which is updated after each applied batch.
     ///
-    /// Clone the `Arc` out of `borrow()` immediately, because the borrow blocks the applying of entries.
-    /// While the `Arc` is held, the next batch must copy the maps that it changes.
+    /// Clone the `Arc` out of `borrow()` immediately, because the borrow keeps the next catalog from being published.
     pub fn watch(&self) -> watch::Receiver<Arc<Applied>> {
         self.inner.applied.clone()
     }

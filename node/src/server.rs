@@ -165,7 +165,10 @@ async fn node(
     let tls_reload = api_tls.map(|tls| wiring.critical.spawn("ApiTlsReload", tls.follow_files()));
     log_listening(settings);
 
-    let upkeep = wiring.critical.spawn("MetricsUpkeep", upkeep(metrics));
+    let upkeep = {
+        let _runtime = http.enter();
+        wiring.critical.spawn("MetricsUpkeep", upkeep(metrics))
+    };
     let credit = CreditLimits { node_bytes_max: settings.memory_bytes_max, ..CreditLimits::default() };
     let start = Startup { setup, wiring: wiring.clone(), data, clocks, dial, credit };
     let running = tokio::select! {

@@ -1,5 +1,6 @@
 //! The interface through which actors read the catalog and submit commands to it.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,6 +18,8 @@ use crate::support::supervision::TaskLabel;
 const RETRY_WAIT: Duration = Duration::from_millis(500);
 
 pub type SubmitFuture<'a> = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>> + Send + 'a>>;
+pub type SubmitTogetherFuture<'a> =
+    Pin<Box<dyn Future<Output = Vec<Result<Outcome, SubmitError>>> + Send + 'a>>;
 pub type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<Arc<Applied>, SubmitError>> + Send + 'a>>;
 pub type ChangeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), MemberError>> + Send + 'a>>;
 
@@ -25,6 +28,10 @@ pub trait CatalogPort: Send + Sync {
     /// Returns the id of this node.
     fn node(&self) -> NodeId;
     fn submit(&self, action: Action) -> SubmitFuture<'_>;
+    /// Submits each command once. Consensus packs them into few Raft entries.
+    fn submit_together(&self, actions: Vec<Action>) -> SubmitTogetherFuture<'_> {
+        Box::pin(futures_util::future::join_all(actions.into_iter().map(|action| self.submit(action))))
+    }
     /// Subscribes to the catalog as applied on this node.
     fn watch(&self) -> watch::Receiver<Arc<Applied>>;
     /// Performs a linearizable read. Returns the catalog once this node has applied every command that was
@@ -43,6 +50,10 @@ impl CatalogPort for Consensus {
 
     fn submit(&self, action: Action) -> SubmitFuture<'_> {
         Box::pin(Consensus::submit(self, action))
+    }
+
+    fn submit_together(&self, actions: Vec<Action>) -> SubmitTogetherFuture<'_> {
+        Box::pin(Consensus::submit_together(self, actions))
     }
 
     fn watch(&self) -> watch::Receiver<Arc<Applied>> {
@@ -147,7 +158,40 @@ impl dyn CatalogPort + '_ {
     /// Submits the commands together, so that they share Raft entries, until the catalog has accepted or rejected each.
     /// The results have the order of the commands, but the catalog may apply them in any order.
     pub async fn submit_all(&self, actions: Vec<Action>) -> Vec<Result<Outcome, CommandError>> {
-        futures_util::future::join_all(actions.into_iter().map(|action| self.submit_with_retry(action))).await
+        let mut pending = Vec::from_iter(actions.into_iter().enumerate());
+        let mut decided = BTreeMap::new();
+        while !pending.is_empty() {
+            // A panic leaves the commands in doubt, like a timeout. The caller must not go on without the outcomes.
+            let submit = || {
+                let actions = pending.iter().map(|(_, action)| action.clone()).collect();
+                async move { self.submit_together(actions).await }
+            };
+            let results = TaskLabel::for_node("CatalogCommand").retry_panics(submit).await;
+            let mut failure = None;
+            for ((position, action), result) in std::mem::take(&mut pending).into_iter().zip(results) {
+                let decision = match result {
+                    Ok(outcome) => Ok(outcome),
+                    Err(SubmitError::Refused(rejection)) => Err(rejection),
+                    Err(SubmitError::Stopped) => {
+                        tracing::info!(
+                            "consensus has stopped on this node, so the outcome of a catalog command is unknown"
+                        );
+                        std::future::pending().await
+                    }
+                    Err(error) => {
+                        failure = Some(error);
+                        pending.push((position, action));
+                        continue;
+                    }
+                };
+                decided.insert(position, decision);
+            }
+            if let Some(error) = failure {
+                tracing::warn!(%error, commands = pending.len(), "cannot submit a catalog command; retrying");
+                tokio::time::sleep(RETRY_WAIT).await;
+            }
+        }
+        decided.into_values().collect()
     }
 
     /// Submits a command repeatedly until the catalog accepts or rejects it. Each command carries its
@@ -157,24 +201,7 @@ impl dyn CatalogPort + '_ {
     /// the command without this node learning of it, so a caller that continued would act on a stale catalog.
     /// The node exits in that case.
     pub async fn submit_with_retry(&self, action: Action) -> Result<Outcome, CommandError> {
-        loop {
-            // A panic leaves the command in doubt, like a timeout. The caller must not go on without the outcome.
-            let submit = || async { self.submit(action.clone()).await };
-            match TaskLabel::for_node("CatalogCommand").retry_panics(submit).await {
-                Ok(outcome) => return Ok(outcome),
-                Err(SubmitError::Refused(rejection)) => return Err(rejection),
-                Err(SubmitError::Stopped) => {
-                    tracing::info!(
-                        "consensus has stopped on this node, so the outcome of a catalog command is unknown"
-                    );
-                    std::future::pending().await
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot submit a catalog command; retrying");
-                    tokio::time::sleep(RETRY_WAIT).await;
-                }
-            }
-        }
+        self.submit_all(vec![action]).await.pop().expect("each action has a result")
     }
 }
 

@@ -8,8 +8,8 @@
 //!   snapshot and the log.
 //! - The commit index is a hint. It is saved with the next write instead of in its own commit. If the saved
 //!   value is stale, the next leader commits the remaining entries again.
-//! - redb is called directly, not through `spawn_blocking`. A commit takes less than a millisecond, consensus
-//!   has its own runtime, and the simulation must not use real threads.
+//! - The log and the vote are written on Raft's threads, because such a commit takes less than a millisecond.
+//!   Snapshots are written on another thread. redb has one writer, so an append waits for a snapshot's commit.
 //!
 //! The store never interprets a command, and never purges an entry that is not in a snapshot.
 

@@ -1,7 +1,7 @@
 //! Implements openraft's state machine interface: the applied catalog and its snapshots.
 //!
 //! Applying an entry writes nothing to disk. A restart needs only the last snapshot and the log entries after
-//! it.
+//! it. All work that grows with the catalog runs outside Raft's threads and outside the lock that readers take.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use super::{
     SNAPSHOT, SNAPSHOT_CATALOG_KEY, SNAPSHOT_META_KEY, Store, StoreError, checksum, decode, decode_catalog,
     missing,
 };
+use crate::offload;
 use crate::raft::{
     Entry, LogId, Membership, Reply, Snapshot, SnapshotMeta, StorageError, StorageIoError, Types,
 };
@@ -28,6 +29,7 @@ pub struct Applied {
     pub catalog: Catalog,
 }
 
+#[derive(Clone)]
 pub(crate) struct CatalogStateMachine {
     store: Store,
     last: Option<LogId>,
@@ -37,6 +39,7 @@ pub(crate) struct CatalogStateMachine {
 
 /// Builds a snapshot of the catalog as it was when the snapshot was requested. Later entries do not affect
 /// it.
+#[derive(Clone)]
 pub(crate) struct CatalogSnapshotBuilder {
     store: Store,
     last: Option<LogId>,
@@ -60,6 +63,40 @@ impl CatalogStateMachine {
     /// Returns a receiver of the last committed membership that this node knows.
     pub(crate) fn membership(&self) -> watch::Receiver<Membership> {
         self.membership.subscribe()
+    }
+
+    /// Runs `work` outside Raft's threads. openraft makes only one call to the state machine at a time.
+    async fn offload<T: Send + 'static>(&mut self, work: impl FnOnce(&mut Self) -> T + Send + 'static) -> T {
+        let mut machine = self.clone();
+        let (output, last) = offload(move || (work(&mut machine), machine.last)).await;
+        self.last = last;
+        output
+    }
+
+    fn apply_entries(&mut self, entries: Vec<Entry>) -> Vec<Reply> {
+        // This reference also keeps the old catalog from being freed under the lock.
+        let before = self.applied.borrow().clone();
+        let mut catalog = before.catalog.clone();
+        let mut membership = None;
+        let mut replies = Vec::new();
+        for entry in entries {
+            self.last = Some(entry.log_id);
+            replies.push(match entry.payload {
+                EntryPayload::Normal(command) => catalog.apply(command),
+                EntryPayload::Blank => Ok(Outcome::Done),
+                EntryPayload::Membership(members) => {
+                    membership = Some(Membership::new(Some(entry.log_id), members));
+                    Ok(Outcome::Done)
+                }
+            });
+        }
+        self.applied.send_modify(|applied| {
+            *applied = Arc::new(Applied { index: index(self.last), catalog });
+            if let Some(membership) = membership {
+                self.membership.send_replace(membership);
+            }
+        });
+        replies
     }
 
     fn install(&mut self, meta: &SnapshotMeta, bytes: &[u8]) -> Result<(), StoreError> {
@@ -90,6 +127,8 @@ impl Store {
     /// Replaces the stored snapshot unless the stored one is newer. A snapshot from the leader can arrive
     /// while an older one is being built.
     fn save_snapshot(&self, meta: &SnapshotMeta, catalog: &[u8]) -> Result<(), StoreError> {
+        // Appends wait for the transaction, so it does nothing but write.
+        let catalog = checksum::add(catalog.to_vec());
         self.write(|txn| {
             let mut table = txn.open_table(SNAPSHOT)?;
             let stored = table.get(SNAPSHOT_META_KEY)?.map(|v| decode_meta(v.value())).transpose()?;
@@ -97,7 +136,7 @@ impl Store {
                 return Ok(());
             }
             table.insert(SNAPSHOT_META_KEY, checksum::add(codec::encode(meta)).as_slice())?;
-            table.insert(SNAPSHOT_CATALOG_KEY, checksum::add(catalog.to_vec()).as_slice())?;
+            table.insert(SNAPSHOT_CATALOG_KEY, catalog.as_slice())?;
             Ok(())
         })?;
         let last = meta.last_log_id.map(|id| id.index);
@@ -139,26 +178,8 @@ impl RaftStateMachine<Types> for CatalogStateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut replies = Vec::new();
-        let Self { last, membership, applied, .. } = self;
-        // Update in place. The catalog is copied, shallowly, only if a reader still holds the previous
-        // version.
-        applied.send_modify(|applied| {
-            let applied = Arc::make_mut(applied);
-            for entry in entries {
-                *last = Some(entry.log_id);
-                applied.index = entry.log_id.index;
-                replies.push(match entry.payload {
-                    EntryPayload::Normal(command) => applied.catalog.apply(command),
-                    EntryPayload::Blank => Ok(Outcome::Done),
-                    EntryPayload::Membership(members) => {
-                        membership.send_replace(Membership::new(Some(entry.log_id), members));
-                        Ok(Outcome::Done)
-                    }
-                });
-            }
-        });
-        Ok(replies)
+        let entries = Vec::from_iter(entries);
+        Ok(self.offload(|machine| machine.apply_entries(entries)).await)
     }
 
     async fn get_snapshot_builder(&mut self) -> CatalogSnapshotBuilder {
@@ -180,13 +201,17 @@ impl RaftStateMachine<Types> for CatalogStateMachine {
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), StorageError> {
         self.store.0.disk_delay.wait().await;
-        self.install(meta, snapshot.get_ref())
+        let received = meta.clone();
+        self.offload(move |machine| machine.install(&received, snapshot.get_ref()))
+            .await
             .map_err(|e| StorageIoError::write_snapshot(Some(meta.signature()), self.store.failed(e)).into())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
-        let snapshot =
-            self.store.snapshot().map_err(|e| StorageIoError::read_snapshot(None, self.store.failed(e)))?;
+        let snapshot = self
+            .offload(|machine| machine.store.snapshot())
+            .await
+            .map_err(|e| StorageIoError::read_snapshot(None, self.store.failed(e)))?;
         Ok(snapshot.map(|(meta, bytes)| Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) }))
     }
 }
@@ -194,8 +219,10 @@ impl RaftStateMachine<Types> for CatalogStateMachine {
 impl RaftSnapshotBuilder<Types> for CatalogSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
         self.store.0.disk_delay.wait().await;
-        let (meta, bytes) =
-            self.build().map_err(|e| StorageIoError::write_snapshot(None, self.store.failed(e)))?;
+        let builder = self.clone();
+        let (meta, bytes) = offload(move || builder.build())
+            .await
+            .map_err(|e| StorageIoError::write_snapshot(None, self.store.failed(e)))?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
     }
 }

@@ -4,21 +4,19 @@ use std::collections::BTreeMap;
 
 use catalog::command::{NewLink, NewMirror};
 use catalog::{Action, CommandError, LinkId, MirrorKey, NodeId, Outcome, TopicId};
-use consensus::SubmitError;
+use consensus::{Consensus, SubmitError};
 use tokio::task::JoinSet;
 
 use crate::support::fleet::Fleet;
 
 const MIRRORS: u32 = 60;
 
-/// Creates the mirrors concurrently on a follower, and returns the number of entries. Every third mirror is invalid.
-async fn create_mirrors(fleet: &Fleet) -> u64 {
-    let (node, link) = (fleet.nodes[fleet.a_follower().await].get(), LinkId("l".into()));
+pub async fn create_link(node: &Consensus) {
     let cluster =
         Action::CreateCluster { name: "west".into(), cluster_id: "west".into(), configs: BTreeMap::new() };
     node.submit(cluster).await.expect("a cluster");
     let new = NewLink {
-        id: link.clone(),
+        id: LinkId("l".into()),
         name: "l".into(),
         destination: "west".into(),
         source: None,
@@ -26,18 +24,30 @@ async fn create_mirrors(fleet: &Fleet) -> u64 {
         configs: BTreeMap::new(),
     };
     node.submit(Action::CreateLink(new)).await.expect("a link");
-    let (before, mut submissions) = (node.watch().borrow().index, JoinSet::new());
+}
+
+pub fn new_mirror(number: u32, partitions: u32) -> NewMirror {
+    let mirror = MirrorKey { link: LinkId("l".into()), topic: format!("t{number}").into() };
+    NewMirror {
+        source_topic: mirror.topic.clone(),
+        mirror,
+        source_topic_id: TopicId::NONE,
+        partitions,
+        replication_factor: None,
+        configs: BTreeMap::new(),
+    }
+}
+
+/// Creates the mirrors concurrently on a follower, and returns the number of entries. Every third mirror is invalid.
+async fn create_mirrors(fleet: &Fleet) -> u64 {
+    let node = fleet.nodes[fleet.a_follower().await].get();
+    create_link(node).await;
+    let before = node.watch().borrow().index;
+    let mut submissions = JoinSet::new();
     for number in 0..MIRRORS {
-        let (node, key) =
-            (node.clone(), MirrorKey { link: link.clone(), topic: format!("t{number}").into() });
-        let new = NewMirror {
-            mirror: key.clone(),
-            source_topic: key.topic.clone(),
-            source_topic_id: TopicId::NONE,
-            partitions: number % 3,
-            replication_factor: None,
-            configs: BTreeMap::new(),
-        };
+        let node = node.clone();
+        let new = new_mirror(number, number % 3);
+        let key = new.mirror.clone();
         submissions.spawn(async move {
             let result = node.submit(Action::CreateMirror(new)).await;
             match (number % 3, result, node.watch().borrow().catalog.mirror(&key)) {
@@ -67,4 +77,16 @@ async fn a_fleet_with_an_older_member_gets_no_batch() {
         .await
         .expect("admitted");
     assert_eq!(create_mirrors(&fleet).await, u64::from(MIRRORS));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_that_are_submitted_together_fill_their_entries_on_any_threads() {
+    let fleet = Fleet::founded(1).await;
+    let node = fleet.nodes[0].get();
+    create_link(node).await;
+    let before = node.watch().borrow().index;
+    let actions = (0..600).map(|number| Action::CreateMirror(new_mirror(number, number % 3)));
+    let results = node.submit_together(actions.collect()).await;
+    assert!(results.iter().map(Result::is_ok).eq((0..600).map(|number| number % 3 > 0)));
+    assert_eq!(node.watch().borrow().index - before, 2);
 }

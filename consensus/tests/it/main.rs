@@ -8,6 +8,7 @@ mod commands;
 mod directory;
 mod elections;
 mod forwarding;
+mod load;
 mod members;
 mod older_format;
 mod recovery;

@@ -187,6 +187,7 @@ impl From<CommandError> for ApiError {
 impl From<SubmitError> for ApiError {
     fn from(error: SubmitError) -> Self {
         match error {
+            SubmitError::Busy => Self::unavailable(error.to_string(), RETRY_AFTER_ELECTION),
             SubmitError::Refused(refusal) => refusal.into(),
             SubmitError::NoLeader { .. } => Self::unavailable(error.to_string(), RETRY_AFTER_ELECTION),
             // The deadline passed or consensus stopped, so the outcome is unknown. Any error variant that is

@@ -40,7 +40,10 @@ impl Serve for Services {
                         let applied = self.consensus.watch().borrow().clone();
                         Box::pin(async move { reach::serve(dial, &applied.catalog, request).await })
                     }
-                    _ => Box::pin(std::future::ready(self.fleet.serve(&request))),
+                    _ => {
+                        let fleet = self.fleet.clone();
+                        Box::pin(consensus::offload(move || fleet.serve(&request)))
+                    }
                 }
             }
             Service::Secrets => {

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use catalog::NodeId;
 use consensus::Consensus;
 use peers::{Call, CallError, CallFuture, Service};
+use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use super::rng::SeededRng;
@@ -17,7 +18,7 @@ use super::rng::SeededRng;
 pub struct Net(Arc<Mutex<State>>);
 
 struct State {
-    nodes: BTreeMap<NodeId, Consensus>,
+    nodes: BTreeMap<NodeId, (Consensus, Handle)>,
     cut: BTreeSet<(NodeId, NodeId)>,
     rng: SeededRng,
     latency_max: Duration,
@@ -47,7 +48,7 @@ impl Net {
 
     pub fn up(&self, caller: &NetCaller, consensus: &Consensus) {
         *caller.me.lock().expect("no panic while held") = Some(consensus.node_id());
-        self.state().nodes.insert(consensus.node_id(), consensus.clone());
+        self.state().nodes.insert(consensus.node_id(), (consensus.clone(), Handle::current()));
     }
 
     pub fn down(&self, node: NodeId) {
@@ -110,12 +111,12 @@ impl Net {
         let Some(latency) = self.message(from, to) else { return never.await };
         sleep(latency).await;
         let server = self.state().nodes.get(&to).cloned();
-        let Some(server) = server else {
+        let Some((server, runtime)) = server else {
             let (address, why) = ("memory".to_owned(), "down".to_owned());
             return Err(CallError::Unreachable { node: to, address, why });
         };
         // The request runs to completion even if the caller stops waiting.
-        let served = tokio::spawn(async move { server.serve(from, request).await });
+        let served = runtime.spawn(async move { server.serve(from, request).await });
         let Ok(answer) = served.await else { return never.await };
         let Some(latency) = self.message(to, from) else { return never.await };
         sleep(latency).await;

@@ -26,6 +26,9 @@ impl Action {
                 | Self::AdvanceManager { .. }
                 | Self::AdvanceFirstCopy { .. }
                 | Self::FailPartition { .. }
+                | Self::DeleteMirror { .. }
+                | Self::AbandonMirror { .. }
+                | Self::AddPartitions { .. }
                 | Self::PauseMirror { .. }
                 | Self::ResumeMirror { .. }
                 | Self::PromoteMirror { .. }

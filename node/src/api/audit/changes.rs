@@ -35,7 +35,7 @@ impl Api {
         line.set_outcome(match &result {
             Ok(Outcome::Unchanged) if note.is_none() => Some(UNCHANGED),
             Ok(_) => Some(APPLIED),
-            Err(SubmitError::Refused(_) | SubmitError::NoLeader { .. }) => None,
+            Err(SubmitError::Refused(_) | SubmitError::NoLeader { .. } | SubmitError::Busy) => None,
             Err(_) => Some(IN_DOUBT),
         });
         result

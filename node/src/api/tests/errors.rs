@@ -302,6 +302,7 @@ async fn actions_need_topics() {
 #[test]
 fn the_error_code_distinguishes_not_applied_from_in_doubt() {
     let code = |error: SubmitError| ApiError::from(error).code;
+    assert_eq!(code(SubmitError::Busy), 503);
     assert_eq!(code(SubmitError::NoLeader { leader: None }), 503);
     assert_eq!([SubmitError::Deadline, SubmitError::Stopped].map(code), [IN_DOUBT; 2]);
 }
