@@ -114,6 +114,7 @@ impl CatalogPort for FakeCatalog {
     fn submit(&self, action: Action) -> SubmitFuture<'_> {
         let mut applied = Applied::clone(&self.0.borrow());
         let outcome = applied.catalog.apply(Command { at_ms: 1, action });
+        applied.index += 1;
         self.0.send_replace(Arc::new(applied));
         Box::pin(async { outcome.map_err(consensus::SubmitError::Refused) })
     }

@@ -4,17 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
-use runtime::batch::Batcher;
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::sync::acls::access::facts::LinkRules;
+use crate::sync::acls::patterns::ReadyMirrors;
 use crate::sync::group_offsets::ledger::Ledger;
 
 /// The maximum number of stops in a step that has a time limit. The others wait before their time begins.
 const CONCURRENT_TIMED_STEPS: usize = 512;
-/// The maximum number of stops that read ACLs for their own topic, after the shared attempt has failed.
-const CONCURRENT_ACL_RETRIES: usize = 4;
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
 pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
@@ -29,10 +27,8 @@ pub struct SyncLocks {
     taken_over: Mutex<u64>,
     commit_ledger: Mutex<Ledger>,
     commits_in_doubt_until: Mutex<Option<Instant>>,
-    /// Joins the steps that mirrors have in common when they stop together.
-    pub(crate) batcher: Batcher,
     pub(crate) timed_steps: Semaphore,
-    pub(crate) acl_retries: Semaphore,
+    pub(crate) ready_for_acls: ReadyMirrors,
     pub(crate) authorizers: LinkRules,
     /// The remark about the share groups that the source last listed. A failover cannot ask the source.
     pub(crate) share_group_remark: Mutex<Option<String>>,
@@ -48,9 +44,8 @@ impl SyncLocks {
             taken_over: Mutex::default(),
             commit_ledger: Mutex::default(),
             commits_in_doubt_until: Mutex::default(),
-            batcher: Batcher::default(),
             timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
-            acl_retries: Semaphore::new(CONCURRENT_ACL_RETRIES),
+            ready_for_acls: ReadyMirrors::default(),
             authorizers: LinkRules::default(),
             share_group_remark: Mutex::default(),
         })

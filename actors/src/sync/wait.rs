@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use catalog::Link;
 use catalog::schemas::SYNC_ENABLE_KEY;
-use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
+use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 
 use crate::clusters::log_offsets::Unreadable;
 use crate::sync::group_offsets::read::Side;
@@ -26,6 +26,12 @@ pub enum Wait {
     Gate,
     PausedLink,
     Prefix,
+    /// The source's ACLs are not read yet, or the destination's are not written yet.
+    Acls {
+        side: Side,
+        cause: String,
+    },
+    SharedAclPatterns,
     Cluster {
         side: Side,
         error: Arc<kafka::Error>,
@@ -89,6 +95,14 @@ impl fmt::Display for Wait {
             Self::Gate => f.write_str("its node to hold a lease: the Raft leader does not respond"),
             Self::PausedLink => f.write_str("the link to be resumed"),
             Self::Prefix => f.write_str("the missing prefix to be filled and durably trimmed"),
+            Self::Acls { side, cause } => {
+                let step = match side {
+                    Side::Source => "the source's ACLs to be read",
+                    Side::Destination => "its ACLs to be written",
+                };
+                write!(f, "{step}: {cause}; to stop without them, turn {ACL_SYNC_ENABLE} off")
+            }
+            Self::SharedAclPatterns => f.write_str("the other stopping mirrors that its ACL patterns cover"),
             Self::Cluster { side, error } => write!(f, "the {side} to respond: {error}"),
             Self::Topic { side: Side::Source, name, cause: cause @ Unreadable::SilentLeader { .. } } => {
                 write!(f, "topic '{name}' at the source: {cause}. {NEXT_STEP}")

@@ -147,7 +147,8 @@ fn topics_with_remark(world: &TestFleet, text: &str) -> Vec<String> {
 
 fn assert_writable(world: &TestFleet) {
     let acls = world.west.with(|state| state.acls.clone()).expect("an authorizer");
-    assert_eq!(names().find(|name| !acls.contains(&allow_write(name))), None);
+    let is_writable = |name: &str| acls.contains(&allow_write(name)) || acls.contains(&allow_write("*"));
+    assert_eq!(names().find(|name| !is_writable(name)), None);
 }
 
 fn client_of(world: &TestFleet, cluster: &str) -> Client {

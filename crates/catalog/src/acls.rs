@@ -5,23 +5,30 @@
 //! untracked ACL at the destination. When a broker rejects an ACL, its record is removed, because another
 //! client may create that ACL later.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::PersistentMap;
 use crate::stop::StopKind;
 
 /// The maximum number of changes in one command.
 pub const ACL_CHANGES_MAX: usize = 1_000;
-/// The maximum number of ACLs recorded for one link.
-pub const ACLS_MAX: usize = 20_000;
+/// The maximum number of ACLs recorded for one link. With names of the usual length, they take about 20 MB of a snapshot.
+pub const ACLS_MAX: usize = 200_000;
 /// The maximum length of an ACL's resource name, principal or host. Topic names have up to 249 bytes, and
 /// certificate names a few hundred.
 pub const ACL_NAME_BYTES_MAX: usize = 1_024;
 /// The maximum number of stopped and deleted mirrors that one link records by name. The limit amounts to a
 /// few megabytes.
-pub const STOPPED_MAX: usize = 20_000;
+pub const STOPPED_MAX: usize = 100_000;
+/// The limit on both ACLs and names until every node supports [`crate::Feature::LargeAclRecords`].
+pub const LEVEL_19_MAX: usize = 20_000;
+
+/// The codes of the Kafka protocol.
+const TOPIC: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
 
 /// An ACL binding, with the numeric codes of the Kafka protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -50,10 +57,10 @@ pub enum AclState {
 /// The ACL sync state of one link. The catalog never stores an empty record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRecord {
-    pub acls: BTreeMap<AclBinding, AclState>,
+    pub acls: PersistentMap<AclBinding, AclState>,
     /// The topics whose mirrors were deleted after they had stopped, with the kind of stop. These topics now
     /// belong to the destination. A topic whose source has become its mirror counts as promoted.
-    pub stopped: BTreeMap<Arc<str>, StopKind>,
+    pub stopped: PersistentMap<Arc<str>, StopKind>,
     /// The number of stopped and deleted mirrors that did not fit into `stopped`.
     pub stopped_unnamed: u64,
     /// The time of the source read that this record is based on, in milliseconds since 1970.
@@ -72,14 +79,25 @@ pub struct AclChange {
 }
 
 impl AclBinding {
+    /// Returns the lowest possible ACL of a pattern of topics.
+    fn first_of(pattern_type: i8, name: &str) -> Self {
+        Self {
+            resource_type: TOPIC,
+            pattern_type,
+            resource_name: name.into(),
+            principal: Arc::default(),
+            host: Arc::default(),
+            operation: i8::MIN,
+            permission: i8::MIN,
+        }
+    }
+
     pub fn is_bounded(&self) -> bool {
         [&self.resource_name, &self.principal, &self.host].iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
     }
 
     /// Returns true if the ACL is a literal ACL for exactly this topic.
     pub fn is_literal_for(&self, topic: &str) -> bool {
-        const TOPIC: i8 = 2;
-        const LITERAL: i8 = 3;
         (self.resource_type, self.pattern_type) == (TOPIC, LITERAL) && &*self.resource_name == topic
     }
 }
@@ -90,10 +108,26 @@ impl AclRecord {
         self.acls.iter().filter(|(_, state)| **state != AclState::Withheld).map(|(acl, _)| acl)
     }
 
-    /// Forgets as many ACLs of stopped and deleted mirrors as exceed [`ACLS_MAX`], so that they never keep a
+    /// Returns the literal ACLs of one topic, without a pass over the others.
+    pub(crate) fn literal_for<'a>(
+        &'a self,
+        topic: &'a str,
+    ) -> impl Iterator<Item = (&'a AclBinding, &'a AclState)> {
+        self.acls
+            .range(AclBinding::first_of(LITERAL, topic)..)
+            .take_while(move |(acl, _)| acl.is_literal_for(topic))
+    }
+
+    /// Returns the wildcard and prefixed ACLs on topics, without a pass over the others.
+    pub fn topic_patterns(&self) -> impl Iterator<Item = (&AclBinding, &AclState)> {
+        let rest = self.acls.range(AclBinding::first_of(PREFIXED, "")..);
+        self.literal_for("*").chain(rest.take_while(|(acl, _)| acl.resource_type == TOPIC))
+    }
+
+    /// Forgets as many ACLs of stopped and deleted mirrors as exceed `acls_max`, so that they never keep a
     /// running mirror from getting its ACLs.
-    pub(crate) fn make_room(&mut self) {
-        let excess = self.acls.len().saturating_sub(ACLS_MAX);
+    pub(crate) fn make_room(&mut self, acls_max: usize) {
+        let excess = self.acls.len().saturating_sub(acls_max);
         let is_of_stopped = |acl: &&AclBinding| {
             acl.is_literal_for(&acl.resource_name) && self.stopped.contains_key(&acl.resource_name)
         };

@@ -93,6 +93,10 @@ pub enum Feature {
     AccessChecks,
     /// The catalog names one manager for each link.
     Managers,
+    /// Every node withdraws a prefixed or wildcard grant that a stop has created.
+    AclPatterns,
+    /// A link can record more than 20,000 ACLs and stopped mirrors.
+    LargeAclRecords,
     /// A promotion can limit the time for which it blocks writes.
     BlockTimeout,
     /// The catalog keeps what a stop still owes its topic.
@@ -140,6 +144,8 @@ impl Feature {
             | Self::Risks
             | Self::Schemas => 19,
             Self::AccessChecks
+            | Self::AclPatterns
+            | Self::LargeAclRecords
             | Self::BlockTimeout
             | Self::Managers
             | Self::OffsetsOutsideLink

@@ -7,7 +7,7 @@ use std::time::Duration;
 use actors::clusters::high_watermarks;
 use actors::config::client::client_configs;
 use actors::lifecycle::auto_create::forecast::unseen_topics;
-use actors::sync::acls::denied_writes;
+use actors::sync::acls::{denied_writes, patterns};
 use actors::sync::{group_offsets, topic_configs};
 use api_model::states::PartitionState;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
@@ -69,12 +69,41 @@ pub async fn gather(
     let mut snapshot = api.fleet.mirrors(catalog, &pairs).await;
     let running: Vec<_> =
         mirrors.iter().copied().filter(|mirror| mirror.status != MirrorStatus::Stopped).collect();
-    if running.is_empty() || snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available) {
+    if running.is_empty() {
         return (link.clone(), snapshot);
     }
+    let has_source = snapshot.link_view(link).is_none_or(|(_, view)| view.source_available);
     let limit = if kind == StopKind::FailOver { FAILOVER_TIMEOUT } else { PROMOTION_TIMEOUT };
-    let observed = Box::pin(observe(api, catalog, link, &running, Some(kind), Instant::now() + limit)).await;
+    let observed = async {
+        match has_source {
+            true => Box::pin(observe(api, catalog, link, &running, Some(kind), Instant::now() + limit)).await,
+            false => Observations::default(),
+        }
+    };
+    let asks_source = has_source && kind == StopKind::Promote;
+    let expanded = Box::pin(expanded_patterns(api, catalog, link, &running, asks_source, limit));
+    let (mut observed, expanded) = tokio::join!(biased; observed, expanded);
+    observed.risks.extend(expanded);
     (observed.add_to(link, &mut snapshot, api.clock.now_ms()), snapshot)
+}
+
+/// Returns the risks of the prefixed and wildcard grants that the stop would not create as patterns.
+async fn expanded_patterns(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    mirrors: &[&MirrorTopic],
+    asks_source: bool,
+    limit: Duration,
+) -> Vec<RiskChange> {
+    // The link reports a config that is invalid.
+    let Ok((source, destination)) = client_configs(catalog, link) else { return Vec::new() };
+    let source = asks_source
+        .then(|| Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone()));
+    let destination =
+        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    let risks = patterns::forecast(source.as_ref(), &destination, catalog, link, mirrors, limit).await;
+    risks.unwrap_or_else(|| not_checked(mirrors, "ACLs"))
 }
 
 /// Asks the clusters about these running mirrors, and changes nothing. `stop` is `None` for `doctor`.

@@ -272,7 +272,7 @@ impl AutoCreate {
 }
 
 /// Returns the link's topic filters, or `None` if auto-create is disabled.
-fn filters_of(link: &Link) -> Option<Filters> {
+pub(crate) fn filters_of(link: &Link) -> Option<Filters> {
     let parse =
         || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
     link.auto_creates_mirrors().then(|| parse().unwrap_or_default())

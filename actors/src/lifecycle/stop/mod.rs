@@ -37,7 +37,7 @@ mod schema_pass;
 mod source_producers;
 pub mod unread;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,7 +45,6 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::{StopKind, StoppedPartition, total_lost};
 use catalog::writers::FenceDecision;
 use catalog::{Action, Link, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
-use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 use runtime::backoff::ExponentialBackoff;
 
@@ -53,7 +52,7 @@ use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;
-use crate::sync::acls::at_stop::{self, StopAclWriter};
+use crate::sync::acls::at_stop;
 use crate::sync::locks::SyncLocks;
 use crate::sync::topic_configs::check::TopicChecker;
 use reports::StopReports;
@@ -184,9 +183,9 @@ impl StopJob {
         mirror: &Arc<MirrorTopic>,
         gate: &Gate,
         retry_state: &mut fence::FenceRetryState,
-        fenced: &mut Option<(fence::FenceResult, Option<BTreeSet<Acl>>)>,
+        fenced: &mut Option<fence::FenceResult>,
     ) -> Result<(Vec<StoppedPartition>, Vec<String>), String> {
-        let (result, acls) = match fenced {
+        let result = match fenced {
             Some(fenced) => fenced,
             None => {
                 if retry_state.waits() && mirror.writers.fence != FenceDecision::NotNeeded {
@@ -215,14 +214,12 @@ impl StopJob {
                     }
                 }
                 ended.uncounted_loss = ended.remarks.get(fence_remarks).cloned();
-                let mut acls = None;
                 if is_promotion && !ended.is_gone {
-                    let (left, found) = Box::pin(self.final_sync(mirror, gate)).await;
+                    let left = Box::pin(self.final_sync(mirror, gate)).await;
                     ended.remarks.extend(left);
-                    acls = found;
                 }
                 ended.remarks.extend(Box::pin(self.write_offsets(mirror, &ended.ends, gate)).await?);
-                fenced.insert((ended, acls))
+                fenced.insert(ended)
             }
         };
         let mut remarks = result.remarks.clone();
@@ -233,15 +230,10 @@ impl StopJob {
             self.set_waiting("its ACLs and topic configs to be written".into());
             // Syncs start no write for a fenced mirror, so the lock need not be kept.
             drop(self.locks.sync_writes().write().await);
-            let Self { clusters, locks, catalog, key, .. } = self;
             // The ACLs come last, because they admit producers, and a DENY among them may apply to Lockstep.
-            let destination = clusters.destination();
+            let destination = self.clusters.destination();
             remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
-            remarks.extend(
-                StopAclWriter { clusters, locks, catalog, key, gate, at_source: acls.as_ref() }
-                    .write(|reason| self.set_waiting(reason))
-                    .await?,
-            );
+            remarks.extend(self.write_acls(mirror, gate).await?);
         }
         let uncounted = result.uncounted_loss.as_ref().map(ObservedRisk::new);
         self.record_risks(vec![RiskChange::of_mirror(mirror, RiskKind::StopProblem, uncounted)]).await;
@@ -249,18 +241,14 @@ impl StopJob {
     }
 
     /// Runs the final sync of topic configs and group offsets. Returns remarks about what could not be
-    /// synced, and the source's current ACLs.
-    async fn final_sync(
-        &self,
-        mirror: &Arc<MirrorTopic>,
-        gate: &Gate,
-    ) -> (Vec<String>, Option<BTreeSet<Acl>>) {
+    /// synced.
+    async fn final_sync(&self, mirror: &Arc<MirrorTopic>, gate: &Gate) -> Vec<String> {
         let link = self.catalog.watch().borrow().catalog.links.get(&self.key.link).cloned();
-        let Some(link) = link else { return (Vec::new(), None) };
+        let Some(link) = link else { return Vec::new() };
         if link.is_paused() {
             const REMARK: &str =
                 "the link was paused, so the final sync of topic configs, group offsets and ACLs was skipped";
-            return (vec![REMARK.into()], None);
+            return vec![REMARK.into()];
         }
         // Syncs start no write for a fenced mirror. Taking the lock waits for the writes that they started
         // earlier.
@@ -282,11 +270,32 @@ impl StopJob {
         let configs = configs.unwrap_or_else(|_| vec!["it timed out".into()]);
         let mut remarks: Vec<String> =
             configs.into_iter().map(|why| format!("the last sync of topic configs: {why}")).collect();
-        self.set_waiting("the final read of the source's ACLs".into());
-        let (acls, remark) =
-            at_stop::final_source_read(&self.clusters, &self.locks, &*self.catalog, &self.key).await;
-        remarks.extend(remark);
-        (remarks, acls)
+        remarks
+    }
+
+    /// Repeats the ACL step while the gate is open, and returns its remarks.
+    async fn write_acls(&self, mirror: &Arc<MirrorTopic>, gate: &Gate) -> Result<Vec<String>, String> {
+        const LIMIT: ExponentialBackoff =
+            ExponentialBackoff { first: Duration::from_secs(3), max: Duration::from_secs(300) };
+        let mirrors = std::slice::from_ref(mirror);
+        let mut set =
+            sync::stop_set::StopSet { context: &self.context, mirrors, gate, limit: LIMIT.first, attempt: 0 };
+        let mut pause = RETRY.first;
+        loop {
+            match at_stop::write(&set).await[&mirror.name].clone() {
+                Ok(outcome) => {
+                    self.record_risks(outcome.risks).await;
+                    let remarks = outcome.problems.into_iter().map(|problem| problem.detail);
+                    return Ok(outcome.unfinished.refusals().map(str::to_owned).chain(remarks).collect());
+                }
+                Err(wait) if !gate() => return Err(wait.to_string()),
+                Err(wait) => self.set_waiting(wait.to_string()),
+            }
+            tokio::time::sleep(pause).await;
+            pause = RETRY.after(pause);
+            set.limit = LIMIT.after(set.limit);
+            set.attempt += 1;
+        }
     }
 
     /// Repeats the step of the group offsets until none is pending. Returns its remarks.

@@ -14,7 +14,7 @@ use crate::pipeline::Pipeline;
 use crate::schemas::{self, SchemaTask};
 use crate::status::problem::{Problem, ProblemKind};
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
-use crate::sync::acls::{self, AclSync};
+use crate::sync::acls::task::AclTask;
 use crate::sync::context::LinkContext;
 use crate::sync::early_deletions::EarlyDeletionWatch;
 use crate::sync::group_offsets;
@@ -50,12 +50,7 @@ impl LinkContext {
         vec![
             self.listed(topic_configs::TASK, topic_configs::task::run),
             self.listed(group_offsets::TASK, group_offsets::task::run),
-            self.listed(
-                acls::TASK,
-                |Self { link, node, clusters, locks, catalog, registry: node_status, dial, .. }| {
-                    AclSync { link, node, clusters, locks, catalog, registry: node_status, dial }.run()
-                },
-            ),
+            self.rounds(|_| AclTask::default()),
             self.listed(
                 auto_create::TASK,
                 |Self { link, node, clusters, catalog, registry: node_status, .. }| {

@@ -20,9 +20,9 @@ use crate::sync::link_task_owner;
 /// The DENY ACLs that refuse every producer except super users.
 #[derive(Default)]
 pub(super) struct BlanketDenies {
-    at_destination: Vec<Acl>,
+    at_destination: BTreeSet<Acl>,
     /// The source's ACLs that will be copied, or that keep a stop from granting write access.
-    coming: Vec<Acl>,
+    coming: BTreeSet<Acl>,
 }
 
 /// Returns true if the ACL refuses the writes of every principal from every host.
@@ -65,9 +65,11 @@ impl BlanketDenies {
     /// Returns the change that sets or clears the mirror's risk. `is_guard` accepts the ACLs with which an operator
     /// keeps a mirror read-only on purpose.
     pub fn risk(&self, mirror: &MirrorTopic, is_guard: impl Fn(&Acl) -> bool) -> RiskChange {
-        let present = self.at_destination.iter().map(|acl| (acl, "destination", is_guard(acl)));
-        let all = present.chain(self.coming.iter().map(|acl| (acl, "source", false)));
-        let worst = all.filter(|(acl, ..)| acl.covers(&mirror.name)).min_by_key(|(.., is_guard)| *is_guard);
+        let at_destination = record::applying_to(&self.at_destination, &mirror.name);
+        let coming = record::applying_to(&self.coming, &mirror.name);
+        let present = at_destination.iter().map(|acl| (acl, "destination", is_guard(acl)));
+        let all = present.chain(coming.iter().map(|acl| (acl, "source", false)));
+        let worst = all.min_by_key(|(.., is_guard)| *is_guard);
         let observed = worst.map(|(acl, side, is_chosen)| ObservedRisk {
             is_chosen,
             ..ObservedRisk::new(describe(acl, side))
@@ -118,21 +120,24 @@ fn describe(acl: &Acl, side: &str) -> String {
 impl AclSync {
     /// Returns the mirrors whose risk this node records. The stop records the risk of a fenced mirror.
     fn own_mirrors(&self) -> Vec<Arc<MirrorTopic>> {
-        let applied = self.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&self.link) else { return Vec::new() };
+        let applied = self.context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&self.context.link) else { return Vec::new() };
         let task_owner = link_task_owner(&applied.catalog, link);
         let running = link
             .mirrors
             .values()
             .filter(|mirror| mirror.status != MirrorStatus::Stopped && !mirror.is_fenced());
-        running.filter(|mirror| mirrors::owner(mirror).or(task_owner) == Some(self.node)).cloned().collect()
+        running
+            .filter(|mirror| mirrors::owner(mirror).or(task_owner) == Some(self.context.node))
+            .cloned()
+            .collect()
     }
 
     pub(super) async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), TaskError> {
-        let guards = denies.guards(&self.catalog.applied().catalog);
+        let guards = denies.guards(&self.context.catalog.applied().catalog);
         let changes =
             self.own_mirrors().iter().map(|mirror| denies.risk(mirror, |acl| guards.contains(acl))).collect();
-        self.catalog.record_risks(&self.link, changes).await.map_err(|error| {
+        self.context.catalog.record_risks(&self.context.link, changes).await.map_err(|error| {
             TaskError::internal(format!("cannot record which mirrors a DENY leaves unwritable: {error}"))
         })
     }
@@ -142,7 +147,7 @@ impl AclSync {
         if !self.own_mirrors().iter().any(|mirror| has_risk(mirror)) {
             return Ok(());
         }
-        let denies = BlanketDenies::read(self.clusters.destination()).await;
+        let denies = BlanketDenies::read(self.context.clusters.destination()).await;
         self.record_denied_writes(&denies.map_err(|error| request_error("destination", &error))?).await
     }
 }

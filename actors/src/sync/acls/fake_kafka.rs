@@ -13,6 +13,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
+const UNKNOWN_TOPIC: i16 = 3;
 const PORT: i32 = 9_090;
 const STREAM_BYTES: usize = 1 << 20;
 
@@ -40,6 +41,7 @@ struct FaultRule {
 #[derive(Default)]
 struct State {
     acls: BTreeSet<Acl>,
+    topics: BTreeSet<String>,
     /// The ACLs that each broker omits from its responses.
     hidden: BTreeMap<i32, BTreeSet<Acl>>,
     fault_rules: Vec<FaultRule>,
@@ -68,6 +70,10 @@ impl FakeKafka {
 
     pub fn acls(&self) -> BTreeSet<Acl> {
         self.state().acls.clone()
+    }
+
+    pub fn add_topics(&self, names: &[&str]) {
+        self.state().topics.extend(names.iter().map(ToString::to_string));
     }
 
     pub fn hide(&self, broker: i32, acls: &[&str]) {
@@ -129,7 +135,7 @@ impl FakeKafka {
             ApiKey::ApiVersions => put(&|out| api_versions().encode(out, version).expect("encoded")),
             ApiKey::Metadata => {
                 let request = m::MetadataRequest::decode(&mut request, version).expect("a request");
-                put(&|out| self.metadata(&request).encode(out, version).expect("encoded"));
+                put(&|out| self.metadata(&request, &state.topics).encode(out, version).expect("encoded"));
             }
             ApiKey::DescribeConfigs => {
                 put(&|out| closed_by_default(broker).encode(out, version).expect("encoded"))
@@ -170,16 +176,21 @@ impl FakeKafka {
     }
 
     /// Every client is a super user.
-    fn metadata(&self, request: &m::MetadataRequest) -> m::MetadataResponse {
+    fn metadata(&self, request: &m::MetadataRequest, existing: &BTreeSet<String>) -> m::MetadataResponse {
         use m::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
         let broker = |id: i32| {
             let broker = MetadataResponseBroker::default().with_node_id(m::BrokerId(id));
             broker.with_host(text(self.name)).with_port(PORT + id)
         };
         let brokers = (1..=self.brokers).map(broker).collect();
-        let topics = request.topics.iter().flatten().map(|topic| {
+        let names: Vec<&str> = match &request.topics {
+            Some(topics) => topics.iter().filter_map(|topic| Some(topic.name.as_ref()?.as_str())).collect(),
+            None => existing.iter().map(String::as_str).collect(),
+        };
+        let topics = names.into_iter().map(|name| {
             MetadataResponseTopic::default()
-                .with_name(topic.name.clone())
+                .with_name(Some(text(name).into()))
+                .with_error_code(if existing.contains(name) { 0 } else { UNKNOWN_TOPIC })
                 .with_topic_authorized_operations(i32::MAX)
         });
         m::MetadataResponse::default()

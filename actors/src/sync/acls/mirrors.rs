@@ -23,6 +23,8 @@ pub struct DestinationMirrors {
     pub stopped: BTreeSet<Arc<str>>,
     /// The former source topics that a failback has not taken over yet. They count as stopped.
     pub pending_failbacks: BTreeSet<Arc<str>>,
+    /// The mirrors that were source topics before a failback.
+    pub former_sources: BTreeSet<Arc<str>>,
     /// The number of stopped mirrors whose names did not fit into the catalog.
     pub stopped_unnamed: u64,
     /// True if a mirror of this link was failed over. Clients may now depend on the destination's ACLs, and
@@ -35,8 +37,7 @@ pub struct DestinationMirrors {
 impl DestinationMirrors {
     pub fn of(catalog: &Catalog, link: &Link) -> Self {
         let mut all = Self::default();
-        let same = |other: &&Arc<Link>| other.destination_cluster_id == link.destination_cluster_id;
-        let links = || catalog.links.values().filter(same);
+        let links = || to_same_destination(catalog, link);
         all.has_staging = link.is_transactional()
             || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
         let records = links().filter_map(|link| catalog.acls.get(&link.id));
@@ -47,6 +48,9 @@ impl DestinationMirrors {
         for mirror in
             links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unverified_adoption())
         {
+            if mirror.former_source.is_some() {
+                all.former_sources.insert(mirror.name.clone());
+            }
             // The failback may still fail, so the topic's clients keep their permissions.
             if mirror.is_pending_failback() {
                 all.stopped.insert(mirror.name.clone());
@@ -86,6 +90,13 @@ impl DestinationMirrors {
         first_matching(&self.stopped, acl)
     }
 
+    /// Returns true for a write pattern that covers a topic which clients have used in this cluster. They may also use
+    /// the pattern's other topics.
+    pub fn has_served_clients(&self, acl: &Acl) -> bool {
+        grants_write_by_pattern(acl)
+            && (self.stopped_mirror(acl).is_some() || first_matching(&self.former_sources, acl).is_some())
+    }
+
     /// Returns true if the ACL is a literal ACL for a fenced or stopped mirror.
     pub fn is_for_stopped_mirror(&self, acl: &Acl) -> bool {
         is_literal_for(acl, &acl.resource_name) && self.stopped.contains(&acl.resource_name)
@@ -107,6 +118,17 @@ impl DestinationMirrors {
     }
 }
 
+/// Returns the links that have the same destination as `link`, including itself.
+pub fn to_same_destination<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
+    catalog.links.values().filter(|other| other.destination_cluster_id == link.destination_cluster_id)
+}
+
+/// Returns true if any link to the destination has a mirror of this name that is not STOPPED.
+pub fn is_mirrored(catalog: &Catalog, link: &Link, topic: &str) -> bool {
+    let mut mirrors = to_same_destination(catalog, link).filter_map(|link| link.mirrors.get(topic));
+    mirrors.any(|mirror| mirror.status != MirrorStatus::Stopped)
+}
+
 /// Returns true if the ACL is a literal ACL for exactly this topic.
 pub fn is_literal_for(acl: &Acl, topic: &str) -> bool {
     let is_literal = (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal);
@@ -116,10 +138,12 @@ pub fn is_literal_for(acl: &Acl, topic: &str) -> bool {
 /// Returns a literal copy of the ACL for this topic, if the ACL allows writes to it. A prefixed or wildcard
 /// ACL would also allow writes to every current and future mirror that it matches.
 pub fn narrowed(acl: &Acl, topic: &Arc<str>) -> Option<Acl> {
-    let only = BTreeSet::from([topic.clone()]);
-    let is_about_it = grants_write(acl) && first_matching(&only, acl).is_some();
-    let (pattern_type, resource_name) = (PatternType::Literal, topic.clone());
-    is_about_it.then(|| Acl { pattern_type, resource_name, ..acl.clone() })
+    let is_about_it = grants_write(acl) && acl.covers(topic);
+    is_about_it.then(|| Acl {
+        pattern_type: PatternType::Literal,
+        resource_name: topic.clone(),
+        ..acl.clone()
+    })
 }
 
 /// Returns true for a prefixed or wildcard ACL that allows writes, which can also match future mirrors.
@@ -138,7 +162,10 @@ fn first_matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> Option<&'a A
 }
 
 /// Returns the topics that the ACL applies to.
-pub(super) fn matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl Iterator<Item = &'a Arc<str>> {
+pub(super) fn matching<'a>(
+    topics: &'a BTreeSet<Arc<str>>,
+    acl: &Acl,
+) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
     let name = &acl.resource_name;
     let is_topic = acl.resource_type == ResourceType::Topic;
     let is_every = acl.pattern_type == PatternType::Literal && &**name == EVERY_NAME;
@@ -154,10 +181,10 @@ pub(super) fn matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl It
 /// Returns the node that syncs an ACL. A literal ACL for one of the link's mirrors is synced by the node that
 /// would stop that mirror, so that no write can follow STOPPED. The node that runs the link-wide tasks syncs
 /// all other ACLs.
-pub fn responsible_node(catalog: &Catalog, link: &Link, acl: &Acl) -> Option<NodeId> {
+pub fn responsible_node(link: &Link, task_owner: Option<NodeId>, acl: &Acl) -> Option<NodeId> {
     let is_named = acl.resource_type == ResourceType::Topic && acl.pattern_type == PatternType::Literal;
     let named = link.mirrors.get(&acl.resource_name).filter(|_| is_named);
-    named.and_then(|mirror| owner(mirror)).or_else(|| link_task_owner(catalog, link))
+    named.and_then(|mirror| owner(mirror)).or(task_owner)
 }
 
 /// Returns true if the node may be responsible for any of the link's ACLs.
@@ -301,7 +328,9 @@ mod tests {
         }
         let owned = |id| vec![fixture::owned_by(NodeId(id), false), fixture::owned_by(NodeId(1), false)];
         let link = fixture::link(&[("a", owned(2)), ("b", owned(3))]);
-        let by = |link: &Link, what: &str| responsible_node(&catalog, link, &allow(what)).expect("one").0;
+        let by = |link: &Link, what: &str| {
+            responsible_node(link, link_task_owner(&catalog, link), &allow(what)).expect("one").0
+        };
         assert_eq!(by(&link, "READ TOPIC LITERAL b"), 3);
         for rest in ["READ TOPIC PREFIXED b", "READ TOPIC LITERAL c", "READ GROUP LITERAL b"] {
             assert_eq!(by(&link, rest), 2, "{rest}");

@@ -13,9 +13,9 @@ use super::access::derived::is_placeholder;
 use super::access::findings::AccessFindings;
 use super::access::holds::Holds;
 use super::deny_overlap::MissingDenies;
-use super::mirrors::{DestinationMirrors, grants_write_by_pattern};
+use super::mirrors::{DestinationMirrors, grants_write_by_pattern, narrowed};
 use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
-use super::staging;
+use super::{record, staging};
 
 pub type RecordedAcls = BTreeMap<Acl, AclState>;
 
@@ -95,6 +95,7 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
         match input.desired_state(acl) {
             DesiredState::Absent if restricting.contains(acl) => plan.skip(input, acl, NOT_SELECTED.into()),
             DesiredState::Absent => plan.remove(input, acl),
+            DesiredState::Skipped(_) | DesiredState::Withheld(_) if input.is_created_pattern(acl) => {}
             DesiredState::Skipped(why) => plan.skip(input, acl, why),
             DesiredState::Withheld(why) => plan.withhold(input, acl, why),
             DesiredState::Wanted if input.mirrors.has_staging && staging::opens_to_everyone(acl) => {
@@ -155,6 +156,26 @@ impl AclPlanInput<'_> {
             && (self.mirrors.is_for_stopped_mirror(acl) || self.opens_one_mirror(acl))
     }
 
+    /// Returns true for a pattern that only a withdrawal may change. Its record stays if an operator deletes it, so
+    /// that it does not arrive again.
+    fn is_created_pattern(&self, acl: &Acl) -> bool {
+        self.settings.withdraws_writes()
+            && self.mirrors.has_served_clients(acl)
+            && self.recorded.get(acl).is_some_and(|state| *state != AclState::Withheld)
+    }
+
+    /// Returns true if the ACL takes the place of one of the source's patterns, on a topic that is no mirror.
+    fn replaces_pattern(&self, acl: &Acl) -> bool {
+        let topic = &acl.resource_name;
+        let is_origin = |pattern: &Acl| {
+            narrowed(pattern, topic).as_ref() == Some(acl)
+                && (self.recorded.get(pattern) == Some(&AclState::Withheld)
+                    || self.is_created_pattern(pattern))
+        };
+        !self.mirrors.mirrored.contains(topic)
+            && record::applying_to(self.at_source, topic).iter().any(is_origin)
+    }
+
     fn is_gone(&self, acl: &Acl) -> bool {
         !self.at_source.contains(acl) && !self.is_left_from_stop(acl)
     }
@@ -170,8 +191,12 @@ impl AclPlanInput<'_> {
     fn denies_of_withheld<'a>(&self, missing: &'a BTreeSet<Acl>) -> BTreeSet<&'a Acl> {
         let unselected = missing.iter().filter(|acl| !self.settings.selects(acl));
         let unmeant: MissingDenies<'_> = unselected.collect();
-        let withheld =
-            self.at_source.iter().filter(|acl| matches!(self.desired_state(acl), DesiredState::Withheld(_)));
+        let withheld = self.at_source.iter().filter(|acl| match self.desired_state(acl) {
+            DesiredState::Withheld(_) => true,
+            // The pattern may still arrive.
+            DesiredState::Skipped(_) => grants_write_by_pattern(acl),
+            DesiredState::Wanted | DesiredState::Absent => false,
+        });
         withheld.flat_map(|acl| unmeant.limiting(acl)).collect()
     }
 
@@ -206,7 +231,12 @@ impl AclPlanInput<'_> {
     }
 }
 
-fn is_bounded(acl: &Acl) -> bool {
+/// Returns true if so many of the link's ACLs are missing at the source that its list may be wrong.
+pub fn is_mass_removal(gone: usize, total: usize, percent_max: usize) -> bool {
+    gone > UNGUARDED_DELETES_MAX && gone * 100 > percent_max * total
+}
+
+pub fn is_bounded(acl: &Acl) -> bool {
     let names = [&acl.resource_name, &acl.principal, &acl.host];
     names.into_iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
 }
@@ -279,6 +309,9 @@ impl AclPlan {
     fn remove(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
         let state = input.recorded.get(acl);
         match (state, input.at_destination.contains(acl)) {
+            // A withdrawal may still wait for the broker to list this copy.
+            (Some(AclState::Written), false)
+                if !input.mirrors.contains(&acl.resource_name) && input.replaces_pattern(acl) => {}
             (Some(AclState::Withheld), _) | (Some(_), false) => {
                 self.record(acl, None);
                 if input.is_gone(acl) {
@@ -296,6 +329,7 @@ impl AclPlan {
             {
                 self.delete(input, acl, "its topic is a mirror");
             }
+            (Some(_), true) if input.replaces_pattern(acl) => {}
             // An ACL that no longer matches the filters is left unchanged.
             (_, true) if !input.is_selected(acl) => {}
             (Some(AclState::Intended), true) if input.settings.mode != AclSyncMode::Mirror => {
@@ -382,7 +416,7 @@ impl AclPlan {
     /// guard applied.
     pub fn guard_mass_deletion(&mut self, percent_max: usize) -> Option<String> {
         let (gone, total) = (self.gone.len(), self.total);
-        if gone <= UNGUARDED_DELETES_MAX || gone * 100 <= percent_max * total {
+        if !is_mass_removal(gone, total, percent_max) {
             return None;
         }
         self.record.retain(|acl, state| state.is_some() || !self.gone.contains(acl));

@@ -15,15 +15,17 @@ use super::access::facts::{AccessFacts, Clusters, LinkRules, dependent_on_local,
 use super::access::holds::Holds;
 use super::plan::{AclPlan, AclPlanInput};
 use super::prefix::ResourcePrefixes;
-use super::scope::{Scope, Scopes};
+use super::scope::{QUERIES_MAX, Scope, Scopes};
 use super::settings::{self, AclSettings, AclSyncMode};
-use super::{DestinationMirrors, record};
+use super::{DestinationMirrors, record, upcoming};
 use crate::config::client;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::try_join_ordered;
 
 /// The maximum number of queries in flight.
 const REQUESTS_MAX: usize = 8;
+/// A few topics are queried by name, because the cluster may have very many other ACLs. More share one request.
+const TOPIC_QUERIES_MAX: usize = 3;
 
 /// The ACLs in a scope, from one broker of a cluster whose id has been verified.
 pub struct BrokerAcls {
@@ -43,10 +45,36 @@ pub async fn read(client: &Client, scope: &Scope, broker: usize) -> Result<Broke
     Ok(BrokerAcls { described, connection, brokers: brokers.len() })
 }
 
+/// Reads at least the ACLs that apply to the topics, and every DENY on a topic.
+pub async fn read_topics(client: &Client, topics: &[&str], broker: usize) -> Result<BrokerAcls, Error> {
+    if topics.len() > TOPIC_QUERIES_MAX {
+        match read(client, &Scope::Topics, broker).await {
+            // The lists for a few topics at a time may be short enough.
+            Err(Error::ListTooLarge { .. }) => {}
+            result => return result,
+        }
+    }
+    let (first, rest) = topics.split_at(topics.len().min(QUERIES_MAX));
+    let scope = Scope::of_topics(first.iter().copied());
+    let mut found = read(client, &scope, broker).await?;
+    for chunk in rest.chunks(QUERIES_MAX) {
+        let scope = Scope::of_topics(chunk.iter().copied());
+        found.described.acls.extend(describe(&found.connection, &scope).await?.acls);
+    }
+    Ok(found)
+}
+
 /// Several responses are not one snapshot, and an ALLOW must never be seen without a DENY that restricted it. The
 /// DENY ACLs are therefore read before and after the others. If they have changed, one request reads everything.
 async fn describe(connection: &Connection, scope: &Scope) -> Result<DescribedAcls, Error> {
-    let Scope::DeniesAnd(queries) = scope else { return acls::describe(connection).await };
+    let queries = match scope {
+        Scope::All => return acls::describe(connection).await,
+        Scope::Topics => {
+            let query = AclQuery { resource_type: Some(ResourceType::Topic), ..AclQuery::default() };
+            return acls::describe_matching(connection, &query).await;
+        }
+        Scope::DeniesAnd(queries) => queries,
+    };
     let matching = |permission, query: AclQuery| async move {
         acls::describe_matching(connection, &AclQuery { permission: Some(permission), ..query }).await
     };
@@ -114,20 +142,23 @@ pub(super) async fn read_with_rules(
     scopes: &Scopes,
     own: &BTreeSet<String>,
 ) -> Result<AclSnapshot, TaskError> {
-    let mut snapshot = read_both(clusters.source, clusters.destination, scopes, own, 0).await?;
-    clusters.add_rules(known, settings, &mut snapshot.lists).await?;
-    if snapshot.lists.facts.has_all_acls || !snapshot.lists.facts.destination.may_be_open() {
-        return Ok(snapshot);
+    let was_open =
+        !settings.is_destination_closed && known.destination.last().is_some_and(|rules| rules.may_be_open());
+    if !was_open {
+        let mut snapshot = read_both(clusters.source, clusters.destination, scopes, own, 0).await?;
+        clusters.add_rules(known, settings, &mut snapshot.lists).await?;
+        if snapshot.lists.facts.has_all_acls || !snapshot.lists.facts.destination.may_be_open() {
+            return Ok(snapshot);
+        }
     }
-    match read_both(clusters.source, clusters.destination, &Scopes::ALL, own, 0).await {
-        Ok(whole) => snapshot = whole,
+    let mut snapshot = match read_both(clusters.source, clusters.destination, &Scopes::ALL, own, 0).await {
+        Ok(whole) => whole,
         // A list is too large. The plan takes unseen ACLs for absent, which is safe, and says what it has not checked.
         Err(error) if error.is_misconfiguration() => {
-            snapshot = read_both(clusters.source, clusters.destination, &scopes.with_principals(own), own, 0)
-                .await?;
+            read_both(clusters.source, clusters.destination, &scopes.with_principals(own), own, 0).await?
         }
         Err(error) => return Err(error),
-    }
+    };
     clusters.add_rules(known, settings, &mut snapshot.lists).await?;
     Ok(snapshot)
 }
@@ -186,6 +217,7 @@ pub(super) async fn plan_with_local(
         let why = format!("waits for the list of groups: {}", error.message);
         plan.errors.extend(on_groups.into_iter().map(|acl| (acl, why.clone())));
     }
+    upcoming::withhold(clusters, catalog, link, settings, &mut plan).await;
     Ok(plan)
 }
 

@@ -7,12 +7,30 @@ use catalog::{Action, Catalog, LinkId};
 use consensus::SubmitError;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
+use super::mirrors::grants_write;
 use super::plan::RecordedAcls;
 use crate::support::catalog_port::CatalogPort;
 
 pub fn recorded(catalog: &Catalog, link: &LinkId) -> RecordedAcls {
     let acls = catalog.acls.get(link).into_iter().flat_map(|record| &record.acls);
     acls.filter_map(|(acl, state)| Some((from_binding(acl)?, *state))).collect()
+}
+
+pub fn state(catalog: &Catalog, link: &LinkId, acl: &AclBinding) -> Option<AclState> {
+    catalog.acls.get(link)?.acls.get(acl).copied()
+}
+
+pub fn denies(catalog: &Catalog, link: &LinkId) -> BTreeSet<Acl> {
+    let acls = catalog.acls.get(link).into_iter().flat_map(|record| record.acls.keys());
+    acls.filter(|acl| acl.permission == Permission::Deny.code()).filter_map(from_binding).collect()
+}
+
+/// Returns the recorded prefixed and wildcard ACLs that allow writes, without a pass over the literal ones.
+pub fn write_patterns(catalog: &Catalog, link: &LinkId) -> RecordedAcls {
+    let records = catalog.acls.get(link).into_iter();
+    let patterns = records.flat_map(|record| record.topic_patterns());
+    let patterns = patterns.filter_map(|(acl, state)| Some((from_binding(acl)?, *state)));
+    patterns.filter(|(acl, _)| grants_write(acl)).collect()
 }
 
 /// Returns the recorded ACLs that apply to one topic, without a pass over all others.
@@ -31,6 +49,9 @@ pub fn recorded_for(catalog: &Catalog, link: &LinkId, topic: &str) -> RecordedAc
 
 /// Returns the ACLs of a list that apply to one topic.
 pub fn applying_to(acls: &BTreeSet<Acl>, topic: &str) -> BTreeSet<Acl> {
+    if acls.is_empty() {
+        return BTreeSet::new();
+    }
     let of_resource =
         |first: Acl| acls.range(first.clone()..).take_while(move |acl| has_same_resource(acl, &first));
     range_starts(topic).flat_map(of_resource).cloned().collect()

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::denied_writes::BlanketDenies;
 use super::mirrors::{self, DestinationMirrors};
+use super::patterns::PatternUpkeep;
 use super::plan::{AclPlan, RecordedAcls};
 use super::read::{
     AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, read_with_rules,
@@ -42,6 +43,7 @@ pub struct AclSyncState {
     /// The ACLs that the previous round planned to delete or drop from the record.
     pending_removals: BTreeSet<Acl>,
     rejected: BTreeMap<Acl, (Instant, TaskError)>,
+    patterns: PatternUpkeep,
 }
 
 impl AclSyncState {
@@ -76,13 +78,15 @@ impl AclSync {
                 acl_filters::NAME_ANY_WARNING
             ));
         }
+        Box::pin(sync_state.patterns.run(&self.context, found)).await;
         // Read and write under the same lease generation. A node that has stalled may have very stale data.
-        let lease_generation = self.clusters.lease().current_generation();
-        let as_of_ms = self.clusters.now_ms();
+        let lease_generation = self.context.clusters.lease().current_generation();
+        let as_of_ms = self.context.clusters.now_ms();
         let own = self.all_own_principals(settings).await?;
         let scopes = self.scopes(settings);
         let mut snapshot =
-            Box::pin(read_with_rules(self.both(), &self.locks.authorizers, settings, &scopes, &own)).await?;
+            Box::pin(read_with_rules(self.both(), &self.context.locks.authorizers, settings, &scopes, &own))
+                .await?;
         for (side, described) in
             [("source", &snapshot.lists.source), ("destination", &snapshot.lists.destination)]
         {
@@ -91,7 +95,7 @@ impl AclSync {
                 found.add_general_remark(format!("the {side} has {what}"));
             }
         }
-        let lease = self.clusters.lease().gate(lease_generation, Duration::ZERO);
+        let lease = self.context.clusters.lease().gate(lease_generation, Duration::ZERO);
         let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &lease)).await?;
         let Some((mut plan, recorded)) = planned else { return Ok(()) };
         self.report_access(&plan.findings, found).await;
@@ -110,9 +114,12 @@ impl AclSync {
         if let Some(message) = too_many {
             found.add_general_error(TaskError::misconfiguration(message));
         }
-        plan.retain(|acl| self.is_responsible_for(acl));
+        self.keep_own_part(&mut plan);
         let by_name = |acl: &Acl| Arc::from(acl.to_string());
-        found.remarks.extend(plan.remarks.iter().map(|(acl, remark)| (by_name(acl), remark.clone())));
+        for (acl, remark) in &plan.remarks {
+            // The obstacle of a pattern says more than the plan's remark.
+            found.remarks.entry(by_name(acl)).or_insert_with(|| remark.clone());
+        }
         let errors = plan.errors.iter().map(|(acl, error)| (acl, TaskError::misconfiguration(error.clone())));
         found.errors.extend(errors.map(|(acl, error)| (by_name(acl), error)));
         let connection = snapshot.connection;
@@ -135,11 +142,14 @@ impl AclSync {
 
     /// Returns true if this node may be responsible for any of the link's ACLs.
     fn may_write(&self) -> Result<bool, TaskError> {
-        let applied = self.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&self.link) else { return Ok(false) };
+        let applied = self.context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&self.context.link) else { return Ok(false) };
+        if !mirrors::is_responsible_for_any(&applied.catalog, link, self.context.node) {
+            return Ok(false);
+        }
         let unnamed = DestinationMirrors::of(&applied.catalog, link).stopped_unnamed;
         match unnamed {
-            0 => Ok(mirrors::is_responsible_for_any(&applied.catalog, link, self.node)),
+            0 => Ok(true),
             // The sync must leave the ACLs of these topics alone, and it cannot identify them.
             _ => Err(TaskError::misconfiguration(format!(
                 "{unnamed} deleted mirrors that had stopped exceed the number that can be recorded by \
@@ -150,23 +160,26 @@ impl AclSync {
     }
 
     fn scopes(&self, settings: &AclSettings) -> Scopes {
-        Scopes::of(settings, &record::recorded(&self.catalog.applied().catalog, &self.link))
+        Scopes::of(settings, &record::recorded(&self.context.catalog.applied().catalog, &self.context.link))
     }
 
     async fn all_own_principals(&self, settings: &AclSettings) -> Result<BTreeSet<String>, TaskError> {
-        let (source, destination) = (self.clusters.source(), self.clusters.destination());
+        let (source, destination) = (self.context.clusters.source(), self.context.clusters.destination());
         let mut own = own_principals(source, destination, settings).await?;
-        let applied = self.catalog.applied();
-        if let Some(link) = applied.catalog.links.get(&self.link) {
-            own.extend(principals_of_others(&self.dial, &applied.catalog, link, settings.mode).await?);
+        let applied = self.context.catalog.applied();
+        if let Some(link) = applied.catalog.links.get(&self.context.link) {
+            own.extend(
+                principals_of_others(&self.context.dial, &applied.catalog, link, settings.mode).await?,
+            );
         }
         Ok(own)
     }
 
     /// Returns the removals that these lists call for.
     fn removals(&self, settings: &AclSettings, lists: &AclLists) -> BTreeSet<Acl> {
-        let catalog = &self.catalog.applied().catalog;
-        let plan = catalog.links.get(&self.link).map(|link| plan_link(catalog, link, settings, lists));
+        let catalog = &self.context.catalog.applied().catalog;
+        let plan =
+            catalog.links.get(&self.context.link).map(|link| plan_link(catalog, link, settings, lists));
         plan.unwrap_or_default().removals()
     }
 
@@ -189,8 +202,8 @@ impl AclSync {
         let other = match snapshot.has_second_broker {
             false => before,
             true => match read_both(
-                self.clusters.source(),
-                self.clusters.destination(),
+                self.context.clusters.source(),
+                self.context.clusters.destination(),
                 &scopes,
                 &snapshot.lists.own_principals,
                 1,
@@ -212,22 +225,27 @@ impl AclSync {
         plan.confirm(&other);
     }
 
-    fn is_responsible_for(&self, acl: &Acl) -> bool {
-        let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(&self.link);
-        link.is_some_and(|link| mirrors::responsible_node(&applied.catalog, link, acl) == Some(self.node))
+    fn keep_own_part(&self, plan: &mut AclPlan) {
+        let applied = self.context.catalog.applied();
+        let link = applied.catalog.links.get(&self.context.link);
+        let task_owner = link.and_then(|link| link_task_owner(&applied.catalog, link));
+        plan.retain(|acl| {
+            link.is_some_and(|link| {
+                mirrors::responsible_node(link, task_owner, acl) == Some(self.context.node)
+            })
+        });
     }
 
     /// Advances the record's timestamp to `as_of_ms`, at which the record matched the source.
     async fn refresh_timestamp(&self, as_of_ms: i64) {
-        let applied = self.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&self.link) else { return };
-        let record = applied.catalog.acls.get(&self.link).filter(|record| !record.acls.is_empty());
+        let applied = self.context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&self.context.link) else { return };
+        let record = applied.catalog.acls.get(&self.context.link).filter(|record| !record.acls.is_empty());
         let is_old = record.is_some_and(|record| as_of_ms - record.as_of_ms >= TIMESTAMP_REFRESH_MS);
-        if is_old && link_task_owner(&applied.catalog, link) == Some(self.node) {
-            let (link, as_of_ms) = (self.link.clone(), Some(as_of_ms));
+        if is_old && link_task_owner(&applied.catalog, link) == Some(self.context.node) {
+            let (link, as_of_ms) = (self.context.link.clone(), Some(as_of_ms));
             let action = Action::RecordAcls { link, as_of_ms, changes: Vec::new() };
-            if let Err(error) = self.catalog.submit(action).await {
+            if let Err(error) = self.context.catalog.submit(action).await {
                 tracing::debug!(%error, "cannot update the timestamp of the ACL record");
             }
         }
@@ -242,13 +260,15 @@ impl AclSync {
         acls: &[Acl],
         settings: &AclSettings,
     ) -> Gate {
-        let lease = self.clusters.lease().gate(lease_generation, Duration::ZERO);
-        let (applied, link, node) = (self.catalog.watch(), self.link.clone(), self.node);
+        let lease = self.context.clusters.lease().gate(lease_generation, Duration::ZERO);
+        let (applied, link, node) =
+            (self.context.catalog.watch(), self.context.link.clone(), self.context.node);
         let (acls, settings) = (acls.to_vec(), settings.clone());
         Arc::new(move || {
             let applied = applied.borrow();
             let Some(link) = applied.catalog.links.get(&link) else { return false };
             let mirrors = DestinationMirrors::of(&applied.catalog, link);
+            let task_owner = link_task_owner(&applied.catalog, link);
             let is_allowed = |acl: &Acl| {
                 let withheld = settings.write_on_mirrors == WriteOnMirrors::AtStop
                     && mirrors.writable_mirror(acl).is_some();
@@ -258,7 +278,7 @@ impl AclSync {
                 };
                 is_safe
                     && mirrors.stopped_mirror(acl).is_none()
-                    && mirrors::responsible_node(&applied.catalog, link, acl) == Some(node)
+                    && mirrors::responsible_node(link, task_owner, acl) == Some(node)
             };
             let is_still_wanted = AclSettings::of(&link.configs).as_ref() == Some(&settings);
             let knows_all_stopped = mirrors.stopped_unnamed == 0;
@@ -309,8 +329,8 @@ impl RoundWrites<'_> {
         let unknown = |error| {
             TaskError::internal(format!("cannot check whether other links still use an ACL: {error}"))
         };
-        let applied = self.sync.catalog.read().await.map_err(unknown)?;
-        let link = applied.catalog.links.get(&self.sync.link);
+        let applied = self.sync.context.catalog.read().await.map_err(unknown)?;
+        let link = applied.catalog.links.get(&self.sync.context.link);
         Ok(link.map(|link| plan.orphans(&written_by_others(&applied.catalog, link))).unwrap_or_default())
     }
 
@@ -346,7 +366,7 @@ impl RoundWrites<'_> {
         let before: Vec<_> = acls.iter().map(|acl| (acl.clone(), self.recorded.get(acl).copied())).collect();
         self.record(acls.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
         let done = {
-            let _guard = self.sync.locks.sync_writes().read().await;
+            let _guard = self.sync.context.locks.sync_writes().read().await;
             let gate = self.sync.gate(self.lease_generation, AclWrite::Create, acls, self.settings);
             kafka::api::acls::create(&self.connection, acls, gate).await
         };
@@ -378,7 +398,7 @@ impl RoundWrites<'_> {
 
     async fn delete(&mut self, acls: &[Acl]) -> Result<(), TaskError> {
         for chunk in acls.chunks(ACLS_PER_REQUEST) {
-            let _guard = self.sync.locks.sync_writes().read().await;
+            let _guard = self.sync.context.locks.sync_writes().read().await;
             let gate = self.sync.gate(self.lease_generation, AclWrite::Delete, chunk, self.settings);
             let outcomes = match kafka::api::acls::delete(&self.connection, chunk, gate).await {
                 Ok(outcomes) => outcomes,
@@ -397,7 +417,7 @@ impl RoundWrites<'_> {
 
     async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), TaskError> {
         let changes = record::changes(&self.recorded, states.iter().cloned());
-        let recorded = record::record(&*self.sync.catalog, &self.sync.link, changes).await;
+        let recorded = record::record(&*self.sync.context.catalog, &self.sync.context.link, changes).await;
         recorded.map_err(|error| match error {
             SubmitError::Refused(CommandError::Stale(_)) => TaskError::internal(
                 "a stop has recorded the same ACLs concurrently; the next round will retry".into(),

@@ -11,11 +11,13 @@ use super::plan::RecordedAcls;
 use super::settings::AclSettings;
 
 /// A broker scans all its ACLs for each query, so more queries than this are replaced by fewer, wider ones.
-const QUERIES_MAX: usize = 16;
+pub const QUERIES_MAX: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scope {
     All,
+    /// Every ACL on topics, which takes one request.
+    Topics,
     /// Every DENY, and the ALLOW ACLs that match one of the queries.
     DeniesAnd(BTreeSet<AclQuery>),
 }
@@ -58,11 +60,7 @@ impl Scopes {
 }
 
 impl Scope {
-    /// Returns the ACLs that the stop of one topic needs.
-    pub fn of_topic(topic: &str) -> Self {
-        Self::of_topics([topic])
-    }
-
+    /// Returns the ACLs that the stop of these topics needs.
     pub fn of_topics<'a>(topics: impl IntoIterator<Item = &'a str>) -> Self {
         let query = |topic: &str| AclQuery {
             resource_type: Some(ResourceType::Topic),
@@ -81,6 +79,7 @@ impl Scope {
     fn includes(&self, acl: &Acl) -> bool {
         match self {
             Self::All => true,
+            Self::Topics => acl.resource_type == ResourceType::Topic,
             Self::DeniesAnd(queries) => {
                 acl.permission == Permission::Deny || queries.iter().any(|query| query.matches(acl))
             }
@@ -187,7 +186,7 @@ mod tests {
     fn many_filters_become_one_query_for_what_they_share() {
         let scope = |filters: &[Value]| Scopes::of(&settings(filters, ""), &RecordedAcls::new()).source;
         assert_eq!(scope(&[filter("any", "any", "*", "*")]), Scope::All);
-        assert_eq!(scope(&[filter("TOPIC", "LITERAL", "orders", "*")]), Scope::of_topic("orders"));
+        assert_eq!(scope(&[filter("TOPIC", "LITERAL", "orders", "*")]), Scope::of_topics(["orders"]));
         let many: Vec<Value> = (0..100).map(|n| filter("any", "any", &format!("t{n}"), "User:x")).collect();
         let shared = AclQuery { principal: Some("User:x".into()), ..AclQuery::default() };
         assert_eq!(scope(&many), Scope::DeniesAnd([shared].into()));

@@ -51,7 +51,12 @@ pub struct AclSettings {
 impl AclSettings {
     /// Returns the settings, or `None` if the sync is disabled. The values were validated when they were set.
     pub fn of(configs: &BTreeMap<String, String>) -> Option<Self> {
-        link_keys::ACL_SYNC_ENABLE.is_enabled(configs).then(|| Self {
+        link_keys::ACL_SYNC_ENABLE.is_enabled(configs).then(|| Self::configured(configs))
+    }
+
+    /// Returns the settings, even if the sync is disabled.
+    pub fn configured(configs: &BTreeMap<String, String>) -> Self {
+        Self {
             interval: link_keys::ACL_SYNC_MS.duration(configs),
             filters: link_keys::ACL_FILTERS
                 .configured(configs)
@@ -74,7 +79,12 @@ impl AclSettings {
                 .configured(configs)
                 .and_then(|list| principals(list).ok())
                 .unwrap_or_default(),
-        })
+        }
+    }
+
+    /// Returns true if the link deletes the write access that it has granted when a topic becomes a mirror.
+    pub fn withdraws_writes(&self) -> bool {
+        self.write_on_mirrors == WriteOnMirrors::AtStop && self.mode != AclSyncMode::Additive
     }
 
     pub fn accepts_everybody(&self) -> bool {

@@ -15,9 +15,11 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
+use super::attempt::Attempt;
 use super::mirrors::{DestinationMirrors, grants_write, matching};
+use super::patterns::withdraw_for_all_links;
 use super::record::{from_binding, recorded};
-use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
+use super::settings::AclSettings;
 use super::{AclWrite, log_outcomes};
 use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::support::catalog_port::CatalogPort;
@@ -117,13 +119,28 @@ pub(crate) fn has_due_step(catalog: &Catalog, link: &Link) -> bool {
         .any(|id| unsettled(catalog, &link.id, id).any(|(_, state)| state != BlockState::Lifted))
 }
 
-/// Returns the write grants that Lockstep created for those topics of the ending blocks that become mirrors. A pattern
+/// Returns the topics of the ending blocks that become mirrors.
+fn future_mirrors(
+    catalog: &Catalog,
+    link: &LinkId,
+    cluster_id: &Arc<str>,
+    blocks: &[Acl],
+) -> BTreeSet<Arc<str>> {
+    let link = catalog.links.get(link).filter(|link| link.destination_cluster_id == *cluster_id);
+    let mirrors = blocks.iter().filter_map(|block| link?.mirrors.get(&block.resource_name));
+    mirrors.filter(|mirror| mirror.stop.is_none()).map(|mirror| mirror.name.clone()).collect()
+}
+
+/// Returns the write grants that Lockstep created for these future mirrors. A pattern
 /// stays if it also covers a topic that still takes writes.
-fn copied_write_grants(catalog: &Catalog, link: &LinkId, cluster_id: &Arc<str>, blocks: &[Acl]) -> Vec<Acl> {
+fn copied_write_grants(
+    catalog: &Catalog,
+    link: &LinkId,
+    cluster_id: &Arc<str>,
+    topics: &BTreeSet<Arc<str>>,
+) -> Vec<Acl> {
     let is_to_cluster = |link: &&Arc<Link>| link.destination_cluster_id == *cluster_id;
     let Some(link) = catalog.links.get(link).filter(is_to_cluster) else { return Vec::new() };
-    let mut topics: BTreeSet<Arc<str>> = blocks.iter().map(|block| block.resource_name.clone()).collect();
-    topics.retain(|topic| link.mirrors.get(topic).is_some_and(|mirror| mirror.stop.is_none()));
     if topics.is_empty() {
         return Vec::new();
     }
@@ -131,9 +148,7 @@ fn copied_write_grants(catalog: &Catalog, link: &LinkId, cluster_id: &Arc<str>, 
     writable.retain(|topic| catalog.block_state(cluster_id, topic).is_none());
     // A link that withholds no write grants would not create them again at the next stop.
     let withholds = |link: &&Arc<Link>| {
-        AclSettings::of(&link.configs).is_some_and(|settings| {
-            settings.write_on_mirrors == WriteOnMirrors::AtStop && settings.mode != AclSyncMode::Additive
-        })
+        AclSettings::of(&link.configs).is_some_and(|settings| settings.withdraws_writes())
     };
     let records = catalog
         .links
@@ -144,7 +159,7 @@ fn copied_write_grants(catalog: &Catalog, link: &LinkId, cluster_id: &Arc<str>, 
     let grants =
         records.filter(|(acl, state)| *state == AclState::Written && grants_write(acl)).map(|(acl, _)| acl);
     grants
-        .filter(|acl| matching(&topics, acl).next().is_some() && matching(&writable, acl).next().is_none())
+        .filter(|acl| matching(topics, acl).next().is_some() && matching(&writable, acl).next().is_none())
         .collect()
 }
 
@@ -228,7 +243,11 @@ impl BlockWriter {
             catalog.submit(action).await.map_err(|error| error.to_string())?;
         }
         // Every broker applies the deletions in order, so none admits a forgotten producer in between.
-        let grants = copied_write_grants(&applied.catalog, link, cluster_id, &delete);
+        let closing = future_mirrors(&applied.catalog, link, cluster_id, &delete);
+        let limit = client.request_timeout();
+        let attempt = Attempt { catalog, link, destination: client, gate, limit, broker: self.round };
+        withdraw_for_all_links(attempt, &closing).await.map_err(|failure| failure.to_string())?;
+        let grants = copied_write_grants(&catalog.applied().catalog, link, cluster_id, &closing);
         for grants in grants.chunks(ACLS_PER_REQUEST) {
             let results =
                 acls::delete(&connection, grants, gate.clone()).await.map_err(|error| explain(&error))?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::ApplyResult;
 use crate::Feature;
 use crate::acls::{
-    ACL_CHANGES_MAX, ACL_NAME_BYTES_MAX, ACLS_MAX, AclChange, AclRecord, AclState, STOPPED_MAX,
+    ACL_CHANGES_MAX, ACL_NAME_BYTES_MAX, ACLS_MAX, AclChange, AclRecord, AclState, LEVEL_19_MAX, STOPPED_MAX,
 };
 use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, LinkId, MirrorKey};
@@ -34,6 +34,7 @@ impl Catalog {
                 "a resource name, principal or host is longer than {ACL_NAME_BYTES_MAX} bytes"
             ));
         }
+        let acls_max = self.record_limit(ACLS_MAX);
         let before = self.acls.get(link);
         let stored = |acl: &_| before.and_then(|record| record.acls.get(acl).copied());
         let mut states = BTreeMap::new();
@@ -48,11 +49,7 @@ impl Catalog {
             states.insert(acl, state);
         }
         states.retain(|acl, state| stored(acl) != *state);
-        // Only a record that may overflow is copied, because every stopping mirror changes a few of its ACLs.
-        let is_certain =
-            !states.is_empty() && before.map_or(0, |record| record.acls.len()) + states.len() <= ACLS_MAX;
-        let record = if is_certain { self.acls.remove(link) } else { before.cloned() };
-        let mut record = record.map(Arc::unwrap_or_clone).unwrap_or_default();
+        let mut record = self.acl_record(link);
         for (acl, state) in states {
             match state {
                 Some(state) => drop(record.acls.insert(acl, state)),
@@ -60,13 +57,13 @@ impl Catalog {
             }
         }
         if self.supports(Feature::AclOwnershipKept) {
-            record.make_room();
+            record.make_room(acls_max);
         }
-        if record.acls.len() > ACLS_MAX {
-            return invalid(format!("a link can sync at most {ACLS_MAX} ACLs: narrow acl.filters"));
+        if record.acls.len() > acls_max {
+            return invalid(format!("a link can sync at most {acls_max} ACLs: narrow acl.filters"));
         }
         record.as_of_ms = as_of_ms.unwrap_or(record.as_of_ms);
-        if !is_certain && self.acls.get(link).map_or(record.is_empty(), |before| **before == record) {
+        if self.acls.get(link).map_or(record.is_empty(), |before| **before == record) {
             return Ok(Outcome::Unchanged);
         }
         self.set_acls(link, record);
@@ -79,12 +76,15 @@ impl Catalog {
         if !self.supports(Feature::StoppedMirrorAcls) {
             return;
         }
-        let mut record = self.acls.get(&key.link).map(|record| AclRecord::clone(record)).unwrap_or_default();
+        let mut record = self.acl_record(&key.link);
         let keeps_written = self.supports(Feature::AclOwnershipKept);
-        record.acls.retain(|acl, state| {
-            !acl.is_literal_for(&key.topic) || (keeps_written && *state != AclState::Withheld)
-        });
-        if record.stopped.contains_key(&key.topic) || record.stopped.len() < STOPPED_MAX {
+        let forgotten = record
+            .literal_for(&key.topic)
+            .filter(|(_, state)| !keeps_written || **state == AclState::Withheld);
+        for acl in Vec::from_iter(forgotten.map(|(acl, _)| acl.clone())) {
+            record.acls.remove(&acl);
+        }
+        if record.stopped.contains_key(&key.topic) || record.stopped.len() < self.record_limit(STOPPED_MAX) {
             record.stopped.insert(key.topic.clone(), kind);
         } else {
             record.stopped_unnamed = record.stopped_unnamed.saturating_add(1);
@@ -95,7 +95,9 @@ impl Catalog {
     /// Records a topic as stopped again after a failback that never took it over. Its clients may still depend on
     /// the ACLs that the link wrote.
     pub(super) fn remember_abandoned_failback(&mut self, key: &MirrorKey) {
-        let has_acls = |record: &Arc<AclRecord>| record.written().any(|acl| acl.is_literal_for(&key.topic));
+        let has_acls = |record: &Arc<AclRecord>| {
+            record.literal_for(&key.topic).any(|(_, state)| *state != AclState::Withheld)
+        };
         if self.supports(Feature::AclOwnershipKept) && self.acls.get(&key.link).is_some_and(has_acls) {
             self.remember_stopped(key, StopKind::Promote);
         }
@@ -103,13 +105,21 @@ impl Catalog {
 
     /// Removes a topic from the stopped mirrors, because it is a mirror again.
     pub(super) fn forget_stopped(&mut self, key: &MirrorKey) {
-        let Some(record) = self.acls.get(&key.link).filter(|record| record.stopped.contains_key(&key.topic))
-        else {
-            return;
-        };
-        let mut record = AclRecord::clone(record);
-        record.stopped.remove(&key.topic);
-        self.set_acls(&key.link, record);
+        if self.acls.get(&key.link).is_some_and(|record| record.stopped.contains_key(&key.topic)) {
+            let mut record = self.acl_record(&key.link);
+            record.stopped.remove(&key.topic);
+            self.set_acls(&key.link, record);
+        }
+    }
+
+    /// Every node must refuse the same commands, so the limits rise only once all nodes know them.
+    fn record_limit(&self, limit: usize) -> usize {
+        if self.supports(Feature::LargeAclRecords) { limit } else { LEVEL_19_MAX }
+    }
+
+    /// Returns a copy of the record. The copy shares its maps, so it costs the same at any size.
+    fn acl_record(&self, link: &LinkId) -> AclRecord {
+        self.acls.get(link).map(|record| AclRecord::clone(record)).unwrap_or_default()
     }
 
     /// Stores the record, or removes it if it is empty. A build that predates ACL records can read only a

@@ -172,6 +172,17 @@ fn acl_record_limits_are_enforced() {
 }
 
 #[test]
+fn a_fleet_with_a_released_node_keeps_the_released_limit() {
+    for level in [19, 20] {
+        let mut catalog = with_a_link_at_level(level);
+        let acls = (0..20_000).map(|i| (acl(&i.to_string()), Written)).collect();
+        catalog.acls.insert(link(), AclRecord { acls, ..AclRecord::default() }.into());
+        let outcome = record(&mut catalog, vec![change(&acl("one-more"), None, Some(Written))]);
+        assert_eq!(outcome.is_ok(), level == 20);
+    }
+}
+
+#[test]
 fn time_of_the_source_read_is_recorded() {
     let mut catalog = with_a_link();
     let at = |catalog: &mut Catalog, as_of_ms, changes| {

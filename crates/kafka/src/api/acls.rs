@@ -8,12 +8,11 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
-use runtime::batch::Batched;
 
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I8, I16, I32, Str, Tags};
 use crate::net::connection::versions::api;
-use crate::net::connection::{Api, Connection, Gate, SharedResult, all_open};
+use crate::net::connection::{Api, Connection, Gate};
 
 pub(crate) static DESCRIBE_ACLS: Api = api!(
     DescribeAcls,
@@ -246,28 +245,6 @@ pub async fn describe_matching(connection: &Connection, query: &AclQuery) -> Res
 /// Returns the errors of [`Connection::call`], after which it is unknown which ACLs were created. Returns
 /// [`Error::Protocol`] if the response has the wrong number of results.
 pub async fn create(connection: &Connection, acls: &[Acl], gate: Gate) -> Result<AclResults, Error> {
-    let results = connection.batched_write(Creation { acls: acls.to_vec(), gate }, create_batch).await?;
-    Ok(acls.iter().map(|acl| (acl.clone(), results[acl].clone())).collect())
-}
-
-#[derive(Clone)]
-struct Creation {
-    acls: Vec<Acl>,
-    gate: Gate,
-}
-
-impl Batched for Creation {
-    type Response = SharedResult<AclResults>;
-    const WEIGHT_MAX: usize = 1_000;
-
-    fn weight(&self) -> usize {
-        self.acls.len()
-    }
-}
-
-async fn create_batch(connection: Connection, batch: Vec<Creation>) -> SharedResult<AclResults> {
-    let gate = all_open(batch.iter().map(|creation| creation.gate.clone()));
-    let acls: Vec<Acl> = batch.into_iter().flat_map(|creation| creation.acls).collect();
     let creation = |acl: &Acl| {
         AclCreation::default()
             .with_resource_type(acl.resource_type.code())
@@ -281,7 +258,7 @@ async fn create_batch(connection: Connection, batch: Vec<Creation>) -> SharedRes
     let request = CreateAclsRequest::default().with_creations(acls.iter().map(creation).collect());
     let response = connection.call_gated(&CREATE_ACLS, &request, Some(gate)).await?;
     let results = response.results.into_iter().map(|r| outcome(r.error_code, r.error_message));
-    outcomes(&connection, "CreateAcls", &acls, results.collect()).map(Arc::new)
+    outcomes(connection, "CreateAcls", acls, results.collect())
 }
 
 /// Deletes exactly these ACLs and returns a separate result for each. An ACL that does not exist is not an

@@ -68,6 +68,14 @@ struct FrozenState {
     committed_offsets: BTreeMap<(String, i32), (i64, i64)>,
 }
 
+/// A write pattern and its literal copy grant the same on the topic, and Lockstep may exchange them (ADR 10).
+fn with_literal_writes(acl: &Acl, topic: &str) -> Acl {
+    match acl_admin::allows_write_to(acl, topic) {
+        true => Acl { pattern_type: acl_admin::LITERAL, resource_name: topic.to_owned(), ..acl.clone() },
+        false => acl.clone(),
+    }
+}
+
 impl FrozenState {
     /// Takes over the changes in `now` that a scene has excused.
     fn accept_excused(&mut self, now: &Self, topic: &str, excuses: &[Excuse]) -> Result<(), String> {
@@ -76,7 +84,7 @@ impl FrozenState {
                 Excuse::Config { topic: of, key, value } if of == topic && now.configs.get(key) == value => {
                     self.configs.set(key, value)?;
                 }
-                Excuse::Acl(acl) => self.acls.extend(now.acls.get(acl).cloned()),
+                Excuse::Acl(acl) => self.acls.extend(now.acls.get(&with_literal_writes(acl, topic)).cloned()),
                 Excuse::Commit { group, key: (of, partition), offset } if of == topic => {
                     let place = (group.clone(), *partition);
                     if let Some(commit) = now.committed_offsets.get(&place).filter(|(at, _)| at == offset) {
@@ -192,7 +200,7 @@ impl FencedTopic {
         let about = logs.destination.acls.iter().flatten().filter(|acl| acl_admin::matches_topic(acl, topic));
         let now = FrozenState {
             configs: found.configs.clone(),
-            acls: about.cloned().collect(),
+            acls: about.map(|acl| with_literal_writes(acl, topic)).collect(),
             committed_offsets: positions(logs.destination, topic),
         };
         if let Some(before) = &mut self.frozen {

@@ -31,7 +31,6 @@ const READS: &str = "ALLOW User:bob READ TOPIC LITERAL orders *";
 const REVOKED_EARLY: &str = "ALLOW User:carl READ TOPIC LITERAL orders *";
 const WRITES: &str = "ALLOW User:alice WRITE TOPIC LITERAL orders *";
 const WRITES_PREFIX: &str = "ALLOW User:dora WRITE TOPIC PREFIXED pay *";
-const DERIVED: &str = "ALLOW User:dora WRITE TOPIC LITERAL payments *";
 const DENIES_ALL: &str = "DENY User:* WRITE TOPIC LITERAL orders *";
 const DENIES_ONE: &str = "DENY User:eve WRITE TOPIC LITERAL payments *";
 
@@ -42,6 +41,45 @@ fn revoked_permissions_go_after_the_return_and_a_copied_deny_is_reported() {
         fixture.fails_over_and_returns()?;
         scenario.note("the revoked ACLs are gone");
         fixture.reports_a_copied_deny()
+    });
+}
+
+#[test]
+fn a_prefixed_grant_admits_producers_to_new_topics_and_never_to_a_mirror() {
+    const SHOP: &str = "ALLOW User:alice WRITE TOPIC PREFIXED pay *";
+    const WIDE: &str = "ALLOW User:dora WRITE TOPIC PREFIXED or *";
+    const WIDE_EXPANDED: &str = "ALLOW User:dora WRITE TOPIC LITERAL orders *";
+    const ON_STOPPED: &str = "ALLOW User:alice WRITE TOPIC LITERAL payments *";
+    const ON_NEW: &str = "ALLOW User:alice WRITE TOPIC LITERAL payouts *";
+    Scenario::share("acl-patterns", |scenario| {
+        let mut fixture = Fixture::start(scenario.directory())?;
+        let east = fixture.east.cluster.bootstrap();
+        let west = fixture.west.cluster.bootstrap();
+        create_topic(&west, "organs", 1, &[])?;
+        create(&east, &[SHOP, WIDE])?;
+        TOPICS.iter().try_for_each(|topic| fixture.wait_mirrored(topic))?;
+        fixture.expect(&[SHOP, WIDE], &[])?;
+        let plan = fixture.node.cli(&["link", "failover", FORWARD, "--dry-run", "--output", "json"])?;
+        let result = fixture.node.cli(&["link", "failover", FORWARD, "--yes", "--wait"])?;
+        scenario.note(&result);
+        create_topic(&west, "payouts", 1, &[])?;
+        ensure!(fixture.can_write("payouts")?, "west refuses the producer on a new topic");
+        ensure!(plan.contains("'organs'"), "the plan does not name the local topic: {plan}");
+        fixture.expect(&[SHOP, WIDE], &[SHOP, WIDE_EXPANDED])?;
+
+        // No round runs from here on, so the set-up must withdraw the pattern.
+        fixture.node.cli(&["link", "update", FORWARD, "--config", "acl.sync.ms=300000"])?;
+        create_topic(&east, "payroll", 1, &[])?;
+        write_records(&east, "payroll", 0, 10, Batching::Large)?;
+        fixture.node.cli(&["mirror", "create", "payroll", "--link", FORWARD])?;
+        fixture.wait_mirrored("payroll")?;
+        ensure!(!fixture.can_write("payroll")?, "a client wrote to the mirror");
+        ensure!(
+            fixture.can_write("payments")? && fixture.can_write("payouts")?,
+            "a topic has lost its producer"
+        );
+        fixture.node.cli(&["link", "update", FORWARD, "--config", "acl.sync.ms=1000"])?;
+        fixture.expect(&[SHOP, WIDE], &[ON_STOPPED, ON_NEW, WIDE_EXPANDED])
     });
 }
 
@@ -83,13 +121,13 @@ impl Fixture {
         let granted = [READS, WRITES, WRITES_PREFIX, REVOKED_EARLY];
         create(&east, &granted)?;
         for topic in TOPICS {
-            wait_caught_up(&mut self.node, &self.east.cluster, &self.west.cluster, (FORWARD, topic), LIMIT)?;
+            self.wait_mirrored(topic)?;
         }
         self.expect(&granted, &[READS, REVOKED_EARLY]).context("west mirrors east")?;
 
         self.mirror(&["failover", "orders", "payments"], FORWARD)?;
         delete(&east, &[REVOKED_EARLY])?;
-        let (granted, stopped) = (&granted[..3], [READS, REVOKED_EARLY, WRITES, DERIVED]);
+        let (granted, stopped) = (&granted[..3], [READS, REVOKED_EARLY, WRITES, WRITES_PREFIX]);
         self.expect(granted, &stopped).context("the mirrors are STOPPED")?;
 
         self.mirror(&["reverse-and-start", "orders"], FORWARD)?;
@@ -98,7 +136,7 @@ impl Fixture {
 
         self.mirror(&["reverse-and-start", "orders", "payments"], BACK)?;
         self.expect(granted, &[READS]).context("west mirrors east again")?;
-        ensure!(!self.can_write_orders()?, "a client wrote to the mirror");
+        ensure!(!self.can_write("orders")?, "a client wrote to the mirror");
         delete(&east, &[READS, WRITES_PREFIX])?;
         self.expect(&[WRITES], &[]).context("the permissions are revoked")
     }
@@ -124,10 +162,15 @@ impl Fixture {
         ensure!(output.contains("DENY User:* WRITE"), "{output}");
         self.expect(&all, &all)?;
         self.expect_only_orders_denied().context("after the promotion")?;
-        ensure!(!self.can_write_orders()?, "the DENY refuses no write");
+        ensure!(!self.can_write("orders")?, "the DENY refuses no write");
         delete(&self.west.cluster.bootstrap(), &[DENIES_ALL])?;
         self.expect(&all, &[WRITES, DENIES_ONE])?;
-        ensure!(self.can_write_orders()?, "the topic refuses writes without the DENY");
+        ensure!(self.can_write("orders")?, "the topic refuses writes without the DENY");
+        Ok(())
+    }
+
+    fn wait_mirrored(&mut self, topic: &str) -> Result<()> {
+        wait_caught_up(&mut self.node, &self.east.cluster, &self.west.cluster, (FORWARD, topic), LIMIT)?;
         Ok(())
     }
 
@@ -159,9 +202,9 @@ impl Fixture {
     }
 
     /// Returns true if west appends a record from alice, who is no super user.
-    fn can_write_orders(&self) -> Result<bool> {
+    fn can_write(&self, topic: &str) -> Result<bool> {
         let mut reader = RawReader::new(&self.west.cluster.bootstrap())?;
-        let before = mirrored(&mut reader, "orders")?;
+        let before = mirrored(&mut reader, topic)?;
         let producer: BaseProducer = ClientConfig::new()
             .set("bootstrap.servers", self.west.address("LOGIN"))
             .set("security.protocol", "SASL_PLAINTEXT")
@@ -169,8 +212,8 @@ impl Fixture {
             .set("sasl.username", PLAIN_USER.0)
             .set("sasl.password", PLAIN_USER.1)
             .create()?;
-        producer.send(BaseRecord::<str, str>::to("orders").payload("value")).map_err(|(error, _)| error)?;
+        producer.send(BaseRecord::<str, str>::to(topic).payload("value")).map_err(|(error, _)| error)?;
         producer.flush(LIMIT)?;
-        Ok(mirrored(&mut reader, "orders")? > before)
+        Ok(mirrored(&mut reader, topic)? > before)
     }
 }

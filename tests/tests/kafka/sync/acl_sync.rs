@@ -249,7 +249,7 @@ impl Fixture {
         self.east.cluster.kill(1)?;
         self.node.cli(&["mirror", "failover", "payments", "--link", LINK, "--yes", "--wait"])?;
         let found = acls(&self.west.cluster.bootstrap())?;
-        for text in [WRITES_PAYMENTS, "ALLOW User:dora ALL TOPIC LITERAL payments *"] {
+        for text in [WRITES_PAYMENTS, WRITES_ALL] {
             ensure!(found.contains(text), "STOPPED, and {text} isn't there: {found:#?}");
             self.wanted.insert(text.to_owned());
         }
@@ -272,6 +272,9 @@ impl Fixture {
         let configs = ["--config", "cluster.link.prefix=copy.,acl.sync.enable=true,acl.sync.ms=1000"];
         self.node.cli(&[&link[..], &configs].concat())?;
         self.node.cli(&["mirror", "create", "orders", "--link", "copies"])?;
+        // The wildcard would cover the new mirror, so a literal grant takes its place.
+        self.wanted.remove(WRITES_ALL);
+        self.wanted.insert("ALLOW User:dora ALL TOPIC LITERAL payments *".to_owned());
         self.node.cli(&["link", "update", "copies", "--config", filters])?;
         self.wanted.insert("ALLOW User:gina READ TOPIC PREFIXED copy.or *".to_owned());
         self.wait_destination_acls().context("no right to a topic that isn't the link's")?;
@@ -281,7 +284,7 @@ impl Fixture {
         };
         poll_until(LIMIT, POLL, is_active).context("not ACTIVE")?;
         self.node.cli(&["mirror", "promote", "copy.orders", "--link", "copies", "--yes", "--wait"])?;
-        self.wanted.insert("ALLOW User:gina WRITE TOPIC LITERAL copy.orders *".to_owned());
+        self.wanted.insert("ALLOW User:gina WRITE TOPIC PREFIXED copy. *".to_owned());
         self.wait_destination_acls().context("the mirror has stopped")
     }
 

@@ -86,6 +86,14 @@ impl KnownRules {
         known.read_at.map(|_| known.rules.clone())
     }
 
+    /// Returns the destination's rules, and asks the brokers only if they were never asked.
+    pub async fn last_or_current(&self, destination: &Client) -> Result<Rules, Error> {
+        match self.last() {
+            Some(rules) => Ok(rules),
+            None => self.current(destination, &BTreeSet::new(), Usage::Writing).await,
+        }
+    }
+
     /// Finds out whether Lockstep is a super user, if no existing ACL has shown that. The probe closes a topic name
     /// that nobody uses, asks what Lockstep may do with it, and opens it again.
     pub async fn probe(&self, connection: &Connection, probe: &Acl, gate: &Gate) -> Result<Rules, Error> {

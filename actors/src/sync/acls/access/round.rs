@@ -18,7 +18,7 @@ use crate::sync::round_report::RoundReport;
 
 impl AclSync {
     pub(in crate::sync::acls) fn both(&self) -> Clusters<'_> {
-        Clusters { source: self.clusters.source(), destination: self.clusters.destination() }
+        Clusters { source: self.context.clusters.source(), destination: self.context.clusters.destination() }
     }
 
     /// Returns the plan for the whole link and the record that it is based on, or `None` if the link was deleted.
@@ -28,21 +28,21 @@ impl AclSync {
         snapshot: &mut AclSnapshot,
         gate: &Gate,
     ) -> Result<Option<(AclPlan, RecordedAcls)>, TaskError> {
-        let applied = self.catalog.applied();
+        let applied = self.context.catalog.applied();
         let catalog = &applied.catalog;
-        let Some(link) = catalog.links.get(&self.link) else { return Ok(None) };
+        let Some(link) = catalog.links.get(&self.context.link) else { return Ok(None) };
         let AclSnapshot { lists, connection, probes, .. } = snapshot;
         let failed = |error: Error| request_error("destination", &error);
-        let probe = probe_acl(link, self.node);
+        let probe = probe_acl(link, self.context.node);
         let mut plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
         if plan.depends_on_super_user && lists.facts.destination.is_super_user.is_none() {
-            let rules = self.locks.authorizers.destination.probe(connection, &probe, gate).await;
+            let rules = self.context.locks.authorizers.destination.probe(connection, &probe, gate).await;
             lists.facts.destination.is_super_user = rules.map_err(failed)?.is_super_user;
             plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
         } else if probes.contains(&probe) {
             acls::delete(connection, &[probe], gate.clone()).await.map_err(failed)?;
         }
-        Ok(Some((plan, record::recorded(catalog, &self.link))))
+        Ok(Some((plan, record::recorded(catalog, &self.context.link))))
     }
 
     /// Reports the findings, if this node runs the link-wide tasks. Every node finds the same ones.
@@ -51,9 +51,9 @@ impl AclSync {
         findings: &AccessFindings,
         found: &mut RoundReport,
     ) {
-        let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(&self.link);
-        if link.and_then(|link| link_task_owner(&applied.catalog, link)) != Some(self.node) {
+        let applied = self.context.catalog.applied();
+        let link = applied.catalog.links.get(&self.context.link);
+        if link.and_then(|link| link_task_owner(&applied.catalog, link)) != Some(self.context.node) {
             return;
         }
         for exposure in &findings.exposures {
@@ -73,7 +73,7 @@ impl AclSync {
         }
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
         let change = RiskChange::of_link(RiskKind::AccessNotCopied, risk);
-        if let Err(error) = self.catalog.record_risks(&self.link, vec![change]).await {
+        if let Err(error) = self.context.catalog.record_risks(&self.context.link, vec![change]).await {
             found.add_general_error(TaskError::internal(format!(
                 "cannot record which ACLs are held back: {error}"
             )));

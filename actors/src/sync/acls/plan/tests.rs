@@ -387,7 +387,8 @@ fn a_blocked_deletion_that_leaves_a_mirror_writable_is_an_error() {
     let open = || world(&[]).at_destination(&[WRITE_ALL]).written(&[WRITE_ALL]).mirrored("payments");
     let revoked = || open().stopped("orders");
     let withheld = || open().stopped("orders").at_source(&[WRITE_ALL]);
-    for world in [revoked(), withheld(), open().failed_over()] {
+    assert!(withheld().changes().is_empty(), "only a withdrawal deletes the pattern");
+    for world in [revoked(), open().failed_over()] {
         assert!(world.changes().is_empty());
         let error = &world.plan().errors[&acl(WRITE_ALL)];
         assert!(

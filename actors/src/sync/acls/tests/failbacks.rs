@@ -112,7 +112,7 @@ async fn a_block_stays_until_the_copied_write_grants_are_deleted() {
         catalog.write_blocks = [(west.clone(), Arc::new([("orders".into(), block)].into()))].into()
     });
     let lift = async || {
-        let cluster = (&west, world.sync.clusters.destination());
+        let cluster = (&west, world.sync.context.clusters.destination());
         write_block::BlockWriter::default().round(&*world.catalog, &world.key.link, cluster, &open()).await
     };
     world.destination.inject(1, ApiKey::DeleteAcls, Fault::Reject(REQUEST_TIMED_OUT), 1);

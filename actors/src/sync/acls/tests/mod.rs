@@ -1,38 +1,51 @@
 //! Tests sync rounds and stops against fake clusters that support only ACLs and can inject faults.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ::settings::link_keys;
 use catalog::acls::{ACL_CHANGES_MAX, ACLS_MAX, AclChange, AclRecord, AclState};
 use catalog::stop::{Stop, StopKind};
-use catalog::{Catalog, Link, MirrorKey, MirrorStatus};
+use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
+use kafka::client::Dial;
 use kafka::net::connection::Gate;
 use kafka_protocol::messages::ApiKey;
 use runtime::clock::WallClock;
 use tokio::sync::watch;
 
-use super::at_stop::{StopAclWriter, final_source_read};
 use super::fake_kafka::{FakeDial, FakeKafka, Fault};
 use super::fixture::{acl, acls};
 use super::read::principals_of_others;
-use super::settings::AclSyncMode;
+use super::round::AclSyncState;
+use super::settings::{AclSettings, AclSyncMode};
 use super::*;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::LinkSettings;
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Uptime;
 use crate::support::fixture::{self, FakeCatalog, HERE};
+use crate::sync::locks::SyncLocks;
+use crate::sync::round_report::RoundReport;
+use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
+use crate::sync::wait::Wait;
 use AclState::{Intended, Withheld, Written};
 
 mod denied_writes;
 mod failbacks;
 mod rounds;
 mod scopes;
+mod sets;
 mod stops;
+mod write_patterns;
 
 const NOW_MS: i64 = 1_800_000_000_000;
 const REQUEST_TIMED_OUT: i16 = 7;
+const LIMIT: Duration = Duration::from_secs(3);
+const NOT_AUTHORIZED: i16 = 31;
 const INVALID_REQUEST: i16 = 42;
 
 const READ: &str = "ALLOW User:a READ TOPIC LITERAL orders *";
@@ -86,7 +99,8 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     );
     let catalog: Arc<dyn CatalogPort> = Arc::new(FakeCatalog(applied.clone()));
     let registry = Arc::new(StatusRegistry::new(clock, lease));
-    let sync = AclSync {
+    let context = LinkContext {
+        link_name: link.name,
         link: link.id,
         node: HERE,
         clusters,
@@ -95,7 +109,13 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
         registry,
         dial,
     };
+    let sync = AclSync { context };
+    destination.add_topics(&["orders"]);
     World { source, destination, sync, catalog, applied, state: AclSyncState::default(), key }
+}
+
+fn texts(all: &[String]) -> Vec<&str> {
+    all.iter().map(String::as_str).collect()
 }
 
 fn open() -> Gate {
@@ -115,7 +135,7 @@ impl World {
     }
 
     async fn round(&mut self) -> RoundReport {
-        let configs = self.applied.borrow().catalog.links[&self.sync.link].configs.clone();
+        let configs = self.applied.borrow().catalog.links[&self.sync.context.link].configs.clone();
         let settings = AclSettings::of(&configs).expect("enabled");
         let mut found = RoundReport::default();
         if let Err(error) = self.sync.round(&settings, &mut self.state, &mut found).await {
@@ -126,7 +146,7 @@ impl World {
     }
 
     fn recorded(&self) -> Vec<(Acl, AclState)> {
-        record::recorded(&self.applied.borrow().catalog, &self.sync.link).into_iter().collect()
+        record::recorded(&self.applied.borrow().catalog, &self.sync.context.link).into_iter().collect()
     }
 
     fn change(&self, change: impl FnOnce(&mut Catalog)) {
@@ -138,34 +158,86 @@ impl World {
     fn record(&self, of: &[(&str, AclState)]) {
         let acls = of.iter().map(|(text, state)| (record::binding(&acl(text)), *state)).collect();
         let record = AclRecord { acls, as_of_ms: NOW_MS - 7_000, ..AclRecord::default() };
-        self.change(|catalog| drop(catalog.acls.insert(self.sync.link.clone(), Arc::new(record))));
+        self.change(|catalog| drop(catalog.acls.insert(self.sync.context.link.clone(), Arc::new(record))));
     }
 
-    /// Marks the mirror as fenced and PENDING_STOPPED.
+    fn add_mirrors(&self, topics: &[&str]) {
+        let owned: Vec<_> =
+            topics.iter().map(|topic| (*topic, vec![fixture::owned_by(HERE, false)])).collect();
+        self.change_link(|link| link.mirrors.extend(fixture::link(&owned).mirrors));
+        self.destination.add_topics(topics);
+    }
+
+    fn change_mirrors(&self, topics: &[&str], change: impl Fn(&mut MirrorTopic)) {
+        self.change_link(|link| {
+            for topic in topics {
+                change(Arc::make_mut(link.mirrors.get_mut(*topic).expect("a mirror")));
+            }
+        });
+    }
+
     fn begin_stop(&self, kind: StopKind) {
-        self.change(|catalog| {
-            let link = Arc::make_mut(catalog.links.get_mut(&self.key.link).expect("a link"));
-            let mirror = Arc::make_mut(link.mirrors.get_mut(&self.key.topic).expect("a mirror"));
+        self.fence(&["orders"], kind);
+    }
+
+    /// Marks the mirrors as fenced and PENDING_STOPPED.
+    fn fence(&self, topics: &[&str], kind: StopKind) {
+        self.change_mirrors(topics, |mirror| {
             mirror.status = MirrorStatus::PendingStopped;
-            let (before, fenced_at_ms) = (MirrorStatus::Active, Some(NOW_MS));
-            let (ends, remarks) = (Vec::new(), Vec::new());
             mirror.stop = Some(Stop {
                 kind,
                 requested_at_ms: NOW_MS,
-                before,
-                fenced_at_ms,
-                ends,
-                remarks,
+                before: MirrorStatus::Active,
+                fenced_at_ms: Some(NOW_MS),
+                ends: Vec::new(),
+                remarks: Vec::new(),
                 reversal: None,
             });
         });
     }
 
+    fn mark_stopped(&self, topics: &[&str]) {
+        self.change_mirrors(topics, |mirror| mirror.status = MirrorStatus::Stopped);
+    }
+
+    fn lose_source(&self) {
+        for broker in [1, 2] {
+            self.source.inject(broker, ApiKey::Metadata, Fault::Close, usize::MAX);
+        }
+    }
+
+    fn mirrors(&self, topics: &[&str]) -> Vec<Arc<MirrorTopic>> {
+        let link = self.sync.context.applied_link().expect("a link");
+        topics.iter().map(|topic| link.mirrors[*topic].clone()).collect()
+    }
+
+    async fn read_before_fence(&self, topics: &[&str], attempt: usize) -> ByTopic<()> {
+        let mirrors = &self.mirrors(topics);
+        let set = StopSet { context: &self.sync.context, mirrors, gate: &open(), limit: LIMIT, attempt };
+        at_stop::read_before_fence(&set).await
+    }
+
+    async fn write(&self, topics: &[&str], gate: &Gate, attempt: usize) -> ByTopic<StepOutcome> {
+        let mirrors = &self.mirrors(topics);
+        at_stop::write(&StopSet { context: &self.sync.context, mirrors, gate, limit: LIMIT, attempt }).await
+    }
+
+    /// Repeats the step for 'orders' while the gate is open, and returns its refusal and its remarks.
     async fn stop(&self, at_source: Option<&[&str]>, gate: &Gate) -> Result<Vec<String>, String> {
-        let at_source = at_source.map(acls);
-        let (clusters, catalog, key) = (&self.sync.clusters, &self.catalog, &self.key);
-        StopAclWriter { clusters, locks: &self.sync.locks, catalog, key, gate, at_source: at_source.as_ref() }
-            .write(drop)
-            .await
+        if let Some(at_source) = at_source {
+            self.source.set(at_source);
+        }
+        for attempt in 0..1_000 {
+            match self.write(&["orders"], gate, attempt).await["orders"].clone() {
+                Ok(StepOutcome { problems, risks, unfinished }) => {
+                    self.catalog.record_risks(&self.key.link, risks).await.expect("recorded");
+                    let remarks = problems.into_iter().map(|problem| problem.detail);
+                    return Ok(unfinished.refusals().map(str::to_owned).chain(remarks).collect());
+                }
+                Err(wait @ Wait::Gate) => return Err(wait.to_string()),
+                Err(_) => tokio::time::sleep(LIMIT).await,
+            }
+        }
+        panic!("the step does not end");
     }
 }

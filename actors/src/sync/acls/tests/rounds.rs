@@ -13,7 +13,7 @@ async fn source_acls_are_written_and_recorded() {
     expected.push((acl(WRITE), Withheld));
     expected.sort_by(|(a, _), (b, _)| a.cmp(b));
     assert_eq!(world.recorded(), expected);
-    assert_eq!(world.applied.borrow().catalog.acls[&world.sync.link].as_of_ms, NOW_MS);
+    assert_eq!(world.applied.borrow().catalog.acls[&world.sync.context.link].as_of_ms, NOW_MS);
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,7 +161,7 @@ async fn nothing_is_written_while_names_of_stopped_mirrors_are_lost() {
     let mut world = world(1, &[]);
     world.source.set(&[READ]);
     let record = AclRecord { stopped_unnamed: 2, ..AclRecord::default() };
-    world.change(|catalog| drop(catalog.acls.insert(world.sync.link.clone(), Arc::new(record))));
+    world.change(|catalog| drop(catalog.acls.insert(world.sync.context.link.clone(), Arc::new(record))));
     let found = world.round().await;
     assert!(found.errors[""].message.starts_with("2 deleted mirrors that had stopped"));
     assert!(world.destination.acls().is_empty());
@@ -173,12 +173,12 @@ async fn removals_make_room_in_a_full_record() {
     let name = |i: usize| acl(&format!("ALLOW User:a READ GROUP LITERAL g{i:05} *"));
     let full = (0..ACLS_MAX).map(|i| (record::binding(&name(i)), Written)).collect();
     let full = AclRecord { acls: full, ..AclRecord::default() };
-    world.change(|catalog| drop(catalog.acls.insert(world.sync.link.clone(), Arc::new(full))));
+    world.change(|catalog| drop(catalog.acls.insert(world.sync.context.link.clone(), Arc::new(full))));
     let change = |i, expected, state| AclChange { acl: record::binding(&name(i)), expected, state };
     let added = (0..ACL_CHANGES_MAX).map(|i| change(ACLS_MAX + i, None, Some(Intended)));
     let forgotten = (0..ACL_CHANGES_MAX).map(|i| change(i, Some(Written), None));
     let changes = added.chain(forgotten).collect();
-    record::record(&*world.catalog, &world.sync.link, changes).await.expect("there is room");
+    record::record(&*world.catalog, &world.sync.context.link, changes).await.expect("there is room");
 }
 
 #[tokio::test(start_paused = true)]
@@ -226,8 +226,9 @@ async fn mode_mirror_spares_principals_of_the_destinations_other_links() {
     }
     assert_eq!(world.destination.acls(), acls(&[of_other, of_reader]));
     let applied = world.applied.borrow().clone();
-    let link = &applied.catalog.links[&world.sync.link];
-    let owned = principals_of_others(&world.sync.dial, &applied.catalog, link, AclSyncMode::Owned).await;
+    let link = &applied.catalog.links[&world.sync.context.link];
+    let owned =
+        principals_of_others(&world.sync.context.dial, &applied.catalog, link, AclSyncMode::Owned).await;
     assert_eq!(owned, Ok(BTreeSet::new()), "owned mode never deletes their ACLs");
 }
 
@@ -241,7 +242,7 @@ async fn the_timestamp_advances_only_when_the_record_matches_the_source() {
     });
     world.destination.set(&[READ, GROUP]);
     world.source.set(&[GROUP]);
-    let as_of_ms = |world: &World| world.applied.borrow().catalog.acls[&world.sync.link].as_of_ms;
+    let as_of_ms = |world: &World| world.applied.borrow().catalog.acls[&world.sync.context.link].as_of_ms;
     world.round().await;
     assert_eq!(as_of_ms(&world), long_ago, "the record has an ACL that may be revoked");
     world.round().await;

@@ -5,6 +5,7 @@ use super::*;
 #[tokio::test(start_paused = true)]
 async fn a_failover_writes_withheld_acls_and_reports_their_age() {
     let world = world(1, &[]);
+    world.add_mirrors(&["running"]);
     world.record(&[(WRITE, Withheld), (EVERY, Withheld)]);
     world.begin_stop(StopKind::FailOver);
     let remarks = world.stop(None, &open()).await.expect("sent");
@@ -74,7 +75,10 @@ async fn a_permanently_rejected_acl_is_reported_and_stays_withheld() {
     world.begin_stop(StopKind::Promote);
     world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     let remarks = world.stop(Some(&[WRITE]), &open()).await.expect("sent");
-    assert!(remarks[0].starts_with(&format!("{} was not written: ", acl(WRITE))), "{remarks:?}");
+    assert!(
+        remarks[0].starts_with("ACLs were not written") && remarks[0].ends_with(&acl(WRITE).to_string()),
+        "{remarks:?}"
+    );
     assert_eq!(remarks[1], format!("{} was not written: the source no longer has it", acl(EVERY)));
     assert_eq!(world.recorded(), [(acl(EVERY), Withheld), (acl(WRITE), Withheld)], "neither ACL was written");
 }
@@ -82,6 +86,7 @@ async fn a_permanently_rejected_acl_is_reported_and_stays_withheld() {
 #[tokio::test(start_paused = true)]
 async fn a_permanent_rejection_is_reported_when_another_acl_is_retried() {
     let world = world(2, &[]);
+    world.add_mirrors(&["running"]);
     world.record(&[(WRITE, Withheld), (EVERY, Withheld)]);
     world.begin_stop(StopKind::FailOver);
     world.destination.inject(
@@ -92,8 +97,11 @@ async fn a_permanent_rejection_is_reported_when_another_acl_is_retried() {
     );
     world.destination.inject(2, ApiKey::CreateAcls, Fault::ErrorCodes(&[INVALID_REQUEST, 0]), 1);
     let remarks = world.stop(None, &open()).await.expect("sent");
-    assert!(remarks[0].starts_with(&format!("{} was not written: ", acl(WRITE))), "{remarks:?}");
-    assert_eq!((remarks.len(), world.destination.acls()), (2, acls(&[EVERY_NARROWED])));
+    assert!(
+        remarks[0].starts_with("ACLs were not written") && remarks[0].ends_with(&acl(WRITE).to_string()),
+        "{remarks:?}"
+    );
+    assert_eq!((remarks.len(), world.destination.acls()), (1, acls(&[EVERY_NARROWED])));
 }
 
 #[tokio::test(start_paused = true)]
@@ -106,26 +114,6 @@ async fn a_stop_waits_for_its_gate_to_open() {
     assert!(world.destination.acls().is_empty());
     world.stop(None, &open()).await.expect("sent");
     assert_eq!(world.destination.acls(), acls(&[WRITE]));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_promotion_tries_every_source_broker_and_falls_back_to_the_record() {
-    let world = world(2, &[]);
-    world.record(&[(WRITE, Withheld)]);
-    world.begin_stop(StopKind::Promote);
-    world.source.set(&[READ]);
-    world.source.inject(1, ApiKey::DescribeAcls, Fault::Close, 1);
-    let read_source =
-        || final_source_read(&world.sync.clusters, &world.sync.locks, &*world.catalog, &world.key);
-    assert_eq!(read_source().await, (Some(acls(&[READ])), None));
-    for broker in [1, 2] {
-        world.source.inject(broker, ApiKey::DescribeAcls, Fault::Close, 99);
-    }
-    let started = Instant::now();
-    let (found, remark) = read_source().await;
-    let remark = remark.expect("a remark");
-    assert!(remark.contains("the recorded ACLs are used, as read from the source 7 s before"), "{remark}");
-    assert_eq!((found, started.elapsed().as_secs()), (None, 10));
 }
 
 #[tokio::test(start_paused = true)]

@@ -153,8 +153,8 @@ pin! {
 // These types occur only in snapshots. One of them can gain a field once the formats have a copy of it.
 pin! {
     AclRecord {
-        acls: BTreeMap<AclBinding, AclState>, stopped: BTreeMap<Arc<str>, StopKind>, stopped_unnamed: u64,
-        as_of_ms: i64
+        acls: crate::PersistentMap<AclBinding, AclState>, stopped: crate::PersistentMap<Arc<str>, StopKind>,
+        stopped_unnamed: u64, as_of_ms: i64
     }
     Assignment { node: NodeId, epoch: u64, unclean: bool }
     AuditTrail {

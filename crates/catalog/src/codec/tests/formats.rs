@@ -32,8 +32,8 @@ fn acl_records_round_trip_as_version_6() {
         permission: 3,
     };
     let record = AclRecord {
-        acls: BTreeMap::from([(acl, AclState::Withheld)]),
-        stopped: BTreeMap::from([("s".into(), StopKind::FailOver)]),
+        acls: [(acl, AclState::Withheld)].into(),
+        stopped: [("s".into(), StopKind::FailOver)].into(),
         stopped_unnamed: 6,
         as_of_ms: 7,
     };

@@ -1,5 +1,6 @@
 //! Decides which ACLs a stop writes, without I/O. A stop writes the ACLs that allow writes to its topic,
-//! narrowed to that topic. After a promotion's final read of the source, it also writes all other literal
+//! narrowed to that topic unless their pattern has arrived.
+//! After a promotion's final read of the source, it also writes all other literal
 //! ACLs for the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,11 +9,11 @@ use std::sync::Arc;
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
 use kafka::api::acls::{Acl, Permission};
 
-use super::access::derived::{is_part_of, is_placeholder};
-use super::deny_overlap::{self, MissingDenies};
-use super::mirrors::{is_literal_for, narrowed};
-use super::plan::RecordedAcls;
-use super::settings::{AclSettings, WriteOnMirrors};
+use crate::sync::acls::access::derived::{is_part_of, is_placeholder};
+use crate::sync::acls::deny_overlap::{self, MissingDenies};
+use crate::sync::acls::mirrors::{grants_write_by_pattern, is_literal_for, narrowed};
+use crate::sync::acls::plan::RecordedAcls;
+use crate::sync::acls::settings::{AclSettings, WriteOnMirrors};
 
 /// The inputs of a stop, except for the destination's ACL list. All ACLs are in their destination form.
 pub struct StopPlanInput<'a> {
@@ -26,6 +27,8 @@ pub struct StopPlanInput<'a> {
     pub from_destination: &'a BTreeSet<Acl>,
     /// True if the topic was the source of its own source topic before a failback.
     pub is_former_source: bool,
+    /// The patterns that the destination has, and that need no literal copy.
+    pub unexpanded: &'a BTreeSet<Acl>,
 }
 
 impl StopPlanInput<'_> {
@@ -45,10 +48,11 @@ impl StopPlanInput<'_> {
             Some(narrowed) => Some(narrowed),
             None => is_literal_for(acl, self.topic).then(|| acl.clone()),
         };
+        let counts = |acl: &Acl| !self.unexpanded.contains(acl) && self.is_selected(acl);
         match self.at_source {
-            Some(all) => all.iter().filter(|acl| self.is_selected(acl)).filter_map(for_topic).collect(),
+            Some(all) => all.iter().filter(|acl| counts(acl)).filter_map(for_topic).collect(),
             None => {
-                let selected = self.recorded.iter().filter(|(acl, _)| self.is_selected(acl));
+                let selected = self.recorded.iter().filter(|(acl, _)| counts(acl));
                 let open = selected.filter_map(|(acl, state)| match state {
                     AclState::Withheld => for_topic(acl),
                     // An earlier attempt or round intended to write the ACL, and the outcome is unknown.
@@ -63,6 +67,34 @@ impl StopPlanInput<'_> {
                 open.collect()
             }
         }
+    }
+
+    /// Returns the prefixed and wildcard grants that were withheld from the topic.
+    pub fn write_patterns(&self) -> Vec<Acl> {
+        let is_withheld =
+            |acl: &&Acl| grants_write_by_pattern(acl) && acl.covers(self.topic) && self.is_selected(acl);
+        match self.at_source {
+            _ if self.settings.write_on_mirrors != WriteOnMirrors::AtStop => Vec::new(),
+            Some(all) => all.iter().filter(is_withheld).cloned().collect(),
+            None => self.recorded.keys().filter(is_withheld).cloned().collect(),
+        }
+    }
+
+    /// Returns the source's ACLs that the record must have, so that a stop without the source has the same result.
+    pub fn needed_in_record(&self) -> Vec<Acl> {
+        let is_needed = |acl: &&Acl| match acl.permission {
+            Permission::Deny => self.is_syncable(acl),
+            Permission::Allow => is_literal_for(acl, self.topic) && self.is_selected(acl),
+        };
+        self.at_source.into_iter().flatten().filter(is_needed).cloned().chain(self.write_patterns()).collect()
+    }
+
+    /// Returns the withheld ACLs that the source has revoked.
+    pub fn obsolete_in_record(&self) -> Vec<Acl> {
+        let Some(at_source) = self.at_source else { return Vec::new() };
+        let withheld =
+            self.recorded.iter().filter(|(_, state)| **state == AclState::Withheld).map(|(acl, _)| acl);
+        withheld.filter(|acl| !at_source.contains(*acl) && !is_derived(acl, at_source)).cloned().collect()
     }
 
     /// Returns the source's known DENY ACLs that are not in `at_destination`.
@@ -108,8 +140,8 @@ impl StopPlanInput<'_> {
     pub fn not_copied_back(&self, at_destination: &BTreeSet<Acl>) -> Vec<Acl> {
         let granted = &self.writers(at_destination) | &self.wanted(at_destination);
         let copies = self.at_source.into_iter().flatten().filter(|acl| self.from_destination.contains(*acl));
-        let allows =
-            copies.filter(|acl| acl.permission == Permission::Allow && is_literal_for(acl, self.topic));
+        let applies = |acl: &Acl| is_literal_for(acl, self.topic) || narrowed(acl, self.topic).is_some();
+        let allows = copies.filter(|acl| acl.permission == Permission::Allow && applies(acl));
         allows.filter(|acl| !is_derived(acl, at_destination) && !granted.contains(*acl)).cloned().collect()
     }
 
@@ -189,6 +221,7 @@ mod tests {
                 own_principals: &own,
                 from_destination: &BTreeSet::new(),
                 is_former_source: false,
+                unexpanded: &BTreeSet::new(),
             })
         }
 

@@ -1,0 +1,121 @@
+//! Writes the ACLs that the destination refused at a stop, when an operator repeats the command.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kafka::api::acls::{Acl, Permission};
+use kafka::authorizer::inquiry;
+use kafka::net::connection::Gate;
+use settings::link_keys::ACL_SYNC_ENABLE;
+
+use super::destination::Destination;
+use super::link_and_settings;
+use super::topic::{IGNORED_RANGE, listed, owed, stays_open};
+use crate::sync::acls::attempt::{Attempt, Failure};
+use crate::sync::acls::deny_overlap::MissingDenies;
+use crate::sync::acls::mirrors::is_mirrored;
+use crate::sync::acls::record;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::stop_set::FinishSet;
+use crate::sync::wait::Wait;
+
+type Pending = BTreeMap<Arc<str>, BTreeSet<Acl>>;
+
+/// Creates the pending ACLs. It deletes nothing, and creates no ACL that the stop has written, so an operator's later
+/// changes stay.
+///
+/// # Errors
+/// Returns what the ACLs that are still pending wait for.
+pub async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
+    let syncing = link_and_settings(set.context);
+    let applied = set.context.catalog.applied();
+    let mut pending = Pending::new();
+    for (topic, steps) in &mut set.topics {
+        let Some(step) = steps.acls.as_ref().filter(|step| step.is_pending()) else { continue };
+        let acls = step.value.iter().filter_map(record::from_binding).collect();
+        match &syncing {
+            // The topic's next stop writes its ACLs.
+            Some((link, _)) if is_mirrored(&applied.catalog, link, topic) => steps.acls = None,
+            Some(_) => drop(pending.insert(topic.clone(), acls)),
+            None => {
+                tracing::warn!(%topic, "{ACL_SYNC_ENABLE} is off, so these ACLs are not written: {}", listed(&acls));
+                steps.acls = None;
+            }
+        }
+    }
+    match syncing {
+        Some((link, _)) if !pending.is_empty() => {
+            Box::pin(write(set, link, &pending)).await.map_err(|failure| failure.into_wait(Side::Destination))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn write(set: &mut FinishSet<'_>, link: Arc<catalog::Link>, pending: &Pending) -> Result<(), Failure> {
+    let context = set.context;
+    let gate = while_stopped(set, link.clone(), pending.keys().cloned().collect());
+    let attempt = Attempt {
+        catalog: &*context.catalog,
+        link: &context.link,
+        destination: context.clusters.destination(),
+        gate: &gate,
+        limit: set.limit,
+        broker: set.attempt,
+    };
+    let topics: Vec<&str> = pending.keys().map(|topic| &**topic).collect();
+    let has_ranges = inquiry::has_ranges(pending.values().flatten());
+    let mut destination = Destination::read(context, attempt, &link, &topics, &topics, has_ranges).await?;
+    let result = create_missing(attempt, &mut destination, pending).await;
+    // An ACL that exists is no longer owed, even if others must be retried.
+    for (topic, steps) in &mut set.topics {
+        let Some(acls) = pending.get(topic) else { continue };
+        let missing = acls - &destination.acls;
+        if result.is_ok() || missing.is_empty() {
+            steps.acls = owed(&missing, &destination.refusals);
+        } else if let Some(step) = &mut steps.acls {
+            step.value = missing.iter().map(record::binding).collect();
+        }
+    }
+    result
+}
+
+async fn create_missing(
+    attempt: Attempt<'_>,
+    destination: &mut Destination,
+    pending: &Pending,
+) -> Result<(), Failure> {
+    let mut present = Vec::new();
+    let mut denies = BTreeSet::new();
+    for acl in pending.values().flatten().cloned() {
+        if destination.acls.contains(&acl) {
+            present.push(acl);
+        } else if destination.must_stay_open(&acl.resource_name) {
+            destination.refusals.insert(acl, stays_open());
+        } else if destination.ignores(&acl) {
+            destination.refusals.insert(acl, IGNORED_RANGE.into());
+        } else if acl.permission == Permission::Deny {
+            denies.insert(acl);
+        }
+    }
+    attempt.confirm(present).await?;
+    destination.create(attempt, denies).await?;
+    let mut allows = BTreeSet::new();
+    for acls in pending.values() {
+        let missing = acls - &destination.acls;
+        let denies: MissingDenies<'_> =
+            missing.iter().filter(|acl| acl.permission == Permission::Deny).collect();
+        let untried = missing.iter().filter(|acl| !destination.refusals.contains_key(*acl));
+        allows.extend(untried.filter(|acl| denies.limiting(acl).next().is_none()).cloned());
+    }
+    destination.create(attempt, allows).await
+}
+
+/// Narrows the set's gate, so that it closes when one of the topics becomes a mirror again.
+fn while_stopped(set: &FinishSet<'_>, link: Arc<catalog::Link>, topics: Vec<Arc<str>>) -> Gate {
+    let gate = set.gate.clone();
+    let catalog = set.context.catalog.clone();
+    Arc::new(move || {
+        let applied = catalog.applied();
+        gate() && !topics.iter().any(|topic| is_mirrored(&applied.catalog, &link, topic))
+    })
+}

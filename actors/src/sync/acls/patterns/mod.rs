@@ -1,0 +1,171 @@
+//! Creates and withdraws the prefixed and wildcard ACLs that allow writes to stopped topics (ADR 10). Neither step
+//! changes who may write to a topic that has stopped, and neither needs the source.
+//!
+//! - `plan`: finds the obstacles of a pattern, without I/O.
+//! - `arrival`: creates the patterns, and forecasts their obstacles for a dry run.
+//! - `withdrawal`: replaces them with literal grants.
+
+mod arrival;
+mod plan;
+mod withdrawal;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::acls::AclState;
+use catalog::{Catalog, Feature, Link};
+use kafka::Client;
+use kafka::api::acls::Acl;
+use kafka::api::topics;
+use kafka::net::connection::Gate;
+use tokio::time::Instant;
+
+pub(crate) use self::arrival::ReadyMirrors;
+pub use self::arrival::forecast;
+pub(super) use self::arrival::{Arrival, Wanted, create_at_stop};
+pub(super) use self::plan::risk;
+use self::plan::{Obstacles, closed_mirrors};
+pub use self::withdrawal::withdraw_before_mirroring;
+pub(super) use self::withdrawal::withdraw_for_all_links;
+use super::attempt::{Attempt, Failure, within};
+use super::mirrors::{DestinationMirrors, matching};
+use super::record;
+use super::settings::{AclSettings, WriteOnMirrors};
+use crate::status::registry::TaskError;
+use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::link_task_owner;
+use crate::sync::round_report::RoundReport;
+
+type Topics = BTreeSet<Arc<str>>;
+
+/// The interval at which obstacles are checked again. A check lists the topics of both clusters.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+fn covers_any(pattern: &Acl, topics: &Topics) -> bool {
+    matching(topics, pattern).next().is_some()
+}
+
+fn is_lockstep_topic(topic: &str) -> bool {
+    topic.starts_with("__lockstep")
+}
+
+async fn topic_names(destination: &Client, limit: Duration) -> Result<Topics, Failure> {
+    let names = within(Side::Destination, limit, topics::all_names(destination)).await?;
+    Ok(names.into_iter().map(Into::into).collect())
+}
+
+/// Returns the link's recorded write patterns that it has not created, and that cover no mirror but the `ready` ones.
+fn unwritten(catalog: &Catalog, link: &Link, ready: &Topics) -> BTreeSet<Acl> {
+    let Some(settings) = AclSettings::of(&link.configs) else { return BTreeSet::new() };
+    let mut patterns = record::write_patterns(catalog, &link.id);
+    patterns.retain(|acl, state| {
+        *state != AclState::Written
+            && settings.selects(acl)
+            && !settings.own_principals.contains(&*acl.principal)
+    });
+    if patterns.is_empty()
+        || settings.write_on_mirrors != WriteOnMirrors::AtStop
+        || !catalog.supports(Feature::AclPatterns)
+    {
+        return BTreeSet::new();
+    }
+    let closed = closed_mirrors(catalog, link, ready);
+    patterns.into_keys().filter(|acl| !covers_any(acl, &closed)).collect()
+}
+
+/// The first step of each round. It completes what no stop or set-up has done, for example because the last mirror
+/// under a pattern was deleted or belonged to another link.
+#[derive(Default)]
+pub(super) struct PatternUpkeep {
+    obstacles: Obstacles,
+    checked_at: Option<Instant>,
+    unfinished_stops: usize,
+    /// Each failure moves the next attempt to another broker.
+    failures: usize,
+}
+
+impl PatternUpkeep {
+    pub async fn run(&mut self, context: &LinkContext, found: &mut RoundReport) {
+        let gate = owner_gate(context);
+        if !gate() {
+            return;
+        }
+        let destination = context.clusters.destination();
+        let limit = destination.request_timeout();
+        let attempt = Attempt {
+            catalog: &*context.catalog,
+            link: &context.link,
+            destination,
+            gate: &gate,
+            limit,
+            broker: self.failures,
+        };
+        let withdrawn = withdrawal::withdraw(attempt, &Topics::new()).await;
+        self.report(withdrawn, "a prefixed or wildcard ACL still allows writes to a mirror topic", found);
+        let created = self.create(context, attempt).await;
+        self.report(created, "the prefixed and wildcard ACLs of stopped topics are not created yet", found);
+        for (pattern, obstacle) in &self.obstacles {
+            let remark = format!(
+                "is not granted on new topics, because {obstacle}: create it manually if it is needed"
+            );
+            found.remarks.insert(pattern.to_string().into(), remark);
+        }
+    }
+
+    fn report(&mut self, result: Result<(), Failure>, what: &str, found: &mut RoundReport) {
+        let error = match result {
+            Ok(()) | Err(Failure::NotSent) => return,
+            Err(Failure::Refused(why)) => TaskError::misconfiguration(format!("{what}: {why}")),
+            Err(Failure::Retriable(why)) => TaskError::internal(format!("{what}: {why}")),
+        };
+        self.failures += 1;
+        found.add_general_error(error);
+    }
+
+    async fn create(&mut self, context: &LinkContext, attempt: Attempt<'_>) -> Result<(), Failure> {
+        let applied = context.catalog.applied();
+        let catalog = &applied.catalog;
+        let Some(link) = catalog.links.get(&context.link) else { return Ok(()) };
+        let mut patterns = unwritten(catalog, link, &Topics::new());
+        if !patterns.is_empty() {
+            let stopped = DestinationMirrors::of(catalog, link).stopped;
+            patterns.retain(|acl| covers_any(acl, &stopped));
+        }
+        self.obstacles.retain(|acl, _| patterns.contains(acl));
+        let unfinished_stops = catalog.unfinished_stops(&link.id).count();
+        let is_unchanged =
+            self.obstacles.len() == patterns.len() && self.unfinished_stops == unfinished_stops;
+        if patterns.is_empty()
+            || (is_unchanged && self.checked_at.is_some_and(|at| at.elapsed() < RECHECK_INTERVAL))
+        {
+            return Ok(());
+        }
+        let wanted = Wanted {
+            patterns,
+            denies: record::denies(catalog, &link.id),
+            source: Some(context.clusters.source()),
+        };
+        self.obstacles =
+            arrival::create(context, attempt, catalog, link, &wanted, &Topics::new()).await?.obstacles;
+        self.checked_at = Some(Instant::now());
+        self.unfinished_stops = unfinished_stops;
+        Ok(())
+    }
+}
+
+/// Returns a gate that is open while this node runs the link's tasks under its current lease and ACL settings.
+fn owner_gate(context: &LinkContext) -> Gate {
+    let lease = context.clusters.lease();
+    let lease = lease.gate(lease.current_generation(), Duration::ZERO);
+    let settings = context.applied_link().and_then(|link| AclSettings::of(&link.configs));
+    let catalog = context.catalog.clone();
+    let link = context.link.clone();
+    Arc::new(move || {
+        let applied = catalog.applied();
+        let Some(link) = applied.catalog.links.get(&link) else { return false };
+        let is_owner = link_task_owner(&applied.catalog, link) == Some(catalog.node());
+        lease() && is_owner && !link.is_paused() && AclSettings::of(&link.configs) == settings
+    })
+}

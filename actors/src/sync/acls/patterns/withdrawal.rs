@@ -1,0 +1,172 @@
+//! Replaces a write pattern with literal grants before it would cover a mirror again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::acls::AclState;
+use catalog::{Catalog, Link, LinkId};
+use kafka::Client;
+use kafka::api::acls::{self, Acl};
+use kafka::net::connection::Gate;
+
+use super::{Topics, covers_any, is_lockstep_topic, topic_names};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::acls::attempt::{Attempt, Failure};
+use crate::sync::acls::mirrors::{DestinationMirrors, matching, narrowed, to_same_destination};
+use crate::sync::acls::read::read;
+use crate::sync::acls::scope::Scope;
+use crate::sync::acls::settings::AclSettings;
+use crate::sync::acls::{ACLS_PER_REQUEST, AclWrite, TASK, log_outcomes, record};
+
+/// A broker lists an ACL shortly after the controller has accepted it. An attempt waits for about two seconds.
+const READS_MAX: usize = 10;
+const READ_PAUSE: Duration = Duration::from_millis(200);
+
+/// Withdraws the patterns that would let clients write to `topics`, which a set-up is about to create or take over.
+/// It sends no request if there is no such pattern.
+///
+/// # Errors
+/// Returns the reason for a retry. A refusal is no error, because a set-up needs no permission on ACLs. The sync of the
+/// link that created the pattern then withdraws it, or reports an error.
+pub async fn withdraw_before_mirroring(
+    catalog: &dyn CatalogPort,
+    destination: &Client,
+    link: &LinkId,
+    topics: &Topics,
+    gate: &Gate,
+) -> Result<(), String> {
+    let attempt =
+        Attempt { catalog, link, destination, gate, limit: destination.request_timeout(), broker: 0 };
+    let mut result = withdraw_for_all_links(attempt, topics).await;
+    if matches!(result, Err(Failure::Retriable(_))) {
+        result = withdraw_for_all_links(Attempt { broker: 1, ..attempt }, topics).await;
+    }
+    match result {
+        Err(Failure::Refused(why)) => {
+            tracing::warn!("{TASK}: a pattern still allows writes to new mirrors: {why}")
+        }
+        Err(failure) => {
+            return Err(format!(
+                "an ACL pattern that allows writes to the topic is not withdrawn yet: {failure}"
+            ));
+        }
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+/// Withdraws the patterns of every link to the destination that cover a running mirror or one of the `closing` topics.
+pub async fn withdraw_for_all_links(attempt: Attempt<'_>, closing: &Topics) -> Result<(), Failure> {
+    let applied = attempt.catalog.applied();
+    let Some(link) = applied.catalog.links.get(attempt.link) else { return Ok(()) };
+    let is_concerned =
+        |link: &&Arc<Link>| created(&applied.catalog, link).iter().any(|acl| covers_any(acl, closing));
+    let links: Vec<&Arc<Link>> = to_same_destination(&applied.catalog, link).filter(is_concerned).collect();
+    for link in links {
+        Box::pin(withdraw(Attempt { link: &link.id, ..attempt }, closing)).await?;
+    }
+    Ok(())
+}
+
+/// Returns the write patterns that the link has created and may delete. They would open new mirrors even after its
+/// sync is turned off.
+fn created(catalog: &Catalog, link: &Link) -> Vec<Acl> {
+    let mut patterns = record::write_patterns(catalog, &link.id);
+    patterns.retain(|_, state| *state != AclState::Withheld);
+    if patterns.is_empty() || !AclSettings::configured(&link.configs).withdraws_writes() {
+        return Vec::new();
+    }
+    patterns.into_keys().collect()
+}
+
+/// Withdraws the patterns of one link. A round deletes those that no stopped topic has depended on.
+pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(), Failure> {
+    let applied = attempt.catalog.applied();
+    let catalog = &applied.catalog;
+    let Some(link) = catalog.links.get(attempt.link) else { return Ok(()) };
+    let mut patterns = created(catalog, link);
+    if patterns.is_empty() {
+        return Ok(());
+    }
+    let mirrors = DestinationMirrors::of(catalog, link);
+    let closed = &(&mirrors.mirrored - &mirrors.stopped) | closing;
+    patterns.retain(|acl| mirrors.has_served_clients(acl) && covers_any(acl, &closed));
+    if patterns.is_empty() {
+        return Ok(());
+    }
+    let response = attempt.ask(read(attempt.destination, &Scope::Topics, attempt.broker)).await?;
+    let mut listed = response.described.acls;
+    // A pattern that an operator has deleted gets no copies. One broker's list is no proof of that.
+    if response.brokers > 1 && !patterns.iter().all(|acl| listed.contains(acl)) {
+        let second = attempt.ask(read(attempt.destination, &Scope::Topics, attempt.broker + 1)).await?;
+        listed.extend(patterns.iter().filter(|acl| second.described.acls.contains(*acl)).cloned());
+    }
+    let mut writable = &topic_names(attempt.destination, attempt.limit).await? - &closed;
+    writable
+        .retain(|topic| !is_lockstep_topic(topic) && !is_blocked_for_good(catalog, link, &mirrors, topic));
+    let mut copies = BTreeSet::new();
+    for pattern in patterns.iter().filter(|acl| listed.contains(*acl)) {
+        copies.extend(matching(&writable, pattern).filter_map(|topic| narrowed(pattern, topic)));
+    }
+    attempt.confirm(Vec::from_iter(&copies & &listed)).await?;
+    let missing = &copies - &listed;
+    if let Some((acl, why)) = attempt.create(&response.connection, &missing).await?.pop_first() {
+        return Err(Failure::Refused(format!("{acl} must replace it, and was not written: {why}")));
+    }
+    read_back(attempt, &missing).await?;
+
+    let gate = while_none_is_fenced(attempt, link.clone(), closed);
+    for chunk in patterns.chunks(ACLS_PER_REQUEST) {
+        let outcomes = attempt.ask(acls::delete(&response.connection, chunk, gate.clone())).await?;
+        if let Some((_, error)) = log_outcomes(&outcomes, AclWrite::Delete).first() {
+            return Err(Failure::of_acl(error));
+        }
+        attempt.record(chunk, AclState::Withheld).await?;
+    }
+    Ok(())
+}
+
+/// Returns true if the topic has a write block whose promotion can no longer be cancelled.
+fn is_blocked_for_good(
+    catalog: &Catalog,
+    link: &Link,
+    mirrors: &DestinationMirrors,
+    topic: &Arc<str>,
+) -> bool {
+    let block = catalog.write_blocks.get(&link.destination_cluster_id).and_then(|blocks| blocks.get(topic));
+    block.is_some_and(|block| {
+        let mut promoted = block.mirrors.iter().filter_map(|key| catalog.mirror(key));
+        mirrors.pending_failbacks.contains(topic) || promoted.any(|mirror| mirror.is_fenced())
+    })
+}
+
+async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> Result<(), Failure> {
+    if created.is_empty() {
+        return Ok(());
+    }
+    for _ in 0..READS_MAX {
+        let response = attempt.ask(read(attempt.destination, &Scope::Topics, attempt.broker)).await?;
+        if created.is_subset(&response.described.acls) {
+            return Ok(());
+        }
+        tokio::time::sleep(READ_PAUSE).await;
+    }
+    Err(Failure::Retriable("the destination does not list the literal grants that replace it yet".into()))
+}
+
+/// A mirror that is fenced in the meantime may rely on the pattern, and has got no copy of it.
+fn while_none_is_fenced(attempt: Attempt<'_>, link: Arc<Link>, closed: Topics) -> Gate {
+    let gate = attempt.gate.clone();
+    let applied = attempt.catalog.watch();
+    Arc::new(move || {
+        let applied = applied.borrow().clone();
+        let is_fenced = |topic: &Arc<str>| {
+            let mut mirrors = to_same_destination(&applied.catalog, &link)
+                .filter_map(|link| link.mirrors.get(topic))
+                .peekable();
+            mirrors.peek().is_some() && mirrors.all(|mirror| mirror.is_fenced())
+        };
+        gate() && !closed.iter().any(is_fenced)
+    })
+}
