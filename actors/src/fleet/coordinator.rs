@@ -17,6 +17,7 @@ use catalog::voters;
 use catalog::{Catalog, CommandError, NodeId, NodeState};
 use consensus::{Applied, MemberError, Status, SubmitError};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::heartbeat::{CoordinatorResponse, Heartbeat, NoLeaseReason};
@@ -24,8 +25,9 @@ use super::liveness::{AppliedIndexHistory, LivenessTracker};
 use super::ownership_changes::OwnershipChanges;
 use super::rates::{RATE_COLLECTION_TIME, ReportedRates};
 use super::reachability::ReachabilityTracker;
+use super::source_leaders::SourceLeaders;
 use crate::config::timeouts::QUORUM_ACK_AGE_MAX;
-use crate::status::registry::ReachableLinks;
+use crate::status::registry::{ReachableLinks, StatusRegistry};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Uptime;
 use crate::support::metric_table::REASSIGNMENTS;
@@ -55,6 +57,9 @@ const RETRY_WAIT: Duration = Duration::from_millis(500);
 pub struct Coordinator {
     port: Arc<dyn CatalogPort>,
     clock: Uptime,
+    registry: Arc<StatusRegistry>,
+    /// The data plane's runtime, on which the coordinator is created. Requests to brokers run there.
+    data_runtime: Handle,
     term: Mutex<Option<CoordinatorTerm>>,
     /// Updated also while another node leads, so that a change of Raft leader does not move a partition twice
     /// within a minute.
@@ -82,9 +87,9 @@ struct CoordinatorTerm {
 }
 
 impl Coordinator {
-    pub fn new(port: Arc<dyn CatalogPort>, clock: Uptime) -> Self {
+    pub fn new(port: Arc<dyn CatalogPort>, clock: Uptime, registry: Arc<StatusRegistry>) -> Self {
         let (term, changes, changed) = (Mutex::default(), Mutex::default(), watch::Sender::default());
-        Self { port, clock, term, changes, changed }
+        Self { port, clock, registry, data_runtime: Handle::current(), term, changes, changed }
     }
 
     /// Handles a node's heartbeat, and grants a lease if the node qualifies for one.
@@ -258,36 +263,86 @@ impl Coordinator {
         } else {
             BTreeMap::new()
         };
-        Some(PlacementInput { now, nodes, rates, changed, handing_over, handed_over, unreachable: unreached })
+        Some(PlacementInput {
+            now,
+            nodes,
+            rates,
+            changed,
+            handing_over,
+            handed_over,
+            unreachable: unreached,
+            leaders: BTreeMap::new(),
+        })
     }
 
     async fn place(&self) {
-        let (mut applied, mut changed) = (self.port.watch(), self.changed.subscribe());
+        let mut changed = self.changed.subscribe();
+        let mut leaders = SourceLeaders::default();
         loop {
             changed.mark_unchanged();
-            let current = applied.borrow_and_update().clone();
+            let current = self.port.applied();
             let began = self.clock.now();
-            let planned = self.situation(&current).map(|situation| {
-                let plan = placement::plan(&current.catalog, &situation);
-                let losers = displaced_owners(&current.catalog, &plan);
-                (plan, losers)
-            });
-            // Release the old catalog early. Otherwise applying a command would have to copy it, which would
-            // delay the next plan.
-            drop(current);
+            let mut plan = self.plan(&current, &mut leaders).await;
             let took = self.clock.now().saturating_sub(began);
-            let mut pause = PLAN_EVERY;
-            if let Some((plan, losers)) = planned {
-                pause = plan.replan_after.map_or(pause, |at| at.min(pause));
-                if !plan.is_empty() && self.propose(plan, losers).await.is_break() {
-                    return;
+            // Only first assignments wait for the source's leaders, and only while no node needs attention.
+            if plan.hand_over.is_empty()
+                && plan.assign.iter().all(|planned| planned.step.expected_epoch.is_none())
+            {
+                let links = plan.assign.iter().map(|planned| planned.step.mirror.link.clone()).collect();
+                let has_new_leaders = tokio::select! {
+                    biased;
+                    has_ended = leaders.wait(&links) => has_ended,
+                    _ = changed.changed() => continue,
+                    is_running = self.wait_for_change(&current, |old, new| old.nodes != new.nodes) => {
+                        if is_running { continue } else { return }
+                    }
+                };
+                if has_new_leaders {
+                    plan = self.plan(&current, &mut leaders).await;
                 }
+            }
+            let pause = plan.replan_after.map_or(PLAN_EVERY, |after| after.min(PLAN_EVERY));
+            let losers = displaced_owners(&current.catalog, &plan);
+            // After a plan that was not committed, any new entry is a reason to try again.
+            let is_relevant =
+                if plan.is_empty() { placement::is_affected } else { |_: &Catalog, _: &Catalog| true };
+            if !plan.is_empty() && self.propose(plan, losers).await.is_break() {
+                return;
             }
             tokio::time::sleep(PLAN_PAUSE.max(took * PLAN_PAUSE_FACTOR)).await;
             tokio::select! {
-                applied = applied.changed() => if applied.is_err() { return },
+                is_running = self.wait_for_change(&current, is_relevant) => if !is_running { return },
                 _ = changed.changed() => {}
                 () = tokio::time::sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Returns the next moves, which are none unless this node is the leader.
+    async fn plan(&self, applied: &Arc<Applied>, leaders: &mut SourceLeaders) -> PlacementPlan {
+        let Some(mut input) = self.situation(applied) else { return PlacementPlan::default() };
+        leaders.update(&applied.catalog, &self.registry, &self.data_runtime);
+        input.leaders = leaders.known();
+        let applied = applied.clone();
+        consensus::offload(move || placement::plan(&applied.catalog, &input)).await
+    }
+
+    /// Waits for a relevant change of the catalog. Returns false if consensus has stopped.
+    async fn wait_for_change(
+        &self,
+        since: &Arc<Applied>,
+        is_relevant: fn(&Catalog, &Catalog) -> bool,
+    ) -> bool {
+        let mut applied = self.port.watch();
+        let mut seen = since.clone();
+        loop {
+            let newest = applied.borrow_and_update().clone();
+            if newest.index != seen.index && is_relevant(&seen.catalog, &newest.catalog) {
+                return true;
+            }
+            seen = newest;
+            if applied.changed().await.is_err() {
+                return false;
             }
         }
     }
@@ -312,8 +367,26 @@ impl Coordinator {
         }
     }
 
+    /// Stops granting leases to the nodes. Returns false if the term has ended or one of them has returned during the
+    /// planning.
+    fn withhold_leases(&self, losers: BTreeSet<NodeId>) -> bool {
+        let applied = self.port.applied();
+        let now = self.clock.now();
+        let mut term = self.term.lock();
+        let Some(term) = term.as_mut() else { return false };
+        let mut members = losers.iter().filter(|node| applied.catalog.nodes.contains_key(node));
+        if members.any(|node| !matches!(term.liveness.liveness_of(now, *node), NodeLiveness::Lost { .. })) {
+            return false;
+        }
+        term.losing = losers;
+        true
+    }
+
     /// Submits the commands of a plan. Returns `Break` if consensus has stopped.
     async fn propose(&self, plan: PlacementPlan, losers: BTreeSet<NodeId>) -> std::ops::ControlFlow<()> {
+        if !self.withhold_leases(losers) {
+            return std::ops::ControlFlow::Continue(());
+        }
         tracing::info!("placement: {plan}");
         for PlannedMove { step, .. } in
             plan.hand_over.iter().filter(|p| p.reason == placement::MoveReason::NotReleased)
@@ -324,9 +397,6 @@ impl Coordinator {
         let mut reasons: BTreeMap<&'static str, u64> = BTreeMap::new();
         for PlannedMove { reason, .. } in plan.assign.iter().chain(&plan.hand_over) {
             *reasons.entry(reason.name()).or_default() += 1;
-        }
-        if let Some(term) = self.term.lock().as_mut() {
-            term.losing = losers;
         }
         for action in plan.into_actions() {
             match self.port.submit(action).await {

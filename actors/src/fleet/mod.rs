@@ -6,6 +6,7 @@
 //! - `liveness`, `rates` and `reachability` track for the coordinator which nodes are alive, the throughput
 //!   of each partition, and which nodes can reach a link's clusters.
 //! - `ownership_changes` tracks on every node which partitions have moved recently.
+//! - `source_leaders` reads the partition leaders by which the coordinator places partitions.
 //! - `lease` holds the permission to append batches that the destination cannot deduplicate.
 //! - `lags` records in the catalog since when partitions have been far behind.
 //! - `release` reports the partitions that have stopped for a handover.
@@ -21,6 +22,7 @@ pub(crate) mod ownership_changes;
 pub(crate) mod rates;
 pub(crate) mod reachability;
 pub(crate) mod release;
+mod source_leaders;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +64,7 @@ impl FleetMember {
         lease: Arc<NodeLease>,
         status_registry: Arc<StatusRegistry>,
     ) -> Self {
-        let coordinator = Arc::new(Coordinator::new(port.clone(), clock.clone()));
+        let coordinator = Arc::new(Coordinator::new(port.clone(), clock.clone(), status_registry.clone()));
         let live_peers = Arc::default();
         let heartbeat_sender = HeartbeatSender {
             port: port.clone(),

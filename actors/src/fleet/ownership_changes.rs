@@ -5,18 +5,20 @@
 //! state. A change is dated when this node first sees it, including the assignments that exist at startup. A
 //! partition may therefore wait too long before its next move, but never too briefly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::placement::MOVE_COOLDOWN;
-use catalog::{Catalog, Link, MirrorTopic, NodeId, PartitionKey};
+use catalog::{Catalog, Link, MirrorTopic, NodeId, PartitionKey, PersistentMap};
 use consensus::Applied;
 
 #[derive(Default)]
 pub struct OwnershipChanges {
     last_applied: Arc<Applied>,
-    changed: BTreeMap<PartitionKey, Duration>,
+    changed: PersistentMap<PartitionKey, Duration>,
+    /// The same changes in the order in which they expire.
+    by_time: VecDeque<(Duration, PartitionKey)>,
     handing_over: BTreeMap<PartitionKey, PendingHandOver>,
     handed_over: Option<Duration>,
 }
@@ -31,10 +33,15 @@ struct PendingHandOver {
 impl OwnershipChanges {
     /// Records the changes in the applied catalog. A catalog that is older than the last one seen is ignored.
     pub fn update(&mut self, now: Duration, applied: &Arc<Applied>) {
-        self.changed.retain(|_, at| now < *at + MOVE_COOLDOWN);
+        while let Some((at, key)) = self.by_time.pop_front_if(|(at, _)| now >= *at + MOVE_COOLDOWN) {
+            if self.changed.get(&key) == Some(&at) {
+                self.changed.remove(&key);
+            }
+        }
         if applied.index > self.last_applied.index {
             let previous = std::mem::replace(&mut self.last_applied, applied.clone());
             let changed_keys = changed_partitions(&previous.catalog, &applied.catalog);
+            self.by_time.extend(changed_keys.iter().map(|key| (now, key.clone())));
             self.changed.extend(changed_keys.into_iter().map(|key| (key, now)));
             self.follow_hand_overs(now);
         }
@@ -68,7 +75,7 @@ impl OwnershipChanges {
 
     /// Returns the partitions whose owner changed within [`MOVE_COOLDOWN`] before the last update, with the
     /// time of the change.
-    pub fn recent(&self) -> &BTreeMap<PartitionKey, Duration> {
+    pub fn recent(&self) -> &PersistentMap<PartitionKey, Duration> {
         &self.changed
     }
 }
@@ -80,17 +87,9 @@ fn changed_partitions(before: &Catalog, now: &Catalog) -> Vec<PartitionKey> {
     let mut changed_keys = Vec::new();
     for link in now.links.values() {
         let old = before.links.get(&link.id);
-        if !old.is_some_and(|was| Arc::ptr_eq(was, link)) {
-            // Both lists are sorted by name, so one pass merges them.
-            let mut earlier = old.into_iter().flat_map(|was| was.mirrors.values()).peekable();
-            let changed = |mirror: &&Arc<MirrorTopic>| {
-                while earlier.next_if(|was| !Arc::ptr_eq(was, mirror) && was.name <= mirror.name).is_some() {}
-                earlier.next_if(|was| Arc::ptr_eq(was, mirror)).is_none()
-            };
-            link.mirrors
-                .values()
-                .filter(changed)
-                .for_each(|mirror| collect_mirror_changes(old, link, mirror, &mut changed_keys));
+        let earlier = old.map(|old| old.mirrors.clone()).unwrap_or_default();
+        for mirror in link.mirrors.changes_since(&earlier).filter_map(|change| change.after) {
+            collect_mirror_changes(old, link, mirror, &mut changed_keys);
         }
     }
     let ended = before.fleet.hand_overs.keys().filter(|key| !now.fleet.hand_overs.contains_key(key));

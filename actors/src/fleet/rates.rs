@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use catalog::{Catalog, NodeId, PartitionKey};
+use catalog::{Catalog, NodeId, PartitionKey, PersistentMap};
 
 /// The interval at which the byte counters are sampled. A rate is an exponential moving average of the
 /// samples.
@@ -113,7 +113,7 @@ impl ReportedRates {
     pub fn rates(
         &mut self,
         catalog: &Catalog,
-        moved: &BTreeMap<PartitionKey, Duration>,
+        moved: &PersistentMap<PartitionKey, Duration>,
     ) -> BTreeMap<PartitionKey, u64> {
         self.0.retain(|key, (reporter, _)| {
             catalog.owner(key).is_some_and(|owner| owner == *reporter || moved.contains_key(key))
@@ -173,7 +173,7 @@ mod tests {
         let mut reported = ReportedRates::default();
         reported.record(&catalog, NodeId(2), vec![(key(0), 9)]);
         reported.record(&catalog, NodeId(1), vec![(key(0), 5), (key(7), 5)]);
-        let none = BTreeMap::new();
+        let none = PersistentMap::new();
         assert_eq!(reported.rates(&catalog, &none), BTreeMap::from([(key(0), 5)]));
         reported.record(&catalog, NodeId(1), vec![(key(0), 0)]);
         assert_eq!(reported.rates(&catalog, &none), BTreeMap::new());
@@ -189,10 +189,10 @@ mod tests {
         };
         let mut reported = ReportedRates::default();
         reported.record(&owned_by(1), NodeId(1), vec![(key(0), 5)]);
-        let moved = BTreeMap::from([(key(0), Duration::ZERO)]);
+        let moved = PersistentMap::from([(key(0), Duration::ZERO)]);
         assert_eq!(reported.rates(&owned_by(2), &moved), BTreeMap::from([(key(0), 5)]));
         assert_eq!(
-            reported.rates(&owned_by(2), &BTreeMap::new()),
+            reported.rates(&owned_by(2), &PersistentMap::new()),
             BTreeMap::new(),
             "the partition became idle when it moved"
         );

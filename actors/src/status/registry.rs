@@ -129,6 +129,7 @@ pub(super) struct Inner {
     pub(super) mirrors: BTreeMap<MirrorKey, BTreeMap<u32, Arc<PartitionStats>>>,
     pub(super) links: BTreeMap<LinkId, LinkView>,
     pipelines: BTreeMap<LinkId, PipelineStatus>,
+    source_clients: BTreeMap<LinkId, kafka::client::Client>,
     waiting: BTreeMap<MirrorKey, String>,
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     group_states: BTreeMap<LinkId, GroupStates>,
@@ -288,6 +289,16 @@ impl StatusRegistry {
 
     pub(crate) fn clear_pipeline(&self, link: &LinkId) {
         self.inner.lock().pipelines.remove(link);
+        self.inner.lock().source_clients.remove(link);
+    }
+
+    /// Lends the supervisor's client to the coordinator, until the link's pipeline is cleared.
+    pub(crate) fn set_source_client(&self, link: &LinkId, client: kafka::client::Client) {
+        self.inner.lock().source_clients.insert(link.clone(), client);
+    }
+
+    pub(crate) fn source_client(&self, link: &LinkId) -> Option<kafka::client::Client> {
+        self.inner.lock().source_clients.get(link).cloned()
     }
 
     /// Returns the status of the link's background tasks on this node.

@@ -64,8 +64,12 @@ impl HeartbeatSender {
             }
             let now = self.clock.now();
             if measured.is_due(now) {
-                measured.sample(now, self.status_registry.appended_bytes());
-                running = self.status_registry.running();
+                let registry = self.status_registry.clone();
+                let sample = move || {
+                    measured.sample(now, registry.appended_bytes());
+                    (measured, registry.running())
+                };
+                (measured, running) = consensus::offload(sample).await;
             }
             let Some((leader, _)) = leader.filter(|_| in_flight.len() < IN_FLIGHT_MAX) else { continue };
             let applied = self.port.applied();

@@ -3,7 +3,7 @@
 //! Like a broker, it serves one request of a connection at a time, so the delays of pipelined requests add up. It
 //! leaves the clusters' interceptors to the tests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,6 +38,8 @@ pub struct Wire(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     traffic: TrafficByApi,
+    connections_opened: usize,
+    used_connections: BTreeSet<(usize, i16)>,
     random: u64,
     delay_max: Duration,
     stalls_from: Option<ApiKey>,
@@ -74,10 +76,18 @@ impl Wire {
         std::mem::take(&mut self.0.lock().traffic)
     }
 
+    /// Returns the number of each connection that was used since the last call, with each of its API keys.
+    pub fn take_connections(&self) -> BTreeSet<(usize, i16)> {
+        std::mem::take(&mut self.0.lock().used_connections)
+    }
+
     async fn forward(self, mut node: DuplexStream, mut broker: BoxedStream) -> io::Result<()> {
+        self.0.lock().connections_opened += 1;
+        let number = self.0.lock().connections_opened;
         loop {
             let request = read_frame(&mut node).await?;
             let api = ApiKey::try_from(i16::from_be_bytes([request[4], request[5]])).expect("an API key");
+            self.0.lock().used_connections.insert((number, api as i16));
             if let Some(end) = self.record_request(api) {
                 sleep_until(end).await;
             }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::affinity::MovableByBroker;
 use super::limits::{self, HAND_OVERS_MAX, RATE_HAND_OVERS_MAX};
 use super::view::{FleetView, NodeLoad};
 use super::{MOVES_MAX, MoveReason, NodeLiveness, PlacementPlan, PlannedMove};
@@ -117,6 +118,11 @@ impl Balancer<'_, '_> {
     fn even_counts(&mut self) {
         let mean_rate = self.mean_rate();
         let mean_count = self.total() / self.movable.len().max(1);
+        let share = self.total().div_ceil(self.movable.len().max(1));
+        let mut by_broker = MovableByBroker::default();
+        for (_, index) in self.movable.values().flatten() {
+            by_broker.add(*index, &self.view.partitions[*index]);
+        }
         while self.budget(HAND_OVERS_MAX) > 0 {
             let gives = |(id, _): &(NodeId, _)| !self.movable[id].is_empty();
             let sender = self.loads().filter(gives).max_by_key(|(id, load)| (load.count, *id));
@@ -133,6 +139,15 @@ impl Balancer<'_, '_> {
                 giver.rate.saturating_sub(mean_rate) / giver.count.saturating_sub(mean_count).max(1) as u64;
             let wanted = deficit / 2 + surplus / 2;
             let Some(index) = nearest(&self.movable[&from], wanted) else { return };
+            let may_give = |node| {
+                node == from
+                    || self.view.nodes.get(&node).is_some_and(|load| load.count > share.max(taker.count + 1))
+            };
+            let related = match self.view.partitions[index].affinity() {
+                Some(_) => by_broker.take(self.view, to, mean_count, may_give),
+                None => None,
+            };
+            let (from, index) = related.unwrap_or((from, index));
             self.hand_over(index, from, to, MoveReason::Count);
         }
     }
@@ -181,10 +196,10 @@ impl Balancer<'_, '_> {
             movable.remove(&(rate, index));
         }
         if let Some(load) = self.view.nodes.get_mut(&from) {
-            load.remove(rate);
+            load.remove(partition);
         }
         if let Some(seat) = self.view.nodes.get_mut(&to) {
-            seat.add_incoming(rate);
+            seat.add_incoming(partition);
         }
     }
 }

@@ -5,12 +5,14 @@
 //! reason to.
 //!
 //! - `view`: the load of each member, and the action that each partition needs.
+//! - `affinity`: keeps the partitions of one source broker together.
 //! - `repair`: immediately moves the partitions that cannot stay with their owner.
 //! - `balance`: gradually moves other partitions, when the imbalance justifies it.
 //! - [`managers`]: a separate plan for the managers of links.
 //! - `limits`: the thresholds and rate limits.
 //! - `shutdown`: the final handovers of a node that is shutting down.
 
+mod affinity;
 mod balance;
 mod limits;
 pub mod managers;
@@ -20,11 +22,13 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use crate::PersistentMap;
 use crate::command::{Action, Move};
 use crate::fleet::PartitionKey;
-use crate::model::{Catalog, LinkId, NodeId};
+use crate::model::{Catalog, LinkId, MirrorTopic, NodeId};
 use view::FleetView;
 
 pub use limits::{HAND_OVER_MAX, HAND_OVERS_MAX, MOVE_COOLDOWN, RECEIVER_MAX, STOPPING_MAX, count_spread};
@@ -45,14 +49,19 @@ pub struct PlacementInput {
     pub rates: BTreeMap<PartitionKey, u64>,
     /// The time at which each partition last got a new owner. Entries older than [`MOVE_COOLDOWN`] may be
     /// dropped.
-    pub changed: BTreeMap<PartitionKey, Duration>,
+    pub changed: PersistentMap<PartitionKey, Duration>,
     /// The start time of each handover in progress.
     pub handing_over: BTreeMap<PartitionKey, Duration>,
     /// The last time at which a handover was observed.
     pub handed_over: Option<Duration>,
     /// The links whose clusters are unreachable from some of the nodes that may accept partitions.
     pub unreachable: BTreeMap<LinkId, CutOffNodes>,
+    /// The known leaders at each link's source.
+    pub leaders: BTreeMap<LinkId, TopicLeaders>,
 }
+
+/// The id of the broker that normally leads each partition, by source topic.
+pub type TopicLeaders = PersistentMap<Arc<str>, Arc<[Option<i32>]>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CutOffNodes {
@@ -187,6 +196,24 @@ impl fmt::Display for PlacementPlan {
         }
         Ok(())
     }
+}
+
+/// Returns true if the changes since `before` call for a plan now. It reads only the mirrors that have changed.
+pub fn is_affected(before: &Catalog, after: &Catalog) -> bool {
+    let has_same_owners = |old: &MirrorTopic, new: &MirrorTopic| {
+        let old_owners = old.partitions.iter().map(|partition| &partition.assignment);
+        // A stopped mirror and a new one of the same name both have no owners.
+        let is_replaced = old.stop.is_some() && new.stop.is_none();
+        !is_replaced && old_owners.eq(new.partitions.iter().map(|partition| &partition.assignment))
+    };
+    before.nodes != after.nodes
+        || before.fleet.hand_overs != after.fleet.hand_overs
+        || after.links.values().any(|link| {
+            let Some(old) = before.links.get(&link.id) else { return true };
+            link.mirrors.changes_since(&old.mirrors).any(|change| {
+                !change.before.zip(change.after).is_some_and(|(old, new)| has_same_owners(old, new))
+            })
+        })
 }
 
 /// Plans the next moves. The plan is empty while no node is live, and balancing waits until no repair is

@@ -3,6 +3,7 @@
 
 use std::cmp::Reverse;
 
+use super::affinity::preferred_node;
 use super::limits::{HAND_OVERS_MAX, STOPPING_MAX};
 use super::view::{FleetView, NodeLoad, Partition, Repair};
 use super::{MOVES_MAX, MoveReason, PlacementPlan, PlannedMove};
@@ -18,24 +19,51 @@ pub(super) fn repair(view: &mut FleetView<'_>, plan: &mut PlacementPlan) -> bool
     // out the load.
     needs.sort_by_key(|(index, _)| {
         let partition = &view.partitions[*index];
-        (partition.idle, Reverse(partition.rate), *index)
+        let rate = if partition.affinity().is_some() { 0 } else { partition.rate };
+        (partition.idle, Reverse(rate), partition.affinity(), *index)
     });
     let nodes = view.receivers().count();
     let unplaced = needs.iter().filter(|(_, need)| !matches!(need, Repair::Keep(_))).count();
     let counted: usize = view.receivers().map(|(_, load)| load.count).sum();
     let share = (counted + unplaced).div_ceil(nodes.max(1));
+    let mut later = unplaced;
     for (index, need) in &needs {
         if plan.moves() == MOVES_MAX {
             break;
         }
-        place(view, plan, *index, *need, share);
+        later -= usize::from(!matches!(need, Repair::Keep(_)));
+        place(view, plan, *index, *need, share, later);
     }
     !needs.is_empty()
 }
 
-fn place(view: &mut FleetView<'_>, plan: &mut PlacementPlan, index: usize, need: Repair, share: usize) {
+fn place(
+    view: &mut FleetView<'_>,
+    plan: &mut PlacementPlan,
+    index: usize,
+    need: Repair,
+    share: usize,
+    later: usize,
+) {
     let partition = &view.partitions[index];
+    let preferred = match need {
+        _ if partition.receiver.is_some() => None,
+        Repair::HandOver(_) if view.in_flight >= HAND_OVERS_MAX => None,
+        _ => preferred_node(view, partition, later),
+    };
+    if let Repair::HandOver(reason) = need
+        && let Some(load) = preferred.and_then(|node| view.nodes.get_mut(&node))
+    {
+        let is_full =
+            if reason == MoveReason::OwnerStops { load.incoming >= STOPPING_MAX } else { load.room == 0 };
+        if is_full {
+            // A later plan moves the partition. Counting it now sends the next brokers to the other nodes.
+            load.add(partition);
+            return;
+        }
+    }
     let to = match need {
+        _ if preferred.is_some() => preferred,
         Repair::Assign(_) => partition
             .receiver
             .filter(|to| accepts_partitions(view, *to))
@@ -60,7 +88,6 @@ fn place(view: &mut FleetView<'_>, plan: &mut PlacementPlan, index: usize, need:
         return;
     };
     let step = partition.move_to(node);
-    let rate = partition.rate;
     match need {
         Repair::Assign(reason) => plan.assign.push(PlannedMove { step, reason }),
         Repair::HandOver(reason) => {
@@ -70,7 +97,7 @@ fn place(view: &mut FleetView<'_>, plan: &mut PlacementPlan, index: usize, need:
         Repair::Keep(_) => {}
     }
     if let Some(load) = view.nodes.get_mut(&node) {
-        load.add_incoming(rate);
+        load.add_incoming(partition);
     }
 }
 

@@ -1,10 +1,11 @@
 //! The planner's view of the fleet: the load of each member, and the action that each partition needs.
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::affinity::SourceBroker;
 use super::limits::{self, HAND_OVER_MAX, MOVE_COOLDOWN};
 use super::{CutOffNodes, MoveReason, NodeLiveness, PlacementInput};
 use crate::command::Move;
@@ -33,12 +34,14 @@ pub(super) struct NodeLoad {
     pub room: usize,
     /// The number of handovers to this node that are in progress.
     pub incoming: usize,
+    count_by_broker: BTreeMap<SourceBroker, usize>,
 }
 
 pub(super) struct Partition<'a> {
     link: &'a Link,
     topic: &'a MirrorTopic,
     index: u32,
+    broker: Option<SourceBroker>,
     pub assignment: Option<&'a Assignment>,
     /// The receiver of the handover in progress.
     pub receiver: Option<NodeId>,
@@ -89,27 +92,42 @@ impl NodeLoad {
         self.age(now) < limits::SLOW_START
     }
 
-    pub fn add(&mut self, rate: u64) {
+    pub fn count_of(&self, broker: SourceBroker) -> usize {
+        self.count_by_broker.get(&broker).copied().unwrap_or(0)
+    }
+
+    pub fn add(&mut self, partition: &Partition<'_>) {
         self.count += 1;
-        self.rate = self.rate.saturating_add(rate);
+        self.rate = self.rate.saturating_add(partition.rate);
+        if let Some(broker) = partition.broker {
+            *self.count_by_broker.entry(broker).or_default() += 1;
+        }
     }
 
     /// Counts a partition that is being moved to this node.
-    pub fn add_incoming(&mut self, rate: u64) {
-        self.add(rate);
+    pub fn add_incoming(&mut self, partition: &Partition<'_>) {
+        self.add(partition);
         self.room = self.room.saturating_sub(1);
         self.incoming += 1;
     }
 
-    pub fn remove(&mut self, rate: u64) {
+    pub fn remove(&mut self, partition: &Partition<'_>) {
         self.count -= 1;
-        self.rate = self.rate.saturating_sub(rate);
+        self.rate = self.rate.saturating_sub(partition.rate);
+        if let Some(count) = partition.broker.and_then(|broker| self.count_by_broker.get_mut(&broker)) {
+            *count -= 1;
+        }
     }
 }
 
 impl Partition<'_> {
     pub fn owner(&self) -> Option<NodeId> {
         self.assignment.map(|a| a.node)
+    }
+
+    /// Returns the source broker, unless the partition is busy enough to be placed by its rate.
+    pub fn affinity(&self) -> Option<SourceBroker> {
+        if self.rate < limits::BUSY_RATE_MIN { self.broker } else { None }
     }
 
     pub fn move_to(&self, node: NodeId) -> Move {
@@ -127,7 +145,15 @@ impl<'a> FleetView<'a> {
         let now = input.now;
         let new_load = |(id, node): (&NodeId, &crate::Node)| {
             let liveness = input.liveness(*id);
-            let mut load = NodeLoad { state: node.state, liveness, count: 0, rate: 0, room: 0, incoming: 0 };
+            let mut load = NodeLoad {
+                state: node.state,
+                liveness,
+                count: 0,
+                rate: 0,
+                room: 0,
+                incoming: 0,
+                count_by_broker: BTreeMap::new(),
+            };
             load.room = limits::receiver_max(load.age(now));
             (*id, load)
         };
@@ -145,14 +171,19 @@ impl<'a> FleetView<'a> {
 
     fn read_partitions(&mut self, catalog: &'a Catalog, input: &'a PlacementInput) {
         let all =
-            || catalog.links.values().flat_map(|link| link.mirrors.values().map(move |topic| (link, topic)));
-        let mirrors = || all().filter(|(_, topic)| topic.status != MirrorStatus::Stopped);
-        self.partitions.reserve_exact(mirrors().map(|(_, topic)| topic.partitions.len()).sum());
+            || {
+                catalog.links.values().enumerate().flat_map(|(position, link)| {
+                    link.mirrors.values().map(move |topic| (position, link, topic))
+                })
+            };
+        let mirrors = || all().filter(|(_, _, topic)| topic.status != MirrorStatus::Stopped);
+        self.partitions.reserve_exact(mirrors().map(|(_, _, topic)| topic.partitions.len()).sum());
         let mut receivers = SortedCursor::new(&catalog.fleet.hand_overs);
         let mut rates = SortedCursor::new(&input.rates);
         let mut handing_over = SortedCursor::new(&input.handing_over);
         let mut changed = SortedCursor::new(&input.changed);
-        for (link, topic) in mirrors() {
+        for (link_position, link, topic) in mirrors() {
+            let leaders = input.leaders.get(&link.id).and_then(|topics| topics.get(&topic.source_topic));
             let is_paused = topic.status == MirrorStatus::Paused || link.is_paused();
             for (index, partition) in (0u32..).zip(&topic.partitions) {
                 let at = (&link.id, &topic.name, index);
@@ -166,6 +197,9 @@ impl<'a> FleetView<'a> {
                     link,
                     topic,
                     index,
+                    broker: leaders
+                        .and_then(|leaders| *leaders.get(index as usize)?)
+                        .map(|id| SourceBroker { link_position, id }),
                     assignment,
                     receiver: receivers.at(at).copied(),
                     is_overdue: handing_over.at(at).is_some_and(|since| self.now >= *since + HAND_OVER_MAX),
@@ -191,9 +225,9 @@ impl<'a> FleetView<'a> {
             let Some(load) = node.and_then(|home| self.nodes.get_mut(&home)) else { continue };
             let is_new = |at| self.now.saturating_sub(at) < limits::SLOW_START_STEP;
             if partition.receiver.is_some() {
-                load.add_incoming(partition.rate);
+                load.add_incoming(partition);
             } else {
-                load.add(partition.rate);
+                load.add(partition);
                 load.room = load.room.saturating_sub(usize::from(partition.assigned_at.is_some_and(is_new)));
             }
         }
@@ -269,13 +303,13 @@ impl<'a> FleetView<'a> {
 
 /// Iterates over a map in step with the catalog, which has the same order. This avoids building or copying
 /// keys for lookups.
-struct SortedCursor<'a, V> {
-    rest: Peekable<btree_map::Iter<'a, PartitionKey, V>>,
+struct SortedCursor<I: Iterator> {
+    rest: Peekable<I>,
 }
 
-impl<'a, V> SortedCursor<'a, V> {
-    fn new(map: &'a BTreeMap<PartitionKey, V>) -> Self {
-        Self { rest: map.iter().peekable() }
+impl<'a, V: 'a, I: Iterator<Item = (&'a PartitionKey, &'a V)>> SortedCursor<I> {
+    fn new(map: impl IntoIterator<IntoIter = I>) -> Self {
+        Self { rest: map.into_iter().peekable() }
     }
 
     /// Returns the value for a partition. Partitions must be requested in ascending order.

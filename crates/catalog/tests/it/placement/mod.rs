@@ -1,5 +1,6 @@
 //! Tests of the placement planner.
 
+mod affinity;
 mod balancing;
 mod fleet_model;
 mod properties;
