@@ -32,6 +32,12 @@ const MIB: usize = 1024 * 1024;
 /// The most that a partition may hold while it fills gaps. This is enough to keep the partition busy.
 const GAP_FILLING_BYTES_MAX: usize = MIB;
 
+/// The smallest fetch for partitions without a backlog. The default credit holds over 16,000 of them.
+const IDLE_FETCH_BYTES_MIN: usize = 4 * UNIT_BYTES;
+/// Up to this many fetchers, an idle one reserves as much as a busy one. A batch is always returned whole, so a small
+/// reservation is more often exceeded.
+const FULL_SIZE_FETCHERS_MAX: usize = 512;
+
 /// The limits on the bytes held between fetch and acknowledgement on this node.
 ///
 /// They are part of the node's memory bound, so no link config changes them. Only the simulation changes
@@ -247,6 +253,15 @@ impl BrokerCredit {
         wanted.min(frame::fetch_bytes_within(self.fetcher_bytes()))
     }
 
+    /// Returns the limit for a fetcher whose partitions have no backlog. Its request holds credit while the broker waits
+    /// for records, so with over a thousand fetchers it must be smaller than the smallest pooled buffer.
+    pub fn idle_response_bytes_max(&self) -> usize {
+        if self.link_fetchers.load(Ordering::Relaxed) <= FULL_SIZE_FETCHERS_MAX {
+            return usize::MAX;
+        }
+        (self.fetcher_bytes() / UNIT_BYTES * UNIT_BYTES).max(IDLE_FETCH_BYTES_MIN)
+    }
+
     /// Returns one registered fetcher's part of the credit.
     pub fn fetcher_bytes(&self) -> usize {
         // A small share must still hold two responses, so that one is fetched while the other is appended.
@@ -388,6 +403,23 @@ mod tests {
 
     fn link_limits(link_bytes_max: usize) -> CreditLimits {
         CreditLimits { link_bytes_max, ..CreditLimits::default() }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_idle_fetchers_of_100_brokers_on_each_side_leave_credit_for_a_busy_one() {
+        let link = LinkCredit::new(CreditLimits::default());
+        let brokers = Vec::from_iter((0..100).map(|_| link.for_broker(false)));
+        let fetchers = || brokers.iter().cycle().take(10_000);
+        let _registered = Vec::from_iter(fetchers().map(BrokerCredit::register_fetcher));
+        let reserve_all = async {
+            let mut reserved = Vec::new();
+            for credit in fetchers() {
+                reserved
+                    .push(credit.reserve(credit.response_bytes_max(credit.idle_response_bytes_max())).await);
+            }
+            brokers[0].reserve(MIB).await;
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(1), reserve_all).await.expect("no fetcher waits");
     }
 
     #[tokio::test]

@@ -71,13 +71,17 @@ impl FetcherTask {
         // Each partition that reaches its limit ends in a truncated batch, which a slow network cannot afford. The
         // partitions then fill whole responses in turn.
         let sharing = if slow_bytes.is_some() { 1 } else { wanted.len() };
+        let mut response_bytes = slow_bytes.unwrap_or(full_bytes);
+        if behind.is_empty() {
+            response_bytes = response_bytes.min(self.credit.idle_response_bytes_max());
+        }
         FetchLimits {
             wait_max_ms: self.wait_max_ms(),
             // While a partition waits for credit, the broker must not wait for new data. It must still wait
             // for reads from remote storage (KIP-405), so only `min_bytes` is lowered.
             min_bytes: if awaits_credit { 0 } else { self.settings.min_bytes },
             isolation: Isolation::ReadCommitted,
-            response_bytes_max: slow_bytes.unwrap_or(full_bytes) as i32,
+            response_bytes_max: response_bytes as i32,
             partition_bytes_max: self.settings.partition_bytes_max(full_bytes, sharing) as i32,
         }
     }
