@@ -138,6 +138,7 @@ async fn node(
         preflight: Arc::new(LivePreflight::new(dial.clone())),
         metrics: metrics.clone(),
         partition_metrics: settings.partition_metrics,
+        fleet_metrics: settings.fleet_metrics,
         fleet: fleet.clone(),
         clock: WallClock::system(),
         entropy: Entropy::system(),

@@ -72,6 +72,8 @@ pub struct Api {
     pub metrics: PrometheusHandle,
     /// False if `/metrics` leaves out the series that have a `partition` label.
     pub partition_metrics: bool,
+    /// False if `/metrics` leaves the fleet-wide series of each topic to the Raft leader.
+    pub fleet_metrics: bool,
     /// Collects the runtime status from the fleet's nodes.
     pub fleet: StatusCollector,
     pub clock: WallClock,

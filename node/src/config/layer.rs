@@ -30,6 +30,10 @@ pub struct Layer {
     /// (default: true) [env: LOCKSTEP_PARTITION_METRICS]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", value_parser = switch_flag)]
     pub(super) partition_metrics: Option<bool>,
+    /// Export the health and the partition count of every topic in /metrics. With false, this node leaves them to the
+    /// Raft leader while it reaches one (default: true) [env: LOCKSTEP_FLEET_METRICS]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", value_parser = switch_flag)]
+    pub(super) fleet_metrics: Option<bool>,
     /// Listen address for relays, such as 0.0.0.0:7783. It always uses TLS and requires a relay's token [env:
     /// LOCKSTEP_RELAY_LISTEN]
     #[arg(long, value_name = "IP:PORT")]
@@ -126,6 +130,7 @@ impl Layer {
             advertise: reader.text("advertise"),
             metrics_listen: reader.address("metrics_listen"),
             partition_metrics: reader.switch("partition_metrics"),
+            fleet_metrics: reader.switch("fleet_metrics"),
             relay_listen: reader.address("relay_listen"),
             relay_advertise: reader.text("relay_advertise"),
             join: reader.list("join"),
@@ -181,6 +186,7 @@ impl Layer {
             advertise: self.advertise.or(below.advertise),
             metrics_listen: self.metrics_listen.or(below.metrics_listen),
             partition_metrics: self.partition_metrics.or(below.partition_metrics),
+            fleet_metrics: self.fleet_metrics.or(below.fleet_metrics),
             relay_listen: self.relay_listen.or(below.relay_listen),
             relay_advertise: self.relay_advertise.or(below.relay_advertise),
             join: self.join.or(below.join),

@@ -59,6 +59,8 @@ pub struct Settings {
     pub metrics_listen: Option<SocketAddr>,
     /// False if `/metrics` leaves out the series that have a `partition` label.
     pub partition_metrics: bool,
+    /// False if `/metrics` leaves the fleet-wide series of each topic to the Raft leader.
+    pub fleet_metrics: bool,
     /// `None` means that the node accepts no relays.
     pub relay_listen: Option<SocketAddr>,
     pub relay_advertise: Option<String>,
@@ -183,6 +185,7 @@ impl Layer {
             advertise: self.advertise,
             metrics_listen: self.metrics_listen,
             partition_metrics: self.partition_metrics.unwrap_or(true),
+            fleet_metrics: self.fleet_metrics.unwrap_or(true),
             relay_listen: self.relay_listen,
             relay_advertise: self.relay_advertise,
             bootstrap: self.bootstrap.unwrap_or_default(),

@@ -58,6 +58,7 @@ pub struct NodeFacts {
     pub reaches_majority: bool,
     pub hub: HubStatus,
     pub partition_metrics: bool,
+    pub fleet_metrics: bool,
 }
 
 pub fn render(
@@ -222,14 +223,22 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow
         return;
     }
     let topic = [link, cluster, row.mirror_topic_name.as_str()];
-    let health = Health::reported(row.health.as_ref());
-    gauges.set(table::TOPIC_HEALTH, [link, cluster, topic[2], health.name()], 1.0);
-    gauges.set(table::TOPIC_HEALTHY, topic, f64::from(u8::from(!health.needs_attention())));
+    // Without a majority there may be no Raft leader, and the alerts still need these series.
+    let reports_fleet = node.fleet_metrics || node.raft.is_leader || !node.reaches_majority;
+    if reports_fleet {
+        let health = Health::reported(row.health.as_ref());
+        gauges.set(table::TOPIC_HEALTH, [link, cluster, topic[2], health.name()], 1.0);
+        gauges.set(table::TOPIC_HEALTHY, topic, f64::from(u8::from(!health.needs_attention())));
+        gauges.set(table::TOPIC_PARTITIONS, topic, f64::from(row.num_partitions));
+    }
     let local: Vec<&LagRow> = row
         .mirror_lags
         .iter()
         .filter(|lag| lag.node.as_deref().is_none_or(|owner| owner == node.raft.node_name))
         .collect();
+    if local.is_empty() && !reports_fleet {
+        return;
+    }
     for lag in &local {
         gauges.add(table::PARTITION_COUNT, [link, cluster, lag.state.name()], 1.0);
         if !node.partition_metrics {
@@ -243,7 +252,6 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow
         }
     }
     let known: Vec<i64> = local.iter().filter_map(|lag| lag.lag).collect();
-    gauges.set(table::TOPIC_PARTITIONS, topic, f64::from(row.num_partitions));
     gauges.set(table::TOPIC_LAG_KNOWN_PARTITIONS, topic, known.len() as f64);
     if !known.is_empty() && known.len() == local.len() {
         gauges.set(table::TOPIC_LAG_RECORDS, topic, known.iter().sum::<i64>() as f64);

@@ -68,6 +68,7 @@ pub fn api_state(
         preflight: Arc::new(LivePreflight::new(dial)),
         metrics: PrometheusBuilder::new().build_recorder().handle(),
         partition_metrics: true,
+        fleet_metrics: true,
         fleet: fleet.clone(),
         clock: WallClock::new(move || clock.wall_ms()),
         entropy: Entropy::new(move |bytes| rng.with(|rng| bytes.fill_with(|| rng.next() as u8))),

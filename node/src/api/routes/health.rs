@@ -82,7 +82,13 @@ pub async fn metrics(api: Api) -> impl IntoResponse {
     let overview = api.fleet.overview(&applied.catalog, applied.catalog.links.values());
     let (snapshot, reaches_majority) = tokio::join!(overview, reaches_majority(&api));
     let (raft, hub) = (api.consensus.status(), api.fleet.relays.status());
-    let node = gauges::NodeFacts { raft, reaches_majority, hub, partition_metrics: api.partition_metrics };
+    let node = gauges::NodeFacts {
+        raft,
+        reaches_majority,
+        hub,
+        partition_metrics: api.partition_metrics,
+        fleet_metrics: api.fleet_metrics,
+    };
     gauges::render(&mut text, &applied.catalog, &snapshot, api.status_registry(), &node);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }

@@ -355,6 +355,7 @@ impl TestNode {
             preflight: clusters.clone(),
             metrics: PrometheusBuilder::new().build_recorder().handle(),
             partition_metrics: true,
+            fleet_metrics: true,
             fleet,
             clock: WallClock::system(),
             entropy: Entropy::system(),

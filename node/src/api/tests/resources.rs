@@ -254,6 +254,29 @@ async fn assignments_are_listed_and_filtered() {
 }
 
 #[tokio::test]
+async fn a_node_without_fleet_metrics_leaves_the_topics_health_to_a_reachable_raft_leader() {
+    use crate::metrics::gauges::{NodeFacts, render};
+    let node = TestNode::with_mirror().await;
+    for (fleet_metrics, is_leader, reaches_majority, is_exported) in [
+        (true, false, true, true),
+        (false, true, true, true),
+        (false, false, false, true),
+        (false, false, true, false),
+    ] {
+        let mut raft = node.api.consensus.status();
+        raft.is_leader = is_leader;
+        let hub = node.api.fleet.relays.status();
+        let facts = NodeFacts { raft, reaches_majority, hub, partition_metrics: true, fleet_metrics };
+        let mut text = String::new();
+        render(&mut text, &node.api.catalog().catalog, &Default::default(), None, &facts);
+        for name in ["health", "healthy", "partitions"] {
+            assert_eq!(text.contains(&format!("\nlockstep_mirror_topic_{name}{{")), is_exported, "{name}");
+        }
+        assert!(text.contains("\nlockstep_link_healthy{"));
+    }
+}
+
+#[tokio::test]
 async fn the_fleet_and_its_gauges_are_shown() {
     let node = TestNode::with_mirror().await;
     let fleet = node.get("/lockstep/v1/fleet").await.body;
