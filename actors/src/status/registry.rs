@@ -398,6 +398,16 @@ impl StatusRegistry {
         inner.left_out.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic));
     }
 
+    /// Removes the mirror's partitions for which `keep` returns false.
+    pub(crate) fn retain_partitions(&self, mirror: &MirrorKey, keep: impl Fn(u32) -> bool) {
+        let mut inner = self.inner.lock();
+        let Some(partitions) = inner.mirrors.get_mut(mirror) else { return };
+        partitions.retain(|partition, _| keep(*partition));
+        if partitions.is_empty() {
+            inner.mirrors.remove(mirror);
+        }
+    }
+
     /// Removes the link's partitions for which `keep` returns false.
     pub(crate) fn retain(&self, link: &LinkId, keep: impl Fn(&Arc<str>, u32) -> bool) {
         self.inner.lock().mirrors.retain(|mirror, partitions| {

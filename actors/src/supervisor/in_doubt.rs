@@ -10,7 +10,7 @@ use catalog::Link;
 use tokio::time::Instant;
 
 use crate::config::timeouts::TAKEOVER_WAIT;
-use crate::supervisor::plan::{AssignedPartition, LinkPartitionKey};
+use crate::supervisor::plan::{AssignedPartition, LinkPartitionKey, keys_of};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InDoubtPartitions {
@@ -69,9 +69,14 @@ impl InDoubtPartitions {
         self.moved.get(topic).is_some_and(|expires_at| now < *expires_at)
     }
 
-    /// Forgets the start epochs of the partitions for which `keep` returns false.
-    pub fn forget_starts(&mut self, keep: impl Fn(&Arc<str>, u32) -> bool) {
-        self.started.retain(|(topic, partition), _| keep(topic, *partition));
+    /// Returns the topic of each partition that has started on this node.
+    pub fn started_topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.started.keys().map(|(topic, _)| topic)
+    }
+
+    /// Forgets the start epochs of the topic's partitions for which `keep` returns false.
+    pub fn forget_starts(&mut self, topic: &Arc<str>, keep: impl Fn(u32) -> bool) {
+        self.started.extract_if(keys_of(topic), |(_, partition), _| !keep(*partition)).for_each(drop);
     }
 }
 

@@ -3,12 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, NodeId};
 
 /// The topic name and index of a mirror partition within one link.
 pub type LinkPartitionKey = (Arc<str>, u32);
+
+/// Returns the keys that a topic's partitions can have.
+pub fn keys_of(topic: &Arc<str>) -> RangeInclusive<LinkPartitionKey> {
+    (topic.clone(), 0)..=(topic.clone(), u32::MAX)
+}
 
 /// The actions that make the running partitions match the catalog. Stops come before starts. A partition
 /// whose assignment epoch has changed is stopped first, and a later plan starts it again.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::{LinkSupervisorState, NodeContext};
 use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::supervisor::in_doubt::InDoubtPartitions;
-use crate::supervisor::plan::AssignedPartition;
+use crate::supervisor::plan::{AssignedPartition, keys_of};
 
 /// The acknowledgements that this supervisor has submitted and the catalog still waits for. If one is lost, the stop
 /// times out and fences the topic.
@@ -33,9 +33,9 @@ impl LinkSupervisorState {
         while submissions.try_join_next().is_some() {}
         let before = std::mem::take(submitted);
         let (mut stops, mut ends) = (Vec::new(), Vec::new());
-        for mirror in self.link.mirrors.values().filter(|mirror| mirror.unacknowledged().contains(node)) {
+        for mirror in self.worklist.pending().filter(|mirror| mirror.unacknowledged().contains(node)) {
             let (topic, Some(producer)) = (&mirror.name, mirror.producer) else { continue };
-            let runs = self.partitions.range((topic.clone(), 0)..=(topic.clone(), u32::MAX)).next().is_some();
+            let runs = self.partitions.range(keys_of(topic)).next().is_some();
             if runs || !catalog.applied().catalog.supports(Feature::Writers) {
                 continue;
             }

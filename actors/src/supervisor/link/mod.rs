@@ -14,6 +14,7 @@ mod state_report;
 mod syncs;
 #[cfg(test)]
 mod tests;
+mod worklist;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -56,6 +57,7 @@ use crate::throttle::pacer::LinkPacer;
 use acknowledge::Acknowledgements;
 use large_link::{Growth, topics};
 use state_report::LinkStateReporter;
+use worklist::Worklist;
 
 pub use partitions::released;
 
@@ -132,6 +134,7 @@ pub struct LinkSupervisorState {
     pipeline: Arc<Pipeline>,
     locks: Arc<SyncLocks>,
     partitions: BTreeMap<LinkPartitionKey, RunningPartition>,
+    worklist: Worklist,
     leaving: LeavingPartitions,
     /// The partitions whose actors have failed recently.
     backoffs: BTreeMap<LinkPartitionKey, Backoff>,
@@ -219,6 +222,10 @@ impl Actor for LinkSupervisor {
                 }
             }),
         ];
+        // Mirrors may have been deleted while the link had no supervisor.
+        node_context.status_registry.retain(&link.id, |topic, _| link.mirrors.contains_key(topic));
+        let mut worklist = Worklist::new(&link);
+        in_doubt.started_topics().for_each(|topic| worklist.add(topic));
         let mut tasks = Tasks::new(myself.get_cell());
         for spec in internal.into_iter().chain(context.syncs()) {
             tasks.start(spec.name(), spec);
@@ -232,6 +239,7 @@ impl Actor for LinkSupervisor {
             pipeline,
             locks,
             partitions: BTreeMap::new(),
+            worklist,
             leaving,
             backoffs: BTreeMap::new(),
             jobs: Tasks::new(myself.get_cell()),
@@ -259,6 +267,8 @@ impl Actor for LinkSupervisor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             LinkMessage::Update(link, leaving) => {
+                state.worklist.record_changes(&state.link, &link);
+                state.leaving.difference(&leaving).for_each(|(topic, _)| state.worklist.add(topic));
                 state.link = link;
                 state.leaving = leaving;
                 state.pipeline.pace().configure(&state.link, state.node_context.node);
@@ -283,6 +293,7 @@ impl Actor for LinkSupervisor {
                 return Ok(());
             }
             LinkMessage::PartitionStopped { key, assignment_epoch, in_doubt } => {
+                state.worklist.add(&key.0);
                 if in_doubt {
                     state.in_doubt.add(key.clone());
                 }
@@ -340,18 +351,23 @@ impl LinkSupervisorState {
             self.stop_all(myself);
             return;
         }
-        if self.link.mirrors.values().any(|m| m.status == MirrorStatus::PendingStopped && m.is_fenced()) {
-            self.clusters.set_topics_while_stopping(topics(&self.link, self.node_context.node));
-        } else {
-            self.clusters.set_topics(topics(&self.link, self.node_context.node));
+        // A release is offered again until the catalog has it.
+        self.leaving.iter().for_each(|(topic, _)| self.worklist.add(topic));
+        let work = self.worklist.take(&self.link);
+        if work.has_metadata_change {
+            if self.worklist.pending().any(|m| m.status == MirrorStatus::PendingStopped && m.is_fenced()) {
+                self.clusters.set_topics_while_stopping(topics(&self.link, self.node_context.node));
+            } else {
+                self.clusters.set_topics(topics(&self.link, self.node_context.node));
+            }
         }
         let running: RunningEpochs =
-            self.partitions.iter().map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
-        let plan = plan::plan(&self.link, self.node_context.node, &running, &self.leaving);
+            self.running_of(&work.topics).map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
+        let plan = plan::plan(&work.link, self.node_context.node, &running, &self.leaving);
         if !plan.is_empty() {
             tracing::info!(link = %self.link.name, "plan: {plan}");
         }
-        for key in plan.stops.iter().chain(&self.with_outdated_feed()) {
+        for key in plan.stops.iter().chain(&self.with_outdated_feed(&work.topics)) {
             self.stop_partition(myself, key);
         }
         for start in plan.starts {
@@ -362,10 +378,13 @@ impl LinkSupervisorState {
             } else {
                 myself.send_after(RELEASE_WAIT, || LinkMessage::Reconcile);
             }
+            if !self.partitions.contains_key(&(key.mirror.topic.clone(), key.partition)) {
+                self.worklist.add(&key.mirror.topic);
+            }
         }
         let released = plan.releases.iter().map(|owned| released(&self.link, owned, &self.in_doubt));
         self.node_context.releases.add(released);
-        self.remove_stale_state();
+        self.remove_stale_state(&work.topics);
         self.acknowledge_stops();
         let context = || LinkContext::new(&self.link, &self.clusters, &self.locks, &self.node_context);
         if cuts::is_needed(&self.link) && !self.tasks.contains(&cuts::TASK) {

@@ -1,6 +1,7 @@
 //! Starts, stops and restarts the actors of a link's partitions on this node, and removes the state of
 //! partitions that are gone.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +25,7 @@ use crate::pipeline::append_queue::{BatchSizeLimits, COALESCED_BYTES_MAX, LateWr
 use crate::status::metrics::MirrorMetrics;
 use crate::status::registry::{PartitionState, PartitionStats};
 use crate::supervisor::in_doubt::InDoubtPartitions;
-use crate::supervisor::plan::{AssignedPartition, LinkPartitionKey};
+use crate::supervisor::plan::{AssignedPartition, LinkPartitionKey, keys_of};
 use crate::support::supervision::{TaskLabel, describe_failure};
 
 impl LinkSupervisorState {
@@ -114,10 +115,17 @@ impl LinkSupervisorState {
         }
     }
 
+    pub(super) fn running_of<'a>(
+        &'a self,
+        topics: &'a BTreeSet<Arc<str>>,
+    ) -> impl Iterator<Item = (&'a LinkPartitionKey, &'a RunningPartition)> {
+        topics.iter().flat_map(|topic| self.partitions.range(keys_of(topic)))
+    }
+
     /// Returns the running partitions whose mirrors were held or released since they started.
-    pub(super) fn with_outdated_feed(&self) -> Vec<LinkPartitionKey> {
+    pub(super) fn with_outdated_feed(&self, topics: &BTreeSet<Arc<str>>) -> Vec<LinkPartitionKey> {
         let is_transactional = self.link.is_transactional();
-        let outdated = self.partitions.iter().filter(|((topic, _), running)| {
+        let outdated = self.running_of(topics).filter(|((topic, _), running)| {
             let mirror = is_transactional.then(|| self.link.mirrors.get(topic)).flatten();
             running.staging_topic.as_ref() != mirror.and_then(|mirror| mirror.cut.staging_topic.as_ref())
         });
@@ -150,6 +158,7 @@ impl LinkSupervisorState {
         let failed = self.partitions.iter().find(|(_, p)| p.actor.get_id() == cell.get_id());
         let Some((key, stats)) = failed.map(|(key, p)| (key.clone(), p.stats.clone())) else { return };
         self.partitions.remove(&key);
+        self.worklist.add(&key.0);
         self.restart_later(myself, &key, &stats, error);
         self.in_doubt.add(key);
         // The partition may be due for a hand-over, which does not wait for the backoff.
@@ -180,7 +189,7 @@ impl LinkSupervisorState {
 
     /// Removes the state of deleted mirrors and of partitions that other nodes own, once their actors have
     /// stopped. Paused, failed and restarting partitions keep their status rows.
-    pub(super) fn remove_stale_state(&mut self) {
+    pub(super) fn remove_stale_state(&mut self, topics: &BTreeSet<Arc<str>>) {
         self.backoffs.retain(|_, backoff| !backoff.has_recovered(Instant::now()));
         let Self { link, partitions, in_doubt, node_context, .. } = self;
         let here = node_context.node;
@@ -193,8 +202,12 @@ impl LinkSupervisorState {
             Some(owner) => owner.is_none_or(|owner| owner == here) || runs(topic, partition),
             None => runs(topic, partition),
         };
-        node_context.status_registry.retain(&link.id, is_local);
-        in_doubt.forget_starts(is_local);
+        for topic in topics {
+            node_context
+                .status_registry
+                .retain_partitions(&link.key(topic), |partition| is_local(topic, partition));
+            in_doubt.forget_starts(topic, |partition| is_local(topic, partition));
+        }
         in_doubt.forget_moved(Instant::now(), |topic, partition| {
             let elsewhere = owner(topic, partition).flatten().is_some_and(|owner| owner != here);
             elsewhere && !runs(topic, partition)
