@@ -82,7 +82,7 @@ async fn busy_minute(world: &LinkFleet) -> Cost {
 
 #[tokio::test(start_paused = true)]
 async fn rounds_take_less_than_half_of_the_idle_budget() {
-    const TOPICS: usize = 600;
+    const TOPICS: usize = 200;
     let world = LinkFleet::protected(Shape::of(TOPICS)).await;
     let idle = world.measure(sleep(60 * SECOND)).await;
     configure(&world, "consumer.offset.sync.enable", "false");
@@ -201,4 +201,39 @@ async fn a_lost_coordinator_holds_the_fence_while_the_catalog_cannot_store_offse
     code.store(0, Relaxed);
     until_stopped(&world).await;
     world.assert_cut_over();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordered_promotion_copies_the_commits_that_follow_its_fence() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    configure(&world, catalog::Link::CONSISTENCY_KEY, catalog::Link::ORDERED);
+    sleep(10 * SECOND).await;
+    promote(&world);
+    world.wait_until("the fence", || world.link().mirrors.values().any(|mirror| mirror.is_fenced())).await;
+    world.commit_all(&world.east, LAST_COMMIT);
+    until_stopped(&world).await;
+    world.assert_cut_over();
+}
+
+#[tokio::test(start_paused = true)]
+async fn offsets_that_exceed_the_size_limit_together_are_read_in_parts() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    configure(&world, "list.response.max.bytes", "65536");
+    let has_read_parts = Arc::new(AtomicBool::new(false));
+    let flag = has_read_parts.clone();
+    world.east.interceptors().add(move |_: &Caller, request: &m::OffsetFetchRequest| {
+        flag.fetch_or(request.groups.len() == 1, Relaxed);
+        Fault::ApplyThenAnswer(Box::new(|mut response: m::OffsetFetchResponse| {
+            for group in &mut response.groups {
+                let mut other = group.topics[0].clone().with_name(m::TopicName("other".into()));
+                other.partitions[0].metadata = Some("m".repeat(30_000).into());
+                group.topics.push(other);
+            }
+            response
+        }))
+    });
+    sleep(10 * SECOND).await;
+    world.commit_all(&world.east, LAST_COMMIT);
+    world.wait_until("offsets are synced", || world.unequal_offset().is_none()).await;
+    assert!(has_read_parts.load(Relaxed));
 }

@@ -74,8 +74,11 @@ impl GroupOutcome {
             outcome.undecided.insert(at.clone(), OwedOffset { replaces: None, ..owed.clone() });
         }
         if matches!(outcome.obstacle, Some(Obstacle::Members)) {
-            let has_migrated = |at: &TopicPartition, _: &mut OwedOffset| {
-                result.found.get(at).is_some_and(|found| found.has_leader_epoch)
+            let has_migrated = |at: &TopicPartition, owed: &mut OwedOffset| {
+                result
+                    .found
+                    .get(at)
+                    .is_some_and(|found| found.has_leader_epoch || found.offset == owed.offset)
                     || ledger.is_foreign(&result.group, at)
             };
             outcome.migrated = outcome.left.extract_if(.., has_migrated).map(|(at, _)| at.topic).collect();
