@@ -1,10 +1,12 @@
-//! One cluster of the benchmark, and the bulk requests that fill and check it. Requests for partitions and groups go
-//! to every broker, and only the responses of leaders and coordinators count.
+//! One cluster of the benchmark, and the bulk requests that fill and check it. Requests for partitions go
+//! to every broker, and only the responses of leaders count.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use harness::kafka::cluster::{KafkaCluster, KafkaConfig};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -19,19 +21,21 @@ use test_client::BlockingConnection;
 use test_client::batch::{self, BatchIdentity, Record};
 
 use super::wait_until;
+use super::workload::{Topic, Workload};
 use crate::client::text;
 use crate::clusters::BROKER_JVM;
 use crate::scale::cluster::ClusterProcess;
 
 const TIMEOUT_MS: i32 = 120_000;
 const TOPICS_PER_REQUEST: usize = 500;
-const TOPICS_PER_GROUP: usize = 100;
 const LATEST: i64 = -1;
 /// The codes of an ACL.
 const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;
 const ALLOW: i8 = 3;
+const DENY: i8 = 2;
+const READ: i8 = 3;
 const WRITE: i8 = 4;
 
 pub enum RegionCluster {
@@ -68,8 +72,17 @@ impl RegionCluster {
         }
     }
 
-    pub fn has_authorizer(&self) -> bool {
-        matches!(self, Self::Kafka(_))
+    /// Returns the number of requests so far, other than Fetch and Produce.
+    pub fn requests(&self) -> Result<u64> {
+        let Self::Embedded(cluster) = self else { bail!("only an embedded cluster counts requests") };
+        cluster.requests()
+    }
+
+    pub fn sockets(&self) -> Result<usize> {
+        let files = fs::read_dir(format!("/proc/{}/fd", self.pid()?))?;
+        // A file can be closed while the directory is read.
+        let targets = files.filter_map(|file| fs::read_link(file.ok()?.path()).ok());
+        Ok(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count())
     }
 
     fn call<R: Request>(&self, version: i16, request: &R) -> Result<R::Response> {
@@ -80,87 +93,141 @@ impl RegionCluster {
         self.bootstrap().split(',').map(|address| call_at(address, version, request)).collect()
     }
 
-    /// Creates topics of one partition, and waits until their leaders serve them.
-    pub fn create_topics(&self, topics: &[String]) -> Result<()> {
-        let topic = CreatableTopic::default().with_num_partitions(1).with_replication_factor(1);
+    /// Creates topics, and waits until their leaders serve them.
+    pub fn create_topics(&self, topics: &[Topic]) -> Result<()> {
+        let creatable = |topic: &Topic| {
+            CreatableTopic::default()
+                .with_name(name(topic))
+                .with_num_partitions(topic.partitions)
+                .with_replication_factor(1)
+        };
         for some in topics.chunks(TOPICS_PER_REQUEST) {
-            let topics = names(some).map(|name| topic.clone().with_name(name)).collect();
-            for result in self
-                .call(4, &m::CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(TIMEOUT_MS))?
-                .topics
-            {
+            let request = m::CreateTopicsRequest::default().with_topics(some.iter().map(creatable).collect());
+            for result in self.call(4, &request.with_timeout_ms(TIMEOUT_MS))?.topics {
                 ensure!(result.error_code == 0, "create a topic: {result:?}");
             }
         }
         self.wait_for_log_ends(topics, 0)
     }
 
-    pub fn wait_for_log_ends(&self, topics: &[String], end: i64) -> Result<()> {
-        let topic = ListOffsetsTopic::default()
-            .with_partitions(vec![ListOffsetsPartition::default().with_timestamp(LATEST)]);
+    pub fn wait_for_log_ends(&self, topics: &[Topic], end: i64) -> Result<()> {
         topics.chunks(TOPICS_PER_REQUEST).try_for_each(|some| {
-            let topics = names(some).map(|name| topic.clone().with_name(name)).collect();
-            let request = m::ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics);
             wait_until(&format!("every log ends at offset {end}"), || {
-                let found = self
-                    .call_each(2, &request)?
-                    .into_iter()
-                    .flat_map(|response| response.topics)
-                    .flat_map(|topic| topic.partitions);
-                Ok(found.filter(|found| (found.error_code, found.offset) == (0, end)).count() == some.len())
+                Ok(self.log_ends(some)?.into_values().filter(|found| *found == end).count()
+                    == partition_count(some))
             })
         })
     }
 
-    /// Gives each topic a record, a committed offset and, with an authorizer, an ACL that allows writes.
-    pub fn fill(&self, topics: &[String]) -> Result<()> {
-        let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
-        let records = batch::write(&[Record::new(now_ms, "value")], BatchIdentity::NONE);
-        let data = TopicProduceData::default()
-            .with_partition_data(vec![PartitionProduceData::default().with_records(Some(records))]);
-        let acl = AclCreation::default()
-            .with_resource_type(TOPIC)
-            .with_resource_pattern_type(LITERAL)
-            .with_principal(text("User:app"))
-            .with_host(text("*"))
-            .with_operation(WRITE)
-            .with_permission_type(ALLOW);
-        for (number, some) in topics.chunks(TOPICS_PER_GROUP).enumerate() {
-            let data = names(some).map(|name| data.clone().with_name(name)).collect();
-            self.call_each(
-                7,
-                &m::ProduceRequest::default().with_acks(-1).with_timeout_ms(TIMEOUT_MS).with_topic_data(data),
-            )?;
-            self.commit(&format!("group-{number}"), some)?;
-            if self.has_authorizer() {
-                let acls = names(some).map(|name| acl.clone().with_resource_name(name.0)).collect();
-                self.call(1, &m::CreateAclsRequest::default().with_creations(acls))?;
-            }
-        }
-        self.wait_for_log_ends(topics, 1)
-    }
-
-    fn commit(&self, group: &str, topics: &[String]) -> Result<()> {
-        let topic = OffsetCommitRequestTopic::default()
-            .with_partitions(vec![OffsetCommitRequestPartition::default().with_committed_offset(1)]);
-        let topics = names(topics).map(|name| topic.clone().with_name(name)).collect();
-        let request =
-            m::OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(topics);
-        wait_until("a coordinator accepts the offsets", || {
-            // The lookup makes Kafka create its offsets topic.
-            self.call(2, &m::FindCoordinatorRequest::default().with_key(text(group)))?;
-            Ok(self.call_each(7, &request)?.iter().any(|response| {
-                response
-                    .topics
-                    .iter()
-                    .flat_map(|topic| &topic.partitions)
-                    .all(|result| result.error_code == 0)
-            }))
+    pub fn wait_for_copy_of(&self, original: &Self, topics: &[Topic]) -> Result<()> {
+        topics.chunks(TOPICS_PER_REQUEST).try_for_each(|some| {
+            let wanted = original.log_ends(some)?;
+            ensure!(wanted.len() == partition_count(some), "a partition has no leader");
+            wait_until("both clusters have the same log ends", || Ok(self.log_ends(some)? == wanted))
         })
     }
 
-    /// Returns the number of topics with an ACL that allows writes.
+    fn log_ends(&self, topics: &[Topic]) -> Result<BTreeMap<(TopicName, i32), i64>> {
+        let latest =
+            |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST);
+        let topics = topics.iter().map(|topic| {
+            ListOffsetsTopic::default()
+                .with_name(name(topic))
+                .with_partitions((0..topic.partitions).map(latest).collect())
+        });
+        let request =
+            m::ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.collect());
+        let mut ends = BTreeMap::new();
+        for topic in self.call_each(2, &request)?.into_iter().flat_map(|response| response.topics) {
+            for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
+                ends.insert((topic.name.clone(), found.partition_index), found.offset);
+            }
+        }
+        Ok(ends)
+    }
+
+    /// Writes one record to each partition.
+    pub fn append(&self, topics: &[Topic]) -> Result<()> {
+        let now_ms = i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_millis())?;
+        let records = batch::write(&[Record::new(now_ms, "value")], BatchIdentity::NONE);
+        let partition =
+            |index| PartitionProduceData::default().with_index(index).with_records(Some(records.clone()));
+        for some in topics.chunks(TOPICS_PER_REQUEST) {
+            let data = some.iter().map(|topic| {
+                TopicProduceData::default()
+                    .with_name(name(topic))
+                    .with_partition_data((0..topic.partitions).map(partition).collect())
+            });
+            let request = m::ProduceRequest::default()
+                .with_acks(-1)
+                .with_timeout_ms(TIMEOUT_MS)
+                .with_topic_data(data.collect());
+            let responses = self.call_each(7, &request)?.into_iter().flat_map(|response| response.responses);
+            let written =
+                responses.flat_map(|topic| topic.partition_responses).filter(|result| result.error_code == 0);
+            ensure!(written.count() == partition_count(some), "a partition has refused its record");
+        }
+        Ok(())
+    }
+
+    /// Gives each partition a record, and creates the workload's groups and ACLs.
+    pub fn fill(&self, topics: &[Topic], workload: Workload) -> Result<()> {
+        self.append(topics)?;
+        for (number, some) in workload.subscriptions(topics).enumerate() {
+            self.commit(&format!("group-{number}"), some)?;
+        }
+        for operation in [WRITE, READ].into_iter().take(workload.acls_per_topic) {
+            let acl = AclCreation::default()
+                .with_resource_type(TOPIC)
+                .with_resource_pattern_type(LITERAL)
+                .with_principal(text("User:app"))
+                .with_host(text("*"))
+                .with_operation(operation)
+                .with_permission_type(ALLOW);
+            for some in topics.chunks(TOPICS_PER_REQUEST) {
+                let acls =
+                    some.iter().map(|topic| acl.clone().with_resource_name(text(&topic.name))).collect();
+                self.call(1, &m::CreateAclsRequest::default().with_creations(acls))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn commit(&self, group: &str, topics: &[Topic]) -> Result<()> {
+        let partition = |index| {
+            OffsetCommitRequestPartition::default().with_partition_index(index).with_committed_offset(1)
+        };
+        let topics = topics.iter().map(|topic| {
+            OffsetCommitRequestTopic::default()
+                .with_name(name(topic))
+                .with_partitions((0..topic.partitions).map(partition).collect())
+        });
+        let request = m::OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(topics.collect());
+        wait_until("a coordinator accepts the offsets", || {
+            let found = self.call(2, &m::FindCoordinatorRequest::default().with_key(text(group)))?;
+            if found.error_code != 0 {
+                return Ok(false);
+            }
+            let response = call_at(&format!("127.0.0.1:{}", found.port), 7, &request)?;
+            Ok(response
+                .topics
+                .iter()
+                .flat_map(|topic| &topic.partitions)
+                .all(|result| result.error_code == 0))
+        })
+    }
+
     pub fn writable_topics(&self) -> Result<usize> {
+        self.topics_with_write_acl(ALLOW)
+    }
+
+    pub fn blocked_topics(&self) -> Result<usize> {
+        self.topics_with_write_acl(DENY)
+    }
+
+    fn topics_with_write_acl(&self, permission: i8) -> Result<usize> {
         let request = m::DescribeAclsRequest::default()
             .with_resource_type_filter(TOPIC)
             .with_resource_name_filter(None)
@@ -168,7 +235,7 @@ impl RegionCluster {
             .with_principal_filter(None)
             .with_host_filter(None)
             .with_operation(WRITE)
-            .with_permission_type(ALLOW);
+            .with_permission_type(permission);
         Ok(self.call(1, &request)?.resources.len())
     }
 }
@@ -184,6 +251,10 @@ fn call_at<R: Request>(address: &str, version: i16, request: &R) -> Result<R::Re
         .with_context(|| format!("send a request of type {} to {address}", R::KEY))
 }
 
-fn names(topics: &[String]) -> impl Iterator<Item = TopicName> {
-    topics.iter().map(|topic| TopicName(text(topic)))
+fn name(topic: &Topic) -> TopicName {
+    TopicName(text(&topic.name))
+}
+
+fn partition_count(topics: &[Topic]) -> usize {
+    topics.iter().map(|topic| topic.partitions as usize).sum()
 }

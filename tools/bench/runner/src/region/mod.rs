@@ -2,9 +2,11 @@
 //! measurement starts with new clusters and a new fleet.
 
 mod cluster;
+mod round_trip;
 mod testbed;
+mod workload;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -14,6 +16,7 @@ use xtask::reports::utc;
 
 use self::cluster::RegionCluster;
 use self::testbed::RegionTestbed;
+use self::workload::{LARGE_TOPICS, Workload};
 use crate::options::CommonOptions;
 use crate::scale::build_serve;
 use crate::scale::cluster::ClusterProcess;
@@ -35,6 +38,12 @@ pub struct Arguments {
     /// Number of topics on the embedded clusters
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(30..=100_000))]
     embedded_topics: u32,
+    /// Number of topics in the larger of the two cut-overs
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(10..=10_000))]
+    cut_over_topics: u32,
+    /// Number of topics in the round trip. The partitions and groups follow in proportion
+    #[arg(long, value_name = "N", default_value_t = LARGE_TOPICS, value_parser = clap::value_parser!(u32).range(10..=100_000))]
+    round_trip_topics: u32,
     /// Seconds for which the idle processes are measured, with and without the fleet
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(5..=3_600))]
     rest: u64,
@@ -47,6 +56,8 @@ pub struct Arguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Row {
+    /// The time for which `link promote --block-writes` refuses producers
+    CutOver,
     /// Auto-create, and a failover with the source frozen and the Raft leader killed
     Failover,
     /// `lockstep apply` with a list of mirrors, and a promotion
@@ -55,11 +66,14 @@ enum Row {
     Idle,
     /// Auto-create and a failover on embedded clusters
     Embedded,
+    /// A failover, a failback and the return of the clients on twelve embedded brokers, with three and six nodes
+    RoundTrip,
 }
 
 struct RegionBench<'a> {
     arguments: &'a Arguments,
     lockstep: PathBuf,
+    serve: Option<PathBuf>,
     table: String,
 }
 
@@ -68,15 +82,19 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let rows = if arguments.row.is_empty() { Row::value_variants() } else { &arguments.row };
     let serve =
         || arguments.serve.as_ref().map_or_else(build_serve, |path| path.canonicalize().context("--serve"));
-    let serve = rows.contains(&Row::Embedded).then(serve).transpose()?;
-    let mut bench = RegionBench { arguments, lockstep: arguments.common.lockstep()?, table: String::new() };
+    let serve =
+        rows.iter().any(|row| matches!(row, Row::Embedded | Row::RoundTrip)).then(serve).transpose()?;
+    let mut bench =
+        RegionBench { arguments, lockstep: arguments.common.lockstep()?, serve, table: String::new() };
     let _machine = arguments.common.lock_machine()?;
     let started = utc("%FT%TZ")?;
     let outcome = rows.iter().try_for_each(|row| match row {
         Row::Failover => bench.failover(),
         Row::Promotion => bench.promotion(),
         Row::Idle => bench.idle(),
-        Row::Embedded => bench.embedded(serve.as_deref()),
+        Row::Embedded => bench.embedded(),
+        Row::CutOver => bench.cut_over(),
+        Row::RoundTrip => bench.round_trip(),
     });
     let report = format!(
         "# A whole cluster\n\nCommit {}, started {started}. {}, load {load}. Apache Kafka {}.\n\n\
@@ -98,20 +116,27 @@ impl RegionBench<'_> {
         self.table += &line;
     }
 
-    /// Runs `measure` on embedded clusters if `serve` is given, and otherwise on Apache Kafka.
     fn on_testbed<T>(
         &mut self,
-        topics: u32,
-        serve: Option<&Path>,
+        workload: Workload,
         measure: impl FnOnce(&mut Self, &mut RegionTestbed) -> Result<T>,
     ) -> Result<T> {
         let directory = BenchDirectory::make()?;
-        let start = |name| match serve {
-            Some(serve) => ClusterProcess::start(name, serve, &directory.path).map(RegionCluster::Embedded),
+        let start = |name| match workload.embedded_brokers {
+            Some(brokers) => {
+                let serve = self.serve.as_ref().context("the embedded brokers are not built")?;
+                let has_acls = workload.acls_per_topic > 0;
+                ClusterProcess::start_with(name, serve, &directory.path, brokers, has_acls)
+                    .map(RegionCluster::Embedded)
+            }
             None => RegionCluster::start_kafka(name, &self.arguments.common.kafka, &directory.path),
         };
-        let mut testbed =
-            RegionTestbed::start(&self.lockstep, [start("east")?, start("west")?], topics, &directory.path)?;
+        let mut testbed = RegionTestbed::start(
+            &self.lockstep,
+            [start("east")?, start("west")?],
+            workload,
+            &directory.path,
+        )?;
         measure(self, &mut testbed)
             .with_context(|| format!("the nodes' logs end with\n{}", testbed.log_tails()))
     }
@@ -130,10 +155,10 @@ impl RegionBench<'_> {
     fn failover(&mut self) -> Result<()> {
         let topics = self.arguments.topics;
         let mut measure = |topics| {
-            self.on_testbed(topics, None, |bench, testbed| {
+            self.on_testbed(Workload::on_kafka(topics), |bench, testbed| {
                 bench.protect(testbed, topics, false)?;
                 let seconds = testbed.fail_over()?;
-                bench.add("Failover, source frozen and Raft leader killed (s)", topics, seconds, Some(10.0));
+                bench.add("Failover, source frozen and Raft leader killed (s)", topics, seconds, Some(8.0));
                 Ok(seconds)
             })
         };
@@ -144,7 +169,7 @@ impl RegionBench<'_> {
 
     fn promotion(&mut self) -> Result<()> {
         let topics = self.arguments.topics;
-        self.on_testbed(topics, None, |bench, testbed| {
+        self.on_testbed(Workload::on_kafka(topics), |bench, testbed| {
             bench.protect(testbed, topics, true)?;
             bench.add("Promotion, including its quiet time (s)", topics, testbed.operate("promote")?, None);
             Ok(())
@@ -153,7 +178,7 @@ impl RegionBench<'_> {
 
     fn idle(&mut self) -> Result<()> {
         let (topics, rest) = (self.arguments.topics, Duration::from_secs(self.arguments.rest));
-        self.on_testbed(topics, None, |bench, testbed| {
+        self.on_testbed(Workload::on_kafka(topics), |bench, testbed| {
             bench.protect(testbed, topics, false)?;
             // The brokers first compile the code that serves the periodic requests.
             std::thread::sleep(rest);
@@ -174,14 +199,22 @@ impl RegionBench<'_> {
         })
     }
 
-    fn embedded(&mut self, serve: Option<&Path>) -> Result<()> {
+    fn embedded(&mut self) -> Result<()> {
         const FIGURES: [&str; 3] =
             ["from link to all records copied (s)", "failover (s)", "peak memory of a node (MB)"];
         let topics = self.arguments.embedded_topics;
         let mut measure = |topics| {
-            self.on_testbed(topics, serve, |bench, testbed| {
+            self.on_testbed(Workload::embedded(topics), |bench, testbed| {
                 testbed.fill_source()?;
-                let figures = [testbed.protect(false)?[1], testbed.fail_over()?, testbed.peak_megabytes()?];
+                let term = testbed.raft_term()?;
+                let copied = testbed.protect(false)?[1];
+                bench.add(
+                    "Embedded: Raft elections before the failover",
+                    topics,
+                    testbed.raft_term()? - term,
+                    Some(0.0),
+                );
+                let figures = [copied, testbed.fail_over()?, testbed.peak_megabytes()?];
                 for (what, value) in FIGURES.into_iter().zip(figures) {
                     bench.add(&format!("Embedded: {what}"), topics, value, None);
                 }
@@ -194,7 +227,7 @@ impl RegionBench<'_> {
                 &format!("Embedded: {what} as a multiple of that for a tenth"),
                 topics,
                 many[of] / few[of],
-                Some(GROWTH.into()),
+                Some(12.0),
             );
         }
         Ok(())

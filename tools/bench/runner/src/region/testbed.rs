@@ -1,4 +1,4 @@
-//! A fleet of three nodes between two new clusters, and the steps that the benchmark times.
+//! A fleet between two new clusters, and the steps that the benchmark times.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,20 +14,21 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::cluster::RegionCluster;
+use super::workload::{Topic, Workload};
 use super::{STEP_LIMIT, wait_until};
 use crate::proc;
 
-const NODES: usize = 3;
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
 const OPERATION: &str = "/lockstep/v1/clusters/west/links/east-west/operation";
 /// The time in which every sync has had a round with all mirrors.
-const SETTLE: Duration = Duration::from_secs(15);
+pub const SETTLE: Duration = Duration::from_secs(15);
 
 pub struct RegionTestbed {
     fleet: Fleet,
-    source: RegionCluster,
-    destination: RegionCluster,
-    topics: Vec<String>,
+    pub workload: Workload,
+    pub source: RegionCluster,
+    pub destination: RegionCluster,
+    pub topics: Vec<Topic>,
     directory: PathBuf,
 }
 
@@ -35,12 +36,12 @@ impl RegionTestbed {
     pub fn start(
         lockstep: &Path,
         [source, destination]: [RegionCluster; 2],
-        topics: u32,
+        workload: Workload,
         directory: &Path,
     ) -> Result<Self> {
-        let fleet = Fleet::bootstrap_binary(lockstep.to_owned(), directory, NODES, false)?;
-        let topics = (0..topics).map(|number| format!("topic-{number:05}")).collect();
-        Ok(Self { fleet, source, destination, topics, directory: directory.to_owned() })
+        let fleet = Fleet::bootstrap_binary(lockstep.to_owned(), directory, workload.nodes, false)?;
+        let topics = workload.topic_list();
+        Ok(Self { fleet, workload, source, destination, topics, directory: directory.to_owned() })
     }
 
     /// Returns the seconds that the source needs to create the topics.
@@ -48,7 +49,7 @@ impl RegionTestbed {
         let begun = Instant::now();
         self.source.create_topics(&self.topics)?;
         let seconds = begun.elapsed().as_secs_f64();
-        self.source.fill(&self.topics)?;
+        self.source.fill(&self.topics, self.workload)?;
         Ok(seconds)
     }
 
@@ -57,11 +58,8 @@ impl RegionTestbed {
     pub fn protect(&self, lists_mirrors: bool) -> Result<[f64; 2]> {
         let (node, file) = (self.fleet.any()?, self.directory.join("link.yaml"));
         fs::write(&file, self.declaration(lists_mirrors).to_string())?;
-        let mut command = Command::new(node.binary());
-        command.args(["apply", "--yes", "--url", &node.url(), "-f"]).arg(file);
         let begun = Instant::now();
-        let mut apply = Process::spawn("apply", command, &self.directory.join("apply.log"))?;
-        ensure!(apply.wait(STEP_LIMIT)?.success(), "apply has failed: {}", log_tail(apply.log()));
+        self.time_cli(&["apply", "--yes", "-f", &file.to_string_lossy()])?;
         let count = |path: &str, list: &str| {
             anyhow::Ok(node.get_json(&format!("{LINK}{path}"))?[list].as_array().map(Vec::len))
         };
@@ -76,6 +74,27 @@ impl RegionTestbed {
         Ok([active, copied])
     }
 
+    pub fn spawn_cli(&self, arguments: &[&str]) -> Result<Process> {
+        let node = self.fleet.any()?;
+        let mut command = Command::new(node.binary());
+        command.args(arguments).env("LOCKSTEP_URL", node.url());
+        Process::spawn("cli", command, &self.directory.join("cli.log"))
+    }
+
+    /// Runs a command that must succeed, and returns its seconds.
+    pub fn time_cli(&self, arguments: &[&str]) -> Result<f64> {
+        let begun = Instant::now();
+        let mut command = self.spawn_cli(arguments)?;
+        ensure!(command.wait(STEP_LIMIT)?.success(), "{arguments:?} has failed: {}", log_tail(command.log()));
+        Ok(begun.elapsed().as_secs_f64())
+    }
+
+    pub fn raft_term(&self) -> Result<f64> {
+        let term = self.fleet.any()?.metric("lockstep_raft_term")?;
+        ensure!(term > 0.0, "the node reports no Raft term");
+        Ok(term)
+    }
+
     fn declaration(&self, lists_mirrors: bool) -> Value {
         let cluster = |name, cluster: &RegionCluster| json!({"name": name, "configs": {"bootstrap.servers": cluster.bootstrap()}});
         let prefixed = |name| json!([{"name": name, "patternType": "PREFIXED", "filterType": "INCLUDE"}]);
@@ -88,14 +107,18 @@ impl RegionTestbed {
             "auto.create.mirror.topics.filters": {"topicFilters": prefixed("topic-")},
             "consumer.offset.sync.enable": true,
             "consumer.offset.group.filters": {"groupFilters": prefixed("group-")},
-            "acl.sync.enable": self.source.has_authorizer(),
+            "acl.sync.enable": self.workload.acls_per_topic > 0,
             "acl.filters": {"aclFilters": [every_acl]},
             "mirror.replication.factor": "source",
             "failover.consistency": "ordered",
         });
         let mut link =
             json!({"name": "east-west", "source": "east", "destination": "west", "configs": configs});
-        link["mirrors"] = if lists_mirrors { json!(self.topics) } else { json!([]) };
+        link["mirrors"] = if lists_mirrors {
+            self.topics.iter().map(|topic| topic.name.as_str()).collect()
+        } else {
+            json!([])
+        };
         json!({"clusters": [cluster("east", &self.source), cluster("west", &self.destination)], "links": [link]})
     }
 
@@ -133,7 +156,7 @@ impl RegionTestbed {
         let seconds = begun.elapsed().as_secs_f64();
         ensure!(row["operation"]["state"] == "DONE", "the operation has failed: {}", row["total"]);
         eprintln!("{}", row["total"]);
-        if self.destination.has_authorizer() {
+        if self.workload.acls_per_topic > 0 {
             wait_until("every topic has its ACL", || {
                 Ok(self.destination.writable_topics()? == self.topics.len())
             })?;

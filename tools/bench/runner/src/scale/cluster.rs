@@ -9,8 +9,9 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, bail, ensure};
 use harness::poll_until;
 use harness::support::ports::PortLease;
-use harness::support::process::{Process, log_tail};
+use harness::support::process::{Process, log_tail, signal_pid};
 use harness::verify::wire::{Api, Connection, Cursor, Metadata, put_string};
+use rustix::process::Signal;
 use test_client::batch::{self, BatchIdentity, HEADER_BYTES, Record};
 
 use crate::client::Client;
@@ -19,7 +20,6 @@ const PRODUCE: Api = Api { name: "Produce", key: 0, version: 7 };
 const FETCH: Api = Api { name: "Fetch", key: 1, version: 4 };
 const LIST_OFFSETS: Api = Api { name: "ListOffsets", key: 2, version: 2 };
 
-/// The number of brokers that the `serve` example of the `broker` crate starts.
 const BROKERS: u16 = 3;
 const READY_LIMIT: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(20);
@@ -47,9 +47,20 @@ pub struct ClusterProcess {
 
 impl ClusterProcess {
     pub fn start(name: &str, serve: &Path, directory: &Path) -> Result<ClusterProcess> {
-        let ports = consecutive_ports()?;
+        Self::start_with(name, serve, directory, BROKERS, false)
+    }
+
+    pub fn start_with(
+        name: &str,
+        serve: &Path,
+        directory: &Path,
+        brokers: u16,
+        has_acls: bool,
+    ) -> Result<ClusterProcess> {
+        let ports = consecutive_ports(brokers)?;
         let mut command = Command::new(serve);
-        command.args([&ports[0].port().to_string(), name]).env("RUST_LOG", "warn");
+        command.args([&ports[0].port().to_string(), name, &brokers.to_string()]).env("RUST_LOG", "warn");
+        command.args(has_acls.then_some("--acls"));
         let mut process = Process::spawn(name, command, &directory.join(format!("{name}.log")))?;
         let bootstrap = ports.iter().map(|port| port.address().to_string()).collect::<Vec<_>>().join(",");
         let mut opened = None;
@@ -75,6 +86,20 @@ impl ClusterProcess {
 
     pub fn pid(&self) -> u32 {
         self.process.pid()
+    }
+
+    /// Asks the process for its count of requests, which it writes to its log.
+    pub fn requests(&self) -> Result<u64> {
+        let counts = || -> Option<Vec<u64>> {
+            let log = std::fs::read_to_string(self.process.log()).ok()?;
+            Some(
+                log.lines().filter_map(|line| line.strip_suffix(" control requests")?.parse().ok()).collect(),
+            )
+        };
+        let earlier = counts().context("read the cluster's log")?.len();
+        signal_pid(self.pid(), Signal::USR1)?;
+        poll_until(REQUEST_TIMEOUT, READY_POLL, || counts()?.get(earlier).copied())
+            .context("the cluster prints no count")
     }
 
     pub fn create_topics(&self, topics: &[(String, i32)]) -> Result<()> {
@@ -266,15 +291,15 @@ fn each_partition<'a>(
 }
 
 /// Leases the consecutive ports that `serve` needs.
-fn consecutive_ports() -> Result<Vec<PortLease>> {
+fn consecutive_ports(count: u16) -> Result<Vec<PortLease>> {
     for _ in 0..PORT_TRIES_MAX {
         let first = PortLease::take()?;
-        let others = (1..BROKERS).map(|index| PortLease::fixed(first.port() + index));
+        let others = (1..count).map(|index| PortLease::fixed(first.port() + index));
         if let Ok(others) = others.collect::<Result<Vec<_>>>() {
             return Ok(std::iter::once(first).chain(others).collect());
         }
     }
-    bail!("no {BROKERS} free ports in a row found")
+    bail!("no {count} free ports in a row found")
 }
 
 /// A batch of one record without a key.
