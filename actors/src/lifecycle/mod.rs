@@ -9,3 +9,5 @@ pub mod preflight;
 pub mod start_offset;
 pub(crate) mod stop;
 pub(crate) mod transactional_id_refresh;
+
+pub use stop::unread::stalled_groups;

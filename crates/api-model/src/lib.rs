@@ -65,7 +65,7 @@ pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use schemas::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSyncState};
 pub use secret_keys::SecretKeyRow;
 pub use selection::Selection;
-pub use stop::{LeftOutRange, StopResult};
+pub use stop::{LeftOutRange, StopResult, UnfinishedStop};
 pub use topic_configs::LeftOutConfig;
 
 /// The body of every error response.

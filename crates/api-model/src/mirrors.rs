@@ -172,6 +172,9 @@ pub struct MirrorRow {
     #[serde(default)]
     #[schema(required = true)]
     pub promotion_waits: Option<bool>,
+    /// What a STOPPED topic still lacks. A reversed mirror shows that of its source topic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfinished_stop: Option<crate::UnfinishedStop>,
     /// The path of the mirror topic that the source will become. It is present if the mirror is promoted in
     /// order to be reversed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

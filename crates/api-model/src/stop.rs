@@ -23,6 +23,16 @@ pub struct StopResult {
     pub left_out: Vec<LeftOutRange>,
 }
 
+/// The ACLs, configs and group offsets that a stopped topic still lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct UnfinishedStop {
+    /// The steps that Lockstep still retries.
+    #[schema(required = true)]
+    pub waiting_for: Option<String>,
+    /// The steps that have failed. Repeating the promotion or failover retries them.
+    pub refusals: Vec<String>,
+}
+
 /// Offsets below the end of a stopped topic whose records only the source has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LeftOutRange {

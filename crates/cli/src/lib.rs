@@ -25,6 +25,7 @@ pub mod link;
 pub mod mirror;
 pub mod node;
 pub mod output;
+mod poll;
 mod protection;
 mod record_export;
 pub mod relay;

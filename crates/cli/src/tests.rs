@@ -62,6 +62,7 @@ pub(super) fn a_mirror() -> MirrorRow {
         state_time_ms: 0,
         mirror_state_transition_errors: vec![],
         promotion_waits: None,
+        unfinished_stop: None,
         reversed_mirror: None,
         set_up_failed: false,
         stop_result: None,

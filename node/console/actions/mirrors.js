@@ -27,7 +27,9 @@ export function mirrorButtons(at, mirrors) {
     return names.length > 0 && change('operator', label, () => action(at, names), style);
   };
   const running = /^(ACTIVE|SOURCE_UNAVAILABLE|LINK_|PENDING_SYNCHRONIZE)/;
+  const refused = mirrors.filter(mirror => mirror.mirror_status === 'STOPPED' && mirror.health === 'DEGRADED').map(nameOf);
   return [
+    refused.length > 0 && change('operator', 'Finish the stop', () => finishStop(at, refused), 'primary'),
     offer('Pause', pause, running),
     offer('Resume', resume, /^(PAUSED|FAILED)$/),
     offer('Cancel promotion', cancelPromotion, /^PENDING_STOPPED$/),
@@ -99,6 +101,11 @@ const resume = (at, names) => open(at, names, { verb: 'resume', button: 'Resume'
 const cancelPromotion = (at, names) => open(at, names, {
   verb: 'promote', query: '&cancel=true', flags: '--cancel', button: 'Cancel promotion',
   about: 'A promotion that is still catching up ends, and mirroring continues.',
+});
+
+const finishStop = (at, names) => open(at, names, {
+  verb: 'promote', button: 'Finish the stop',
+  about: 'Lockstep tries the refused ACLs, configs and group offsets again. It keeps what has changed since the stop.',
 });
 
 function promote(at, names) {

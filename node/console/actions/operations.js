@@ -12,10 +12,12 @@ import { deletionConsent } from './deletions.js';
 import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
 import { linkCommand } from './links.js';
 
-/** @typedef {{ blockWrites?: boolean, reverse?: boolean, back?: string }} Options */
+/** @typedef {{ blockWrites?: boolean, blockSeconds?: string, reverse?: boolean, back?: string }} Options */
 
 /** The node compares every topic for a failback, and gives up after nine minutes. */
 const PLAN_TIMEOUT_MS = 600_000;
+const BLOCK_TIMEOUT = { name: 'blockSeconds', type: 'number', min: 15, max: 86_400, label: 'Block timeout in seconds (optional)',
+  hint: 'If no topic has stopped by then, Lockstep cancels the promotion and allows writes again. By default, there is no limit.' };
 const BACK_LINK = { name: 'back', label: 'Name of the reverse link (optional)',
   hint: 'By default, Lockstep uses the only link in the opposite direction, or creates one with the same syncs.' };
 
@@ -90,20 +92,23 @@ export function promoteLink(link, values) {
     title: `Move the clients from ${source} to ${at.cluster}`,
     values,
     /** @param {Options} options */
-    fields: ({ reverse }) => [
+    fields: ({ blockWrites, reverse }) => [
       { name: 'blockWrites', type: 'checkbox', label: `Block writes on ${source} first`,
         hint: `An ACL denies all writes to the topics, so ${source} needs an authorizer. Sends fail until the producers restart on ${at.cluster}.` },
+      ...(blockWrites ? [BLOCK_TIMEOUT] : []),
       { name: 'reverse', type: 'checkbox', label: `Then mirror from ${at.cluster} to ${source}`, hint: 'The topics stay protected, and no record is copied again.' },
       ...(reverse ? [BACK_LINK] : []),
     ],
     /** @param {Options} options */
-    plan({ blockWrites, reverse, back }) {
+    plan({ blockWrites, blockSeconds, reverse, back }) {
+      const block_timeout_ms = blockWrites && blockSeconds ? Math.round(Number(blockSeconds) * 1_000) : undefined;
       const back_link = (reverse && back) || undefined;
-      const { dryRun, run } = requests(link, 'promote', { block_writes: blockWrites, reverse, back_link });
+      const { dryRun, run } = requests(link, 'promote', { block_writes: blockWrites, block_timeout_ms, reverse, back_link });
       return {
         about: `${blockWrites ? `Lockstep blocks writes on ${source}.` : `Stop the producers on ${source} first.`} When all mirrors of ${at.name} `
           + `and the synced groups have caught up, the mirrors become ordinary topics on ${at.cluster}. You then restart the clients there.`,
-        command: linkCommand('promote', at, blockWrites && '--block-writes', reverse && '--reverse', back_link && ['--back-link', back_link]),
+        command: linkCommand('promote', at, blockWrites && '--block-writes', block_timeout_ms !== undefined && ['--block-timeout', `${blockSeconds}s`],
+          reverse && '--reverse', back_link && ['--back-link', back_link]),
         dryRun,
         /** @param {Operation} row */
         review: row => [assessment(row.protection), afterwards(row), outcomes(row)],

@@ -9,6 +9,9 @@ import { badge, muted, notice } from '../ui/widgets.js';
 const LISTED_MAX = 5;
 const EVERY_MS = 1_000;
 
+/** A stopped topic has another health while it lacks ACLs, configs or offsets. */
+const hasFinishedStop = topic => topic?.mirror_status === 'STOPPED' && topic.health === 'OFF';
+
 /** Lists the rows of a response that have an error. */
 export function refusals(rows, heading) {
   const refused = rows.filter(row => row.error_code != null);
@@ -21,18 +24,18 @@ export function refusals(rows, heading) {
 export function progress(at, rows) {
   if (rows.length === 0) return null;
   const links = new Map();
-  const statusOf = (link, name) => {
+  const topicOf = (link, name) => {
     if (!links.has(link.own)) {
       const topics = poll(`${link.own}/topics`, EVERY_MS).data?.topics ?? [];
-      links.set(link.own, new Map(topics.map(topic => [topic.mirror_topic_name, topic.mirror_status])));
+      links.set(link.own, new Map(topics.map(topic => [topic.mirror_topic_name, topic])));
     }
     return links.get(link.own).get(name);
   };
   const items = rows.map(({ mirror_topic_name: name, reversed_mirror }) => {
-    if (!reversed_mirror) return { link: at, name, isDone: statusOf(at, name) === 'STOPPED' };
+    if (!reversed_mirror) return { link: at, name, isDone: hasFinishedStop(topicOf(at, name)) };
     const [, , , , cluster, , link, , topic] = reversed_mirror.split('/');
     const back = linkAt(cluster, link);
-    const status = statusOf(back, topic);
+    const status = topicOf(back, topic)?.mirror_status;
     return status && status !== 'STOPPED' ? { link: back, name: topic, isDone: /ACTIVE|PAUSED/.test(status) } : { link: at, name, isDone: false };
   });
   const done = items.filter(item => item.isDone).length;

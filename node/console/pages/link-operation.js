@@ -34,7 +34,9 @@ export function operationButtons(link, successor) {
   // The source can be lost during a promotion, so the failover stays available.
   if (stage === 'changing') return kind === 'PROMOTION' && isMirroring && [change('operator', 'Cancel link promotion', () => cancelLinkPromotion(link)), failOver];
   const canFailBack = stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'FAILBACK');
+  const repeat = () => (kind === 'FAILOVER' ? failOverLink(link) : promoteLink(link, { reverse: Boolean(link.operation?.back_link) }));
   return [
+    stage === 'unfinished' && kind !== 'FAILBACK' && !isMirroring && change('operator', `Repeat the ${kind?.toLowerCase()}`, repeat, 'primary'),
     canFailBack && change('operator', 'Fail back link', () => failBackLink(link), isMirroring ? '' : 'primary'),
     isMirroring && change('operator', 'Promote link', () => promoteLink(link)),
     failOver,

@@ -3,12 +3,12 @@
 use actors::config::topic::overrides;
 use api_model::AlterMirrors;
 use catalog::stop::StopKind;
-use catalog::{Action, Link, MirrorKey};
+use catalog::{Action, Catalog, Link, MirrorKey};
 
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::{Api, find_link};
-use crate::protection::{is_stop_final, lands_on_cut};
+use crate::api::{Api, find_link, views};
+use crate::protection::{is_stop_final, lands_on_cut, unfinished};
 
 /// The maximum number of actions that a request proposes at once. They share Raft entries, which saves time
 /// because a node scans all of the link's topics after each entry.
@@ -76,9 +76,15 @@ pub async fn apply(
     }
     let mut rows = TopicResults::new(api, &applied.catalog, link, validate_only, topics.len());
     let mut actions = topics.into_iter().map(|topic| {
-        let action = match link.mirrors.contains_key(topic.as_str()) {
-            true => Ok(action.command(link.key(&topic.as_str().into()))),
-            false => Err(ApiError::no_mirror(&topic, &link.name)),
+        let key = link.key(&topic.as_str().into());
+        let action = if action.stop_kind().is_some()
+            && unfinished::of_topic(&applied.catalog, link, &key.topic).is_some()
+        {
+            Ok(Action::RetryUnfinished { link: key.link, topic: Some(key.topic) })
+        } else if link.mirrors.contains_key(&key.topic) {
+            Ok(action.command(key))
+        } else {
+            Err(ApiError::no_mirror(&topic, &link.name))
         };
         (topic, action)
     });
@@ -87,6 +93,11 @@ pub async fn apply(
         let count = rows.data.len().clamp(1, CONCURRENT_PROPOSALS_MAX);
         let together = actions.by_ref().take(count).collect();
         rows.submit_together(together).await?;
+    }
+    for row in rows.data.iter_mut().map(|row| &mut row.body) {
+        if row.error_code.is_none() && !link.mirrors.contains_key(row.mirror_topic_name.as_str()) {
+            row.reversed_mirror = reversed_mirror(&applied.catalog, link, &row.mirror_topic_name);
+        }
     }
     if let MirrorAction::ClearOverrides { key } = action {
         for row in rows.data.iter_mut().filter(|row| row.body.error_code.is_none()) {
@@ -97,6 +108,15 @@ pub async fn apply(
         Some(kind) => rows.finish_stop(kind).await,
         None => rows.finish(),
     })
+}
+
+/// Returns the path of the mirror that has replaced a stopped one, and that shows the steps which its stop still owes.
+fn reversed_mirror(catalog: &Catalog, link: &Link, topic: &str) -> Option<String> {
+    let former_source = topic.strip_prefix(link.prefix())?;
+    let mut opposite = catalog.links.values().filter(|back| back.is_reverse_of(link));
+    opposite
+        .find(|back| back.mirrors.contains_key(former_source))
+        .map(|back| views::mirror_path(back, former_source))
 }
 
 /// Names the overrides that a mirror loses, if there are any.

@@ -25,13 +25,24 @@ pub struct Finding {
     pub topics: Names,
     pub groups: Names,
     pub observed_at_ms: Option<i64>,
+    /// The kind of step that a stop still owes. Findings about different kinds are never merged.
+    pub owed: Option<&'static str>,
 }
 
 impl Finding {
     pub fn new(kind: RiskKind, detail: impl Into<String>) -> Self {
         let (severity, effect) = kinds::weight(kind);
         let (topics, groups) = Default::default();
-        Self { kind, severity, effect, detail: detail.into(), topics, groups, observed_at_ms: None }
+        Self {
+            kind,
+            severity,
+            effect,
+            detail: detail.into(),
+            topics,
+            groups,
+            observed_at_ms: None,
+            owed: None,
+        }
     }
 
     pub fn recorded(kind: RiskKind, RecordedRisk { observed, at_ms }: &RecordedRisk) -> Self {
@@ -58,11 +69,12 @@ impl Finding {
 
     pub fn to_risk(&self, link: &Link) -> Risk {
         let strings = |names: &Names| names.first.iter().map(ToString::to_string).collect();
+        let fix = if self.owed.is_some() { super::unfinished::FIX } else { kinds::fix(self.kind) };
         Risk {
             kind: kinds::name(self.kind),
             severity: self.severity,
             message: self.message(),
-            fix: kinds::fix(self.kind).replace("LINK", &link.name),
+            fix: fix.replace("LINK", &link.name),
             topics: strings(&self.topics),
             topic_count: self.topics.count,
             groups: strings(&self.groups),
@@ -86,7 +98,7 @@ fn named(noun: &str, Names { first, count }: &Names) -> Option<String> {
 pub fn merge(findings: Vec<Finding>) -> Vec<Finding> {
     let mut by_kind: BTreeMap<_, BTreeMap<String, Vec<Finding>>> = BTreeMap::new();
     for finding in findings {
-        let by_detail = by_kind.entry((Reverse(finding.severity), finding.kind)).or_default();
+        let by_detail = by_kind.entry((Reverse(finding.severity), finding.kind, finding.owed)).or_default();
         by_detail.entry(finding.detail.clone()).or_default().push(finding);
     }
     let mut merged = Vec::new();

@@ -35,6 +35,12 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
         finding.effect = Effect::HidesLoss;
     }
     found.extend(unmirrored(facts));
+    for (topic, stop) in facts.catalog.unfinished_stops(&link.id) {
+        // These topics have stopped, so they change nothing about a stop of the others.
+        found.extend(
+            super::unfinished::findings(topic, &stop.steps).map(|finding| finding.with_effect(Effect::None)),
+        );
+    }
     // Nothing updates this risk after the last stop, so only the stop's result shows it then.
     if link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped) {
         found.extend(unsynced_offsets(link));

@@ -5,6 +5,7 @@
 //!
 //! - `loss` counts the missing offsets.
 //! - `mirror`, `link`, `applications` and `schemas` find the risks, and `finding` merges similar ones.
+//! - `unfinished` describes what a stop still owes its topic.
 //! - `cut` decides whether a failover is consistent.
 //! - `kinds` has the severity and the fix of each kind of risk.
 //! - `row` puts the assessment into words.
@@ -20,6 +21,7 @@ mod row;
 mod schemas;
 #[cfg(test)]
 mod tests;
+pub mod unfinished;
 
 use std::collections::BTreeSet;
 
@@ -91,6 +93,10 @@ pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
 pub fn of_stopped_in(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<Assessment> {
     let mut assessed = without_verdict(mirror)?;
     assessed.findings.extend(schemas::of_stopped(catalog.schema_provider(link), std::iter::once(mirror)));
+    if let Some(steps) = unfinished::of_topic(catalog, link, &mirror.name) {
+        let findings = unfinished::findings(&mirror.name, steps);
+        assessed.findings.extend(findings.map(|finding| Finding { topics: Default::default(), ..finding }));
+    }
     Some(assessed.with_cut(cut::of_stopped(mirror, Some(link))))
 }
 
@@ -121,6 +127,9 @@ pub fn of_link_stop(
                 .into_iter()
                 .map(|finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding }),
         );
+    }
+    for (topic, steps) in facts.catalog.unfinished_in_operation(facts.link) {
+        findings.extend(unfinished::findings(topic, steps));
     }
     let provider = facts.catalog.schema_provider(facts.link);
     // After a round trip, the link imports again for mirrors that this operation did not stop.

@@ -35,7 +35,7 @@ pub mod reports;
 mod risks;
 mod schema_pass;
 mod source_producers;
-pub mod unread;
+pub(crate) mod unread;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

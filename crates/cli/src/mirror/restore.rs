@@ -10,7 +10,7 @@ use api_model::{AlterMirrorRow, DivergentPartition, RestoreMirrors};
 use clap::Args;
 
 use super::shared_lines::{TopicLine, share};
-use super::stop::{abbreviated_list, annotated, finish, print_rejected, started_stops, wait_for};
+use super::stop::{Refusals, abbreviated_list, annotated, finish, print_rejected, started_stops, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
 use crate::client::Received;
 use crate::record_export::RecordExport;
@@ -131,7 +131,7 @@ impl Restore {
                          follow the progress",
                     ));
                 }
-                wait_for(client, &link, &started, limit)?;
+                wait_for(client, &link, &started, limit, Refusals::AreNamed)?;
             }
         }
         finish(total, rejected, "restore", several.dry_run, wait.is_some())

@@ -10,7 +10,7 @@ use clap::Args;
 
 use super::display::{last_known_lag, total_lag};
 use super::shared_lines::{TopicLine, share};
-pub use super::stop_wait::wait_for;
+pub use super::stop_wait::{Refusals, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, output, print_message};
 use crate::client::{LinkName, MirrorAction, Received};
 use crate::output::or_unknown;
@@ -127,7 +127,7 @@ impl Stop {
                 .for_each(|topics| print_message(&format!("{} {topics}.", kind.progress_verb)));
             output::show(remote.output, &json, String::new)?;
             if let Some(limit) = wait {
-                wait_for(client, &link, &started, limit)?;
+                wait_for(client, &link, &started, limit, Refusals::Fail)?;
             }
             if !started.is_empty() {
                 print_message(MOVE_CLIENTS);
@@ -218,7 +218,7 @@ pub fn fail_over(
     limit: Duration,
 ) -> Result<(), Failure> {
     let rows = client.alter_named_mirrors(link, MirrorAction::Failover, &topics, false)?;
-    wait_for(client, link, &started_stops(rows.body), limit)
+    wait_for(client, link, &started_stops(rows.body), limit, Refusals::AreNamed)
 }
 
 /// The topics whose stop was accepted. For a reversal or a restore, the value is the API path of the mirror

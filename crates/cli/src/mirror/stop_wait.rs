@@ -12,11 +12,20 @@ use super::shared_lines::{OWN_LINES_MAX, TopicLine, share};
 use super::stop::{StartedStops, abbreviated_list, stop_summary, with_transition_errors};
 use super::{Client, Failure, print_message};
 use crate::client::LinkName;
+use crate::poll::pause_after;
 use crate::terminal::progress::{ProgressBar, Share};
 
-const POLL: Duration = Duration::from_millis(500);
 /// The least time between two reports of what the topics wait for. A reason can change with every poll.
 const REPORT_AFTER: Duration = Duration::from_secs(10);
+
+/// What it means for a command if a stopped topic was refused ACLs, configs or offsets.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub enum Refusals {
+    #[default]
+    Fail,
+    /// The stop is not the command's purpose, so the result only names them.
+    AreNamed,
+}
 
 /// Polls until every topic is STOPPED or reversed. The results of many topics are printed at the end, so that they
 /// can share lines.
@@ -25,13 +34,15 @@ pub fn wait_for(
     link: &LinkName,
     started: &StartedStops,
     limit: Duration,
+    refusals: Refusals,
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
     let waiting = started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect();
-    let mut stops = Stops { waiting, ..Stops::default() };
+    let mut stops = Stops { waiting, refusals, ..Stops::default() };
     let (mut reported, mut next_report) = (stops.reasons(), Instant::now());
     let (mut last_outage, mut bar) = (None, ProgressBar::start());
     loop {
+        let polled_at = Instant::now();
         let outage = stops.poll(client, link, started).err().map(|why| why.message);
         if let Some(why) = outage.filter(|why| last_outage.as_ref() != Some(why)) {
             print_message(&format!("cannot check the progress, retrying: {why}"));
@@ -55,7 +66,7 @@ pub fn wait_for(
             (total > 1).then_some(Share { done, total }),
             &format!("{done} of {total} topics finished"),
         );
-        thread::sleep(POLL);
+        thread::sleep(pause_after(polled_at.elapsed()));
     }
 }
 
@@ -68,6 +79,7 @@ struct Stops {
     failed: Vec<TopicLine>,
     /// The number of failures that have been printed.
     failures: usize,
+    refusals: Refusals,
 }
 
 impl Stops {
@@ -75,10 +87,15 @@ impl Stops {
     fn poll(&mut self, client: &Client, link: &LinkName, started: &StartedStops) -> Result<(), Failure> {
         for (topic, reversed) in started {
             let Some(reason) = self.waiting.get_mut(topic) else { continue };
-            let mut progress = client.mirror(link, topic).map(|row| StopProgress::from_row(row.body));
+            let mut progress =
+                client.mirror(link, topic).map(|row| StopProgress::from_row(row.body, self.refusals));
             if let Some(path) = reversed {
-                progress =
-                    StopProgress::reversed(topic, progress, client.reversed_mirror(path).map(|row| row.body));
+                progress = StopProgress::reversed(
+                    topic,
+                    progress,
+                    client.reversed_mirror(path).map(|row| row.body),
+                    self.refusals,
+                );
             }
             match progress {
                 Ok(StopProgress::Waiting(now)) => {
@@ -139,7 +156,27 @@ enum StopProgress {
 }
 
 impl StopProgress {
-    fn from_row(row: MirrorRow) -> Self {
+    /// Returns the progress of a topic that has stopped and still lacks something.
+    fn unfinished(row: &MirrorRow, refusals: Refusals) -> Option<Self> {
+        let unfinished = row.unfinished_stop.as_ref()?;
+        if let Some(reason) = &unfinished.waiting_for {
+            return Some(Self::Waiting(reason.clone()));
+        }
+        let summary =
+            row.stop_result.as_ref().map(|result| format!("; {}", result.summary)).unwrap_or_default();
+        let result = with_transition_errors(
+            format!("the topic has stopped, but its stop is unfinished{summary}"),
+            row,
+        );
+        let advice = "Remove the cause, and run 'lockstep mirror promote' or 'failover' for the topic";
+        (refusals == Refusals::Fail)
+            .then(|| Self::Failed(format!("{}. {advice}", result.trim_end_matches('.'))))
+    }
+
+    fn from_row(row: MirrorRow, refusals: Refusals) -> Self {
+        if let Some(progress) = Self::unfinished(&row, refusals) {
+            return progress;
+        }
         match row.mirror_status {
             MirrorStatus::Stopped => {
                 let text = format!("is STOPPED; {}", stop_summary(&row));
@@ -162,6 +199,7 @@ impl StopProgress {
         topic: &str,
         own: Result<Self, Failure>,
         new: Result<MirrorRow, Failure>,
+        refusals: Refusals,
     ) -> Result<Self, Failure> {
         let new = match (new, own) {
             (Ok(new), _) => new,
@@ -171,6 +209,11 @@ impl StopProgress {
             }
             (Err(_), own) => return own,
         };
+        if matches!(new.mirror_status, MirrorStatus::Active | MirrorStatus::Paused)
+            && let Some(progress) = Self::unfinished(&new, refusals)
+        {
+            return Ok(progress);
+        }
         let name = format!("'{}' on {}", new.mirror_topic_name, new.destination_cluster);
         Ok(match new.mirror_status {
             MirrorStatus::Active | MirrorStatus::Paused => Self::Done(TopicLine::new(
@@ -189,5 +232,30 @@ impl StopProgress {
                 new.waiting_for.unwrap_or_else(|| new.mirror_status.to_string())
             )),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api_model::UnfinishedStop;
+
+    use super::*;
+    use crate::tests::a_mirror;
+
+    #[test]
+    fn a_stopped_topic_is_not_done_while_it_lacks_a_step() {
+        let progress = |waiting_for: Option<&str>, refusals| {
+            let unfinished =
+                UnfinishedStop { waiting_for: waiting_for.map(Into::into), refusals: vec!["no ACL".into()] };
+            let row = MirrorRow {
+                mirror_status: MirrorStatus::Stopped,
+                unfinished_stop: Some(unfinished),
+                ..a_mirror()
+            };
+            StopProgress::from_row(row, refusals)
+        };
+        assert!(matches!(progress(Some("offsets"), Refusals::Fail), StopProgress::Waiting(_)));
+        assert!(matches!(progress(None, Refusals::Fail), StopProgress::Failed(_)));
+        assert!(matches!(progress(None, Refusals::AreNamed), StopProgress::Done(_)));
     }
 }

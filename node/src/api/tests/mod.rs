@@ -20,6 +20,7 @@ mod schemas;
 mod secrets;
 mod selection;
 mod tasks;
+mod unfinished;
 mod views;
 
 use std::collections::BTreeMap;

@@ -15,7 +15,6 @@ pub(crate) mod stop_result;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use actors::sync::acls::settings::AclSettings;
@@ -295,6 +294,11 @@ pub fn mirror(
     let waits = matches!(mirror.status, MirrorStatus::PendingMirror | MirrorStatus::PendingStopped)
         || (actors::supervisor::link::paused_lag::is_resumable(mirror) && !link.is_mirroring(mirror));
     let waiting_for = snapshot.waiting_for(&link.key(&mirror.name)).filter(|_| waits);
+    let unfinished_stop = protection::unfinished::row(catalog, link, mirror);
+    let pending_steps = match &unfinished_stop {
+        Some(unfinished) if mirror.status == MirrorStatus::Stopped => unfinished.waiting_for.clone(),
+        _ => None,
+    };
     let reversal = mirror.stop.as_ref().and_then(|stop| stop.reversal.as_ref());
     let (uncleaned_fillers, follower_fillers) = gaps::fillers(mirror, snapshot.taken_at_ms);
     let row = MirrorRow {
@@ -324,7 +328,7 @@ pub fn mirror(
         deleted_early: super::views::omissions::deleted_early(mirror),
         keyless_records_skipped: super::views::omissions::keyless_records(mirror),
         source_without_topic_id: mirror.source_topic_id.is_none(),
-        waiting_for: waiting_for.map(|reason| with_blocking_error(reason, &lags)),
+        waiting_for: waiting_for.map(|reason| with_blocking_error(reason, &lags)).or(pending_steps),
         promotion_waits: (mirror.status == MirrorStatus::PendingStopped)
             .then(|| !protection::is_stop_final(mirror)),
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
@@ -341,7 +345,8 @@ pub fn mirror(
         }),
         set_up_failed: failure.is_some() && mirror.producer.is_none(),
         state_time_ms: mirror.status_since_ms.max(link_since_ms.unwrap_or_default()),
-        mirror_state_transition_errors: transition_errors(mirror),
+        mirror_state_transition_errors: transition_errors(mirror, unfinished_stop.as_ref()),
+        unfinished_stop,
         stop_result: stop_result::of(catalog, link, mirror),
     };
     resource("KafkaMirrorData", mirror_path(link, &mirror.name), row)
@@ -442,18 +447,22 @@ pub fn format_partition_list(partitions: &[u32]) -> Option<String> {
 }
 
 /// Returns the problems that Lockstep could not fix when it stopped the mirror.
-fn transition_errors(mirror: &MirrorTopic) -> Vec<TransitionErrorRow> {
+fn transition_errors(
+    mirror: &MirrorTopic,
+    unfinished: Option<&api_model::UnfinishedStop>,
+) -> Vec<TransitionErrorRow> {
     let remarks = mirror.stop.iter().flat_map(|stop| &stop.remarks);
     let remarks = remarks.filter(|remark| !actors::sync::group_offsets::share_groups::is_remark(remark));
     // A reversed mirror shows the problems of the preceding promotion until it is stopped itself.
     let former = mirror.former_source.iter().filter(|_| mirror.stop.is_none());
     let remarks = remarks.chain(former.flat_map(|former| &former.remarks));
-    let row = |remark: &Arc<str>| TransitionErrorRow {
+    let row = |remark: &str| TransitionErrorRow {
         error_code: "INTERNAL_ERROR".into(),
         error_message: remark.to_string(),
         time_ms: mirror.status_since_ms,
     };
-    remarks.map(row).collect()
+    let refusals = unfinished.into_iter().flat_map(|unfinished| &unfinished.refusals).map(String::as_str);
+    refusals.chain(remarks.map(|remark| &**remark)).map(row).collect()
 }
 
 /// Formats milliseconds since the Unix epoch as RFC 3339. Returns `None` if the time is negative or out of

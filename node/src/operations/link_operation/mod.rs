@@ -3,6 +3,7 @@
 //! A request checks every topic, and then starts the operation with one catalog command. The link's task continues it.
 
 pub mod failback;
+mod obstacles;
 pub mod promotion;
 mod registry_mirrors;
 
@@ -20,7 +21,7 @@ use crate::api::{Api, find_link};
 use crate::protection::Facts;
 use crate::status::FleetSnapshot;
 
-/// Progress says what each mirror waits for once no more than this many are left.
+/// Progress says what this many mirrors of a link wait for.
 const DETAILED_MAX: usize = 100;
 
 /// Returns the progress or the result of the link's latest operation.
@@ -41,18 +42,22 @@ pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOpe
         _ if !view::is_running(catalog, link, operation) => {
             FleetSnapshot { taken_at_ms: api.clock.now_ms(), ..FleetSnapshot::default() }
         }
-        1..=DETAILED_MAX => {
+        1.. => {
             // Any mirror of the link brings the link's tasks into the snapshot.
             pending.extend(with_status(link, MirrorStatus::Stopped).take(1));
             api.fleet.mirrors(catalog, &pending).await
         }
-        _ => api.fleet.links(catalog, std::iter::once(link).chain(back)).await,
+        0 => api.fleet.links(catalog, std::iter::once(link).chain(back)).await,
     };
     Ok(view::progress(Facts { catalog, link, snapshot: &snapshot }, operation))
 }
 
 fn with_status(link: &Link, status: MirrorStatus) -> impl Iterator<Item = (&Link, &MirrorTopic)> {
-    link.mirrors.values().filter(move |mirror| mirror.status == status).map(move |mirror| (link, &**mirror))
+    link.mirrors
+        .values()
+        .filter(move |mirror| mirror.status == status)
+        .take(DETAILED_MAX)
+        .map(move |mirror| (link, &**mirror))
 }
 
 /// Stops every mirror now. Only the dry run contacts a cluster.
@@ -66,7 +71,7 @@ pub async fn fail_over(
     let catalog = &applied.catalog;
     let link = find_supported_link(catalog, cluster, name)?;
     if link.has_operation(OperationKind::Failover, false) {
-        return describe(api, cluster, name).await;
+        return repeat(api, link, validate_only).await;
     }
     let mut plan = Plan::new(OperationKind::Failover);
     if validate_only {
@@ -75,6 +80,17 @@ pub async fn fail_over(
         plan.add_stops(Facts { catalog, link: &link, snapshot: &snapshot }, StopKind::FailOver);
     }
     start(api, link, plan, OperationRequest::FailOver, validate_only).await
+}
+
+/// Retries the steps that were refused to the topics of the link's operation, and returns its progress.
+async fn repeat(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOperationRow> {
+    let applied = api.catalog();
+    let has_refusal =
+        applied.catalog.links.get(&link.id).is_some_and(|link| view::has_refusal(&applied.catalog, link));
+    if has_refusal && !validate_only {
+        api.submit(Action::RetryUnfinished { link: link.id.clone(), topic: None }, false).await?;
+    }
+    describe(api, &link.destination, &link.name).await
 }
 
 /// Returns the link if every node of the fleet can run an operation.
@@ -105,7 +121,7 @@ async fn start(
     if validate_only {
         return Ok(plan.into_row(&api.catalog().catalog, link));
     }
-    let mut row = describe(api, &link.destination, &link.name).await?;
+    let mut row = repeat(api, link, false).await?;
     row.warnings.extend(plan.warnings);
     Ok(row)
 }

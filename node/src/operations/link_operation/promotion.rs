@@ -14,10 +14,10 @@ use catalog::{Action, Link, MirrorTopic};
 use kafka::Client;
 
 use super::registry_mirrors::WithoutRegistryMirrors;
-use super::{check_each, describe, failback, find_supported_link, start};
+use super::{check_each, failback, find_supported_link, obstacles, repeat, start};
 use crate::api::Api;
 use crate::api::error::{ApiError, ApiResult};
-use crate::api::views::link_operation::{Plan, source_name};
+use crate::api::views::link_operation::{Plan, has_refusal, source_name};
 use crate::operations::{reverse_link, stop_forecast};
 use crate::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_stop_final};
 
@@ -60,7 +60,15 @@ pub async fn promote(
                 "the running promotion does not have this block timeout; to set one, cancel the promotion and start it again",
             ));
         }
-        return describe(api, cluster, name).await;
+        return repeat(api, link, validate_only).await;
+    }
+    // The block makes no difference to the steps that an ended promotion still owes.
+    let other_kind = OperationKind::Promotion { blocks_writes: !blocks_writes };
+    if link.running_operation().is_none()
+        && link.has_operation(other_kind, reverse)
+        && has_refusal(catalog, link)
+    {
+        return repeat(api, link, validate_only).await;
     }
     catalog.check_operation_start(link, kind)?;
     let back = reverse.then(|| reverse_link::choose(api, catalog, link, back_link.as_deref())).transpose()?;
@@ -167,5 +175,6 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
         };
         plan.topics.set(&mirror.name, TopicOutcome::Failed, why);
     }
+    plan.warnings.extend(Box::pin(obstacles::warnings(&source, facts, api.clock.now_ms())).await);
     Ok(())
 }

@@ -17,7 +17,7 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::released_text;
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
-use crate::protection::{Facts, is_stop_final};
+use crate::protection::{Facts, is_stop_final, unfinished};
 pub use partition::{fill_seconds, of_view};
 
 /// Adds a reason to a health value.
@@ -109,6 +109,13 @@ pub fn of_mirror(
         && let Some(risk) = (Facts { catalog, link, snapshot }).mirror_error(mirror)
     {
         topic = more_urgent(topic, Health::Degraded.because(risk));
+    }
+    if let Some(steps) = unfinished::of_topic(catalog, link, &mirror.name) {
+        if let Some(refusal) = steps.refusals().next() {
+            topic = Health::Degraded.because(refusal);
+        } else if let Some(condition) = unfinished::waiting_for(steps) {
+            topic = Health::Waiting.because(format!("the mirror waits for: {condition}"));
+        }
     }
     MirrorHealth { topic, partitions }
 }

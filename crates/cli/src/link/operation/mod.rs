@@ -198,8 +198,12 @@ impl<'a> Invocation<'a> {
     }
 
     fn confirm(&mut self, operation: &LinkOperation, plan: &LinkOperationRow) -> Result<(), Failure> {
-        // Without a prompt, the topics appear only in the result.
-        print(&if self.flags.yes { self.report.notices(plan) } else { self.report.plan(plan) });
+        // Without a prompt, the topics appear only in the result. So do the risks that a repeated command may remove.
+        if !self.flags.yes {
+            print(&self.report.plan(plan));
+        } else if plan.operation.state != OperationState::Failed {
+            print(&self.report.notices(plan));
+        }
         output::confirm(&report::prompt(operation, &self.link.name, plan), self.flags.yes)
     }
 

@@ -8,9 +8,9 @@ use api_model::{LinkOperationRow, OperationState, SchemaSyncState};
 use crate::client::Received;
 use crate::failure::Failure;
 use crate::output::print_message;
+use crate::poll::pause_after;
 use crate::terminal::progress::{ProgressBar, Share};
 
-const POLL: Duration = Duration::from_millis(500);
 /// The time to wait for the release of the schema registry, once the mirrors have stopped.
 const RELEASE_WAIT: Duration = Duration::from_secs(3);
 
@@ -24,13 +24,17 @@ pub fn follow(
 ) -> Result<Row, Failure> {
     let (started, number) = (Instant::now(), row.operation.number);
     let (mut bar, mut is_in_outage) = (ProgressBar::start(), false);
+    let mut poll_time = Duration::ZERO;
     while row.operation.state == OperationState::Running && started.elapsed() < limit {
         let done = row.topics_total.saturating_sub(row.topics_pending);
         let reason = row.waiting_for.as_ref().map(|what| format!("; waiting for {what}")).unwrap_or_default();
         let share = Share { done: done as i64, total: row.topics_total as i64 };
         bar.show_or_log(Some(share), &format!("{done} of {} topics finished{reason}", share.total));
-        thread::sleep(POLL);
-        match fetch() {
+        thread::sleep(pause_after(poll_time));
+        let polled_at = Instant::now();
+        let fetched = fetch();
+        poll_time = polled_at.elapsed();
+        match fetched {
             Ok(Some(latest)) if latest.operation.number == number => (row, is_in_outage) = (latest, false),
             Ok(Some(latest)) if latest.operation.number > number => {
                 let message = format!("a later operation ({}) has replaced this one", latest.operation.kind);
@@ -48,7 +52,7 @@ pub fn follow(
     }
     let deadline = Instant::now() + RELEASE_WAIT.min(limit.saturating_sub(started.elapsed()));
     while is_releasing(&row) && Instant::now() < deadline {
-        thread::sleep(POLL);
+        thread::sleep(pause_after(poll_time));
         match fetch() {
             Ok(Some(latest)) if latest.operation == row.operation => row = latest,
             // The operation has ended, and its result says that the registry is not writable yet.

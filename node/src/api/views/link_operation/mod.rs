@@ -17,11 +17,18 @@ use super::rfc3339;
 /// The number of topics that a sentence names.
 pub const NAMED_MAX: usize = 8;
 
-/// Returns true until the operation has ended. A cancellation lasts until the writers are unblocked.
+/// Returns true until the operation has ended and no step of its stops is pending. A cancellation lasts until the
+/// writers are unblocked.
 pub fn is_running(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> bool {
     let unblocks = matches!(operation.kind, OperationKind::Promotion { .. })
         && catalog.count_blocks(link, &[BlockState::Lifting]) > 0;
-    operation.is_running() || unblocks
+    operation.is_running()
+        || unblocks
+        || catalog.unfinished_in_operation(link).any(|(_, steps)| steps.has_pending())
+}
+
+pub fn has_refusal(catalog: &Catalog, link: &Link) -> bool {
+    catalog.unfinished_in_operation(link).any(|(_, steps)| steps.refusals().next().is_some())
 }
 
 pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> OperationSummary {
@@ -29,7 +36,9 @@ pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> Ope
         Phase::Held | Phase::Running => (OperationState::Running, None),
         _ if is_running(catalog, link, operation) => (OperationState::Running, None),
         Phase::Cancelled { at_ms } => (OperationState::Cancelled, Some(at_ms)),
-        Phase::Ended { at_ms } if operation.has_failed() => (OperationState::Failed, Some(at_ms)),
+        Phase::Ended { at_ms } if operation.has_failed() || has_refusal(catalog, link) => {
+            (OperationState::Failed, Some(at_ms))
+        }
         Phase::Ended { at_ms } => (OperationState::Done, Some(at_ms)),
     };
     OperationSummary {

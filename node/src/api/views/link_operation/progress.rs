@@ -10,12 +10,12 @@ use api_model::{
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::stop::total_lost;
 use catalog::write_blocks::BlockState;
-use catalog::{Link, MirrorKey, MirrorTopic};
+use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
 use super::{source_name, summary};
 use crate::api::views::stop_result;
-use crate::protection::{self, Facts};
+use crate::protection::{self, Facts, unfinished};
 
 pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow {
     let Facts { catalog, link, .. } = facts;
@@ -37,6 +37,17 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
             }
         };
         topics.set(name, outcome, message);
+    }
+    for (name, steps) in catalog.unfinished_in_operation(link) {
+        if let Some(summary) = unfinished::refusal_summary(steps) {
+            topics.set(name, TopicOutcome::Failed, summary);
+        } else if let Some(reason) = unfinished::waiting_for(steps) {
+            topics.set(
+                name,
+                TopicOutcome::Pending,
+                format!("the mirror has stopped, and waits for {reason}"),
+            );
+        }
     }
     topics.set_all(
         &operation.unmirrored,
@@ -157,12 +168,24 @@ fn waiting_for(Facts { catalog, link, snapshot }: Facts<'_>, operation: &LinkOpe
     let mut links = std::iter::once(&link.id).chain(&operation.back).filter_map(|id| snapshot.links.get(id));
     let block_error = links.find_map(|observed| observed.tasks.get(BLOCK_TASK)?.get(""));
     let remark = || snapshot.links.get(&link.id)?.remarks.get(TASK)?.get("").cloned();
+    let of_topic = |topic: &str, reason: String| format!("topic '{topic}', which waits for {reason}");
+    let pending_step = || {
+        let mut unfinished = catalog.unfinished_in_operation(link);
+        unfinished.find_map(|(topic, steps)| Some(of_topic(topic, unfinished::waiting_for(steps)?)))
+    };
+    let stopping = || {
+        let mut mirrors =
+            link.mirrors.values().filter(|mirror| mirror.status == MirrorStatus::PendingStopped);
+        mirrors
+            .find_map(|mirror| Some(of_topic(&mirror.name, snapshot.waiting_for(&link.key(&mirror.name))?)))
+    };
     match block_error {
         Some(error) => Some(format!("a retry, because {}", error.error_message)),
-        None if operation.is_running() => {
-            remark().or_else(|| last_schema_pass(catalog.schema_provider(link)))
-        }
-        None => Some("the write block to be removed".into()),
+        None if operation.is_running() => remark()
+            .or_else(|| last_schema_pass(catalog.schema_provider(link)))
+            .or_else(stopping)
+            .or_else(pending_step),
+        None => pending_step().or_else(|| Some("the write block to be removed".into())),
     }
 }
 

@@ -108,8 +108,9 @@ impl Desk {
         let member = Member::join(&self.east.bootstrap, "billing", "orders", &[])?;
         browser.click("Promote link")?;
         browser.tick("blockWrites")?;
+        browser.fill("blockSeconds", "600")?;
         browser.click("Review")?;
-        self.review("lockstep link promote east-west --cluster west --block-writes")?;
+        self.review("lockstep link promote east-west --cluster west --block-writes --block-timeout 600s")?;
         self.confirm("east-west", "Promote")?;
         browser.wait_for("0 of 2 finished")?;
         self.wait_for_denials(2)?;

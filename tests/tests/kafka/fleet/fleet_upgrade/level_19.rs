@@ -6,7 +6,7 @@ use test_registry::Flavor;
 use tests::kafka::acls::{self, Acls};
 use tests::kafka::client::write_keyed;
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
-use tests::kafka::groups::{commit_offsets, committed_offsets};
+use tests::kafka::groups::{Member, commit_offsets, committed_offsets};
 use tests::load::create_topic;
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::{LINK, WEST};
@@ -22,6 +22,8 @@ use crate::schemas::registry::TestRegistry;
 const GROUP: &str = "app";
 /// The link withholds this grant until its mirrors have stopped.
 const WRITE_GRANT: &str = "ALLOW User:writer WRITE TOPIC LITERAL topic-1 *";
+const BLOCK: &str = "DENY User:* WRITE TOPIC LITERAL topic-1 *";
+const PROMOTE: [&str; 5] = ["link", "promote", LINK, "--block-writes", "--yes"];
 const SHORT_INTERVALS: &str =
     "--config=acl.sync.ms=1000,consumer.offset.sync.ms=1000,metadata.max.age.ms=1000,schema.sync.ms=1000";
 
@@ -55,6 +57,45 @@ fn a_snapshot_with_consistent_cuts_opens() {
         })?;
         fixture.fail_over_and_back()
     });
+}
+
+/// The promotion ends once in a fleet of both versions, and once after the last node is upgraded.
+#[test]
+#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+fn a_running_promotion_survives_a_rolling_upgrade() {
+    for upgraded in [2, 3] {
+        from_releases_since(19, "promotion-upgrade", |scenario, release| {
+            let mut fixture = Fixture::start(scenario, release, 3, &[])?;
+            fixture.change_source()?;
+            fixture.wait_protected()?;
+            let east = fixture.east.kafka.bootstrap();
+            let west = fixture.west.kafka.bootstrap();
+            // The member holds the promotion until it has committed this record.
+            write_keyed(&east, "topic-1", 0, 1)?;
+            let member = Member::join(&east, GROUP, "topic-1", &[])?;
+            fixture.fleet.any()?.cli(&PROMOTE)?;
+            for name in fixture.fleet.names().iter().take(upgraded) {
+                fixture.fleet.stop(name)?;
+                fixture.start_upgraded(name)?;
+            }
+            wait_until("the promotion still waits for the group", LIMIT, || {
+                let row = fixture
+                    .fleet
+                    .any()?
+                    .get_json(&format!("/lockstep/v1/clusters/{WEST}/links/{LINK}/operation"))?;
+                ensure!(row["waiting_for"].to_string().contains("group 'app'"), "{row:#}");
+                Ok(())
+            })?;
+            ensure!(acls::acls(&east)?.contains(BLOCK), "the upgrade has lifted the block");
+            member.start_committing();
+            fixture.fleet.any()?.cli(&[&PROMOTE[..], &["--wait"]].concat())?;
+            member.leave()?;
+            let found = acls::acls(&west)?;
+            ensure!(found.contains(WRITE_GRANT) && !found.contains(BLOCK), "west has the ACLs {found:?}");
+            fixture.check_topics_equal()?;
+            fixture.fleet.shut_down()
+        });
+    }
 }
 
 struct Site {
@@ -113,10 +154,14 @@ impl Fixture {
     fn upgrade(&mut self, name: &str) -> Result<()> {
         self.fleet.stop(name)?;
         self.change_source()?;
+        self.start_upgraded(name)?;
+        self.wait_protected()
+    }
+
+    fn start_upgraded(&mut self, name: &str) -> Result<()> {
         self.fleet.node(name)?.replace_binary(find_binary()?);
         self.fleet.restart(name)?;
-        self.fleet.wait_settled(self.fleet.names().len())?;
-        self.wait_protected()
+        self.fleet.wait_settled(self.fleet.names().len()).map(drop)
     }
 
     /// Adds a topic with a schema, moves the only read grant to it, and writes and commits a record in every topic.
@@ -155,6 +200,11 @@ impl Fixture {
 
     /// Checks that both sites have the same committed offsets, records and schemas.
     fn check_equal(&self) -> Result<()> {
+        self.check_topics_equal()?;
+        self.west.registry.check_copy_of(&self.east.registry, "")
+    }
+
+    fn check_topics_equal(&self) -> Result<()> {
         for topic in &self.topics {
             let in_east = committed_offsets(&self.east.kafka.bootstrap(), GROUP, topic, 1)?;
             let in_west = committed_offsets(&self.west.kafka.bootstrap(), GROUP, topic, 1)?;
@@ -164,7 +214,7 @@ impl Fixture {
             );
             compare::records(&self.east.side(topic), &self.west.side(topic))?;
         }
-        self.west.registry.check_copy_of(&self.east.registry, "")
+        Ok(())
     }
 
     /// Checks that the upgraded fleet can stop and reverse what the release has created.

@@ -154,7 +154,14 @@ fn promote(fixture: &mut Fixture) -> Result<()> {
     let finished = join_finished_group(&east)?;
     let load = Load::start(&fixture.east, ORDERS)?;
     let member = Member::join(&east, GROUP, ORDERS, &[])?;
-    fixture.cli(&PROMOTE)?;
+    // The second command starts the promotion.
+    for command in [&[&PROMOTE[..], &["--dry-run"]].concat()[..], &PROMOTE] {
+        let row = fixture.json(command)?;
+        ensure!(
+            row["warnings"].to_string().contains("would stay blocked by group 'billing', whose"),
+            "{row:#}"
+        );
+    }
     wait_until("the promotion names the group", LIMIT, || {
         let row = fixture.operation(FORWARD)?;
         ensure!(text(&row["waiting_for"]).contains(GROUP), "{row:#}");

@@ -1,4 +1,4 @@
-//! Two clusters with authorizers, a fleet, and the checks that both tests share.
+//! Two clusters with authorizers, a fleet, and the checks that the tests share.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tests::kafka::acls::{Acls, acls};
 use tests::kafka::cluster::KafkaConfig;
-use tests::kafka::secured::SecuredKafka;
+use tests::kafka::secured::{SCRAM_USER, SecuredKafka};
 use tests::lockstep::fleet::Fleet;
 use tests::verify::compare::Side;
 use tests::verify::image::LogImage;
@@ -19,6 +19,12 @@ use super::producer::Records;
 /// The longest step waits for a lost node's requests to expire, and then for a quiet source.
 pub const LIMIT: Duration = Duration::from_secs(150);
 pub const PARTITIONS: i32 = 2;
+pub const LOCKSTEP_ACLS: [&str; 4] = [
+    "ALLOW User:bob ALL TOPIC LITERAL * *",
+    "ALLOW User:bob ALL GROUP LITERAL * *",
+    "ALLOW User:bob ALL TRANSACTIONAL_ID LITERAL * *",
+    "ALLOW User:bob ALL CLUSTER LITERAL kafka-cluster *",
+];
 
 #[derive(Clone, Copy)]
 pub struct Link {
@@ -72,6 +78,20 @@ impl Fixture {
         eprintln!("lockstep {}\n{printed}", command.join(" "));
         ensure!(!output.status.success(), "{command:?} succeeded");
         ensure!(expected.iter().all(|text| printed.contains(text)), "{command:?} lacks {expected:?}");
+        Ok(())
+    }
+
+    /// Registers the cluster with a login that is no super user, and needs [`LOCKSTEP_ACLS`].
+    pub fn register_with_login(&self, kafka: &SecuredKafka) -> Result<()> {
+        let address = kafka.address("LOGIN");
+        let (user, password) = SCRAM_USER;
+        let file = self.directory.join("client.properties");
+        let configs = format!(
+            "bootstrap.servers={address}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
+             sasl.username={user}\nsasl.password={password}\n"
+        );
+        std::fs::write(&file, configs)?;
+        self.cli(&["cluster", "create", kafka.cluster.name(), "--config", &file.to_string_lossy()])?;
         Ok(())
     }
 

@@ -3,4 +3,5 @@
 mod cut_over;
 mod fixture;
 mod producer;
+mod refusals;
 mod round_trip;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tests::kafka::acls::{self, Acls};
 use tests::kafka::client::{delete_topic, write_keyed};
 use tests::kafka::groups::{CommittedOffsets, commit_offsets, committed_offsets};
-use tests::kafka::secured::{SCRAM_USER, SecuredKafka};
+use tests::kafka::secured::SecuredKafka;
 use tests::load::create_topic;
 use tests::lockstep::rounds::{Task, wait_rounds_on_all};
 use tests::support::scenario::Scenario;
@@ -20,8 +20,8 @@ use tests::verify::image::{check_same_log, read_both};
 use tests::wait_until;
 
 use super::fixture::{
-    BACK, FORWARD, Fixture, LIMIT, Link, PARTITIONS, block, check_acls, check_outcome, read, side, text,
-    wait_acls, write_access,
+    BACK, FORWARD, Fixture, LIMIT, LOCKSTEP_ACLS, Link, PARTITIONS, block, check_acls, check_outcome, read,
+    side, text, wait_acls, write_access,
 };
 use super::producer::{Load, Records, check_denied, write};
 
@@ -33,12 +33,6 @@ const GROUP: &str = "billing";
 const IDLE_GROUP: &str = "reports";
 const FAILBACK: [&str; 3] = ["link", "failback", FORWARD.name];
 
-const LOCKSTEP_ACLS: [&str; 4] = [
-    "ALLOW User:bob ALL TOPIC LITERAL * *",
-    "ALLOW User:bob ALL GROUP LITERAL * *",
-    "ALLOW User:bob ALL TRANSACTIONAL_ID LITERAL * *",
-    "ALLOW User:bob ALL CLUSTER LITERAL kafka-cluster *",
-];
 const WRITES_PAYMENTS: &str = "ALLOW User:alice WRITE TOPIC PREFIXED pay *";
 
 struct Trip {
@@ -152,14 +146,7 @@ impl Journey {
         let (fixture, mut expected) = (Fixture::start(directory, NODES, false)?, Expected::default());
         for kafka in [&fixture.east, &fixture.west] {
             LOCKSTEP_ACLS.iter().try_for_each(|acl| expected.grant(kafka, acl))?;
-            let (address, (user, password)) = (kafka.address("LOGIN"), SCRAM_USER);
-            let file = directory.join("client.properties");
-            let configs = format!(
-                "bootstrap.servers={address}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
-                 sasl.username={user}\nsasl.password={password}\n"
-            );
-            fs::write(&file, configs)?;
-            fixture.cli(&["cluster", "create", kafka.cluster.name(), "--config", &file.to_string_lossy()])?;
+            fixture.register_with_login(kafka)?;
         }
         for acl in [&write_access(ORDERS), WRITES_PAYMENTS, "ALLOW User:carl READ GROUP LITERAL billing *"] {
             expected.grant(&fixture.east, acl)?;

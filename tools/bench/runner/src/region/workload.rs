@@ -58,7 +58,7 @@ impl Workload {
     }
 
     pub fn topic_list(&self) -> Vec<Topic> {
-        let topic = |number| Topic {
+        let topic = |number: u32| Topic {
             name: format!("topic-{number:05}"),
             partitions: (self.partitions - number).div_ceil(self.topics) as i32,
         };

@@ -1,0 +1,90 @@
+//! Puts into words what a stop still owes its topic (ADR 28).
+
+use std::sync::Arc;
+
+use api_model::RiskSeverity::Error;
+use api_model::{UnfinishedStop, text};
+use catalog::risks::RiskKind;
+use catalog::unfinished::{Step, Unfinished};
+use catalog::{Catalog, Link, MirrorTopic};
+
+use super::finding::{Finding, NAMED_MAX};
+use super::kinds::Effect;
+
+pub(super) const FIX: &str = "Remove the cause of a refusal, and repeat the promotion or failover with --wait, for the link \
+                              or for the topic. That finishes the stop, and keeps what has changed since.";
+
+/// The number of refusals in a mirror's row. Those of ACLs and configs come first.
+const REFUSALS_MAX: usize = 20;
+
+/// Returns what a stopped topic of the link still lacks.
+pub fn of_topic<'a>(catalog: &'a Catalog, link: &Link, topic: &Arc<str>) -> Option<&'a Unfinished> {
+    catalog.unfinished_stop(&link.key(topic)).filter(|stop| stop.has_stopped).map(|stop| &stop.steps)
+}
+
+/// Describes the mirror's own stop, or else the stop of the mirror that it has replaced in a reversal.
+pub fn row(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<UnfinishedStop> {
+    let steps = if mirror.former_source.is_some() && mirror.stop.is_none() {
+        let mut opposite = catalog.links.values().filter(|other| link.is_reverse_of(other));
+        opposite.find_map(|other| of_topic(catalog, other, &mirror.source_topic))?
+    } else {
+        of_topic(catalog, link, &mirror.name)?
+    };
+    let mut refusals: Vec<String> = steps.refusals().take(REFUSALS_MAX).map(str::to_owned).collect();
+    if let more @ 1.. = steps.refusals().count() - refusals.len() {
+        refusals.push(format!("the offsets of {more} more groups were refused"));
+    }
+    Some(UnfinishedStop { waiting_for: waiting_for(steps), refusals })
+}
+
+/// Completes the phrase "The topic waits for", if a step is pending.
+pub fn waiting_for(steps: &Unfinished) -> Option<String> {
+    let mut parts = Vec::new();
+    let mut groups = Vec::new();
+    for (step, _) in steps.steps().filter(|(_, refusal)| refusal.is_none()) {
+        match step {
+            Step::Offsets { group } => groups.push(group),
+            Step::Acls | Step::Configs => parts.push(format!("its {}", noun(step))),
+        }
+    }
+    if !groups.is_empty() {
+        parts.push(format!("the offsets of {}", text::groups(groups.iter(), NAMED_MAX)));
+    }
+    (!parts.is_empty()).then(|| format!("the destination to accept {}", parts.join(" and ")))
+}
+
+/// Names the kinds of the refused steps. The text names no topic or group, so that many topics can share it.
+pub fn refusal_summary(steps: &Unfinished) -> Option<String> {
+    let refused = steps.steps().filter(|(_, refusal)| refusal.is_some());
+    let mut nouns: Vec<_> = refused.map(|(step, _)| noun(step)).collect();
+    nouns.dedup();
+    (!nouns.is_empty())
+        .then(|| format!("the mirror has stopped, but the topic lacks {}", nouns.join(" and ")))
+}
+
+fn noun(step: Step<'_>) -> &'static str {
+    match step {
+        Step::Acls => "ACLs",
+        Step::Configs => "configs",
+        Step::Offsets { .. } => "group offsets",
+    }
+}
+
+/// Returns an error for each refused step, and a warning for each pending one.
+pub(super) fn findings(topic: &Arc<str>, steps: &Unfinished) -> impl Iterator<Item = Finding> {
+    steps.steps().map(move |(step, refusal)| {
+        let mut finding = match refusal {
+            Some(refusal) => Finding::new(RiskKind::StopProblem, refusal).with_severity(Error),
+            None => Finding::new(
+                RiskKind::StopProblem,
+                format!("the destination has not accepted the {} yet", noun(step)),
+            ),
+        };
+        finding.owed = Some(noun(step));
+        finding.topics = [topic].into_iter().collect();
+        if let Step::Offsets { group } = step {
+            finding.groups = [group].into_iter().collect();
+        }
+        finding.with_effect(Effect::Incomplete)
+    })
+}
