@@ -25,6 +25,8 @@ const HTTP_LIMIT: Duration = Duration::from_secs(10);
 /// No CLI call of the tests waits for data.
 const CLI_LIMIT: Duration = Duration::from_secs(60);
 const CLI_POLL: Duration = Duration::from_millis(10);
+/// The metrics of 20,000 topics take tens of megabytes.
+const BODY_BYTES_MAX: u64 = 256 << 20;
 /// A node must exit within 10 s of SIGTERM. The rest is a margin for a busy machine.
 pub const TERMINATE_LIMIT: Duration = Duration::from_secs(12);
 
@@ -64,7 +66,12 @@ impl ApiResponse {
     fn read(mut response: ureq::http::Response<ureq::Body>) -> Result<ApiResponse> {
         let retry_after = response.headers().get("retry-after").and_then(|value| value.to_str().ok());
         let retry_after = retry_after.map(str::to_owned);
-        let body = response.body_mut().read_to_string().context("read the answer")?;
+        let body = response
+            .body_mut()
+            .with_config()
+            .limit(BODY_BYTES_MAX)
+            .read_to_string()
+            .context("read the answer")?;
         Ok(ApiResponse { status: response.status().as_u16(), retry_after, body })
     }
 }
