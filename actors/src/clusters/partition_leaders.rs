@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka::api::offsets::{self, LogEnds};
 use kafka::client::confirm::{self, ConfirmTimeouts};
-use kafka::{Client, Connection, Error, ErrorCode, PartitionMetadata, TopicMetadata};
+use kafka::{Client, Connection, Error, ErrorCode, Metadata, PartitionMetadata, TopicMetadata};
 use tokio::time::Instant;
 
 use crate::support::concurrency;
@@ -40,13 +40,10 @@ where
 {
     let question = &request;
     let requests = partitions.into_iter().map(|(&index, partition)| {
-        let (leader, leader_epoch) = (partition.leader, partition.leader_epoch);
+        let leader = leader_of(topic, index, partition);
+        let leader_epoch = partition.leader_epoch;
         async move {
-            let no_leader = || Error::Broker {
-                what: format!("{topic}[{index}] has no partition leader"),
-                code: ErrorCode::LEADER_NOT_AVAILABLE,
-            };
-            let leader = leader.ok_or_else(no_leader)?;
+            let leader = leader?;
             let connection = client.control(leader).await?;
             let _turn = client.request_permit(leader).await;
             question(connection, index, leader_epoch).await.map(|response| (index, response))
@@ -57,19 +54,72 @@ where
         .map(|responses| responses.into_iter().collect())
 }
 
+/// Works like [`query_each`] for a request that a connection joins into batches. It asks for all partitions at once.
+///
+/// # Errors
+/// Returns the errors of [`query_each`].
+pub async fn query_all<T, F>(
+    client: &Client,
+    topic: &str,
+    partitions: &BTreeMap<i32, PartitionMetadata>,
+    request: impl Fn(Connection, i32, i32) -> F,
+) -> Result<BTreeMap<i32, T>, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let request = &request;
+    let mut requests = Vec::new();
+    for (&index, partition) in partitions {
+        let leader = leader_of(topic, index, partition)?;
+        requests.push(async move {
+            // A dial has a large state, and most calls need none.
+            let connection = Box::pin(client.control(leader)).await?;
+            Ok::<_, Error>((index, request(connection, index, partition.leader_epoch).await?))
+        });
+    }
+    Ok(futures_util::future::try_join_all(requests).await?.into_iter().collect())
+}
+
+fn leader_of(topic: &str, index: i32, partition: &PartitionMetadata) -> Result<i32, Error> {
+    partition.leader.ok_or_else(|| Error::Broker {
+        what: format!("{topic}[{index}] has no partition leader"),
+        code: ErrorCode::LEADER_NOT_AVAILABLE,
+    })
+}
+
 /// Returns the metadata of a topic if every partition has a leader.
 ///
 /// # Errors
 /// Returns the errors of [`Client::metadata`], the topic's own error code, or
 /// [`ErrorCode::LEADER_NOT_AVAILABLE`] if a partition has no leader.
 pub async fn topic(cluster: &Client, topic: &str) -> Result<TopicMetadata, Error> {
-    let code = match cluster.metadata(Some(&[topic])).await?.topics.remove(topic) {
-        Some(Ok(found)) if found.partitions.values().all(|p| p.leader.is_some()) => return Ok(found),
-        Some(Ok(_)) => ErrorCode::LEADER_NOT_AVAILABLE,
-        Some(Err(code)) => code,
-        None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    };
-    Err(Error::Broker { what: format!("Metadata of topic '{topic}'"), code })
+    with_leaders(&cluster.metadata(Some(&[topic])).await?, topic).cloned()
+}
+
+/// Picks a topic from the metadata of many.
+///
+/// # Errors
+/// Returns the topic's own error code.
+pub fn listed<'a>(metadata: &'a Metadata, topic: &str) -> Result<&'a TopicMetadata, Error> {
+    let found = metadata.topics.get(topic);
+    let found = found.ok_or_else(|| metadata_error(topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
+    found.as_ref().map_err(|code| metadata_error(topic, *code))
+}
+
+/// Works like [`listed`].
+///
+/// # Errors
+/// Also returns [`ErrorCode::LEADER_NOT_AVAILABLE`] if a partition has no leader.
+pub fn with_leaders<'a>(metadata: &'a Metadata, topic: &str) -> Result<&'a TopicMetadata, Error> {
+    let found = listed(metadata, topic)?;
+    if found.partitions.values().any(|partition| partition.leader.is_none()) {
+        return Err(metadata_error(topic, ErrorCode::LEADER_NOT_AVAILABLE));
+    }
+    Ok(found)
+}
+
+fn metadata_error(topic: &str, code: ErrorCode) -> Error {
+    Error::Broker { what: format!("Metadata of topic '{topic}'"), code }
 }
 
 /// Retries a request for a topic that may have just been created, until the brokers know the topic.
@@ -110,7 +160,7 @@ pub async fn log_ends(
     topic: &str,
     partitions: &BTreeMap<i32, PartitionMetadata>,
 ) -> Result<BTreeMap<i32, LogEnds>, Error> {
-    query_each(client, topic, partitions, |connection, index, leader_epoch| async move {
+    query_all(client, topic, partitions, |connection, index, leader_epoch| async move {
         offsets::log_ends(&connection, topic, index, leader_epoch).await
     })
     .await

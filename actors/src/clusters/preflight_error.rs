@@ -4,7 +4,7 @@ use kafka::ConfigError;
 
 /// The reason why a command cannot be planned or completed. Each message names the object and, where there is
 /// one, the next step.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum PreflightError {
     /// A field of the request is invalid.
     #[error("{field}: {message}")]

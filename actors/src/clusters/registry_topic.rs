@@ -26,8 +26,10 @@ const KEY_TYPES: [&str; 7] =
 /// The limits for the records that are read. More than one is read, because a topic can have stray records.
 const SAMPLED_RECORDS_MAX: usize = 16;
 const SAMPLED_BYTES_MAX: usize = 256 * 1024;
-/// The number of topics that are read concurrently. Each read holds one batch.
-const READ_AT_ONCE: usize = 32;
+/// The number of topics whose offsets are read together.
+const READ_AT_ONCE: usize = 500;
+/// No broker has this id, so the samples at all brokers share its permits.
+const ALL_BROKERS: i32 = -1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
@@ -52,16 +54,20 @@ fn is_registry_key(key: &[u8]) -> bool {
 /// # Errors
 /// Names a source topic that could not be read.
 pub async fn among(source: &Client, mirrors: &[&MirrorTopic]) -> Result<BTreeSet<Arc<str>>, String> {
-    let mut reads = Vec::new();
-    for &mirror in mirrors {
-        if mirror.partitions.len() == 1 || has_default_name(&mirror.source_topic) {
-            reads.push(async move {
-                let content = read(source, &mirror.source_topic).await?;
-                Ok::<_, String>((content == Content::Registry).then(|| mirror.name.clone()))
-            });
+    let mut found = BTreeSet::new();
+    for set in mirrors.chunks(READ_AT_ONCE) {
+        let mut reads = Vec::new();
+        for &mirror in set {
+            if mirror.partitions.len() == 1 || has_default_name(&mirror.source_topic) {
+                reads.push(async move {
+                    let content = read(source, &mirror.source_topic).await?;
+                    Ok::<_, String>((content == Content::Registry).then(|| mirror.name.clone()))
+                });
+            }
         }
+        found.extend(try_join_ordered(READ_AT_ONCE, reads).await?.into_iter().flatten());
     }
-    Ok(try_join_ordered(READ_AT_ONCE, reads).await?.into_iter().flatten().collect())
+    Ok(found)
 }
 
 /// Decides by the topic's name, or else by its first records.
@@ -85,12 +91,13 @@ struct Log {
 
 /// Returns `None` unless the topic exists and has one partition.
 async fn only_log(cluster: &Client, name: &str) -> Result<Option<Log>, kafka::Error> {
-    match cluster.metadata(Some(&[name])).await?.topics.get(name) {
+    let metadata = cluster.metadata(Some(&[name])).await?;
+    match metadata.topics.get(name) {
         Some(Ok(found)) if found.partitions.len() > 1 => return Ok(None),
         Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(None),
         _ => {}
     }
-    let topic = partition_leaders::topic(cluster, name).await?;
+    let topic = partition_leaders::with_leaders(&metadata, name)?.clone();
     let Some(partition) = topic.partitions.get(&0) else { return Ok(None) };
     let connection = cluster.control(partition.leader.unwrap_or(-1)).await?;
     let start = offsets::log_ends(&connection, name, 0, partition.leader_epoch).await?.start_offset;
@@ -99,6 +106,11 @@ async fn only_log(cluster: &Client, name: &str) -> Result<Option<Log>, kafka::Er
 }
 
 async fn sample(cluster: &Client, name: &str, log: Log) -> Result<Content, String> {
+    if log.committed.is_empty() {
+        return Ok(Content::Empty);
+    }
+    // The permit bounds the memory, because each sample holds a batch.
+    let _permit = cluster.request_permit(ALL_BROKERS).await;
     let at = TopicPartition { topic: name.into(), partition: 0 };
     let mut reader = CommittedRecordReader::new(("cluster", cluster), &log.topic, at, log.committed);
     let mut records = 0;

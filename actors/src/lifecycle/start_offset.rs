@@ -11,10 +11,10 @@ use catalog::{Action, MirrorKey, MirrorTopic, Prefix};
 use kafka::api::fetch::{self, FetchPosition, TopicPartition};
 use kafka::api::offsets::{self, LogEnds};
 use kafka::record::batch;
-use kafka::{Client, Connection, Error, PartitionMetadata};
+use kafka::{Client, Connection, Error, TopicMetadata};
 use settings::start_offset::StartOffsetSpec;
 
-use crate::clusters::{partition_leaders, temporary_cleanup_policy, topic_id};
+use crate::clusters::{partition_leaders, temporary_cleanup_policy};
 use crate::config::topic::{can_trim, is_compacted};
 use crate::support::catalog_port::CatalogPort;
 
@@ -47,34 +47,35 @@ pub async fn resolve(
 pub type UnresolvedReason = String;
 
 /// The cleanup policy with which the mirror's topic is created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CleanupPolicyMode {
+    #[default]
     FromSource,
     /// The topic temporarily has `compact,delete`, so that its prefix can be trimmed although its source is
     /// only compacted.
     TemporaryDelete,
 }
 
+/// The first offset to mirror for each partition that does not simply start at the source's log start.
+#[derive(Default)]
+pub(crate) struct StartOffsets(BTreeMap<i32, (CatalogPartition, i64)>);
+
 /// Stores the start offset of each partition of a new mirror in the catalog, unless it is stored already. No
 /// partition of the mirror runs before this succeeds.
 ///
 /// # Errors
 /// Returns the reason for a failed attempt. The caller retries.
-pub async fn record_start_offsets(
-    source: &Client,
+pub(crate) async fn record_start_offsets(
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
     mirror: &MirrorTopic,
+    StartOffsets(start_offsets): StartOffsets,
 ) -> Result<CleanupPolicyMode, UnresolvedReason> {
-    let start = StartOffsetSpec::from_configs(&mirror.configs);
-    let is_empty = mirror.existing_topic().is_none();
-    let may_start_with_gap = is_empty && is_compacted(&mirror.configs);
-    if start == StartOffsetSpec::Earliest && !may_start_with_gap {
+    if start_offsets.is_empty() {
         return Ok(CleanupPolicyMode::FromSource);
     }
-    let Some(start_offsets) = resolve_start_offsets(source, catalog, key, mirror).await? else {
-        return Ok(CleanupPolicyMode::FromSource);
-    };
+    let start = StartOffsetSpec::from_configs(&mirror.configs);
+    let is_empty = mirror.existing_topic().is_none();
     let firsts = start_offsets.values().map(|(_, first)| *first);
     // Without topic ids, the config sync does not touch a failed mirror's topic, so the topic might never get
     // its own policy back.
@@ -91,58 +92,54 @@ pub async fn record_start_offsets(
     }
     // All prefixes are recorded before any is settled, so that a node that resumes from here makes the same
     // decision.
+    let mut prefixes = Vec::new();
     for (index, (known, log_start)) in start_offsets.iter().filter(|(_, (known, _))| known.prefix.is_none()) {
         tracing::info!(topic = %key.topic, partition = index, log_start, "the mirror starts at {start}");
         let (mirror, partition) = (key.clone(), *index as u32);
         let (assignment_epoch, log_start) = (known.assignment_epoch, *log_start);
-        submit(catalog, Action::SetPrefix { mirror, partition, assignment_epoch, log_start }).await?;
+        prefixes.push(Action::SetPrefix { mirror, partition, assignment_epoch, log_start });
     }
+    submit(catalog, prefixes).await?;
+    let mut settled = Vec::new();
     for (index, (known, log_start)) in start_offsets {
         // The prefix is settled at once if it is empty or the cleanup policy forbids a trim.
         if !known.prefix.is_some_and(|prefix| prefix.settled) && (log_start == 0 || !is_cut) {
             let (mirror, partition) = (key.clone(), index as u32);
-            submit(catalog, Action::SettlePrefix { mirror, partition, log_start }).await?;
+            settled.push(Action::SettlePrefix { mirror, partition, log_start });
         }
     }
+    submit(catalog, settled).await?;
     Ok(if uses_temporary_policy { CleanupPolicyMode::TemporaryDelete } else { CleanupPolicyMode::FromSource })
 }
 
-/// Returns the first offset to mirror for each partition that does not simply start at the source's log
-/// start.
-///
-/// Returns `None` if the source topic was recreated. The mirror's partitions then fail as soon as they run.
-async fn resolve_start_offsets(
+/// Reads a new mirror's start offsets. The caller must check the source's topic id before it records them.
+pub(crate) async fn resolve_start_offsets(
     source: &Client,
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
     mirror: &MirrorTopic,
-) -> Result<Option<BTreeMap<i32, (CatalogPartition, i64)>>, UnresolvedReason> {
+) -> Result<StartOffsets, UnresolvedReason> {
+    let is_earliest = StartOffsetSpec::from_configs(&mirror.configs) == StartOffsetSpec::Earliest;
+    let may_start_with_gap = mirror.existing_topic().is_none() && is_compacted(&mirror.configs);
+    if is_earliest && !may_start_with_gap {
+        return Ok(StartOffsets::default());
+    }
     let topic = &*mirror.source_topic;
-    let metadata = source.metadata(Some(&[topic])).await.map_err(|error| format!("source: {error}"))?;
-    let found = match metadata.topics.get(topic) {
+    let mut metadata = source.metadata(Some(&[topic])).await.map_err(|error| format!("source: {error}"))?;
+    let mut found = match metadata.topics.remove(topic) {
         Some(Ok(found)) if mirror.source_topic_id.may_match(found.topic_id.as_bytes()) => found,
-        Some(Ok(_)) => return Ok(None),
+        Some(Ok(_)) => return Err(format!("topic '{topic}' at the source has another topic id")),
         Some(Err(code)) => return Err(format!("topic '{topic}' at the source: {code}")),
         None => return Err(format!("the source returned no metadata for topic '{topic}'")),
     };
-    let source_partitions = || found.partitions.range(..partitions(mirror));
     let mut all = BTreeMap::new();
-    for (index, _) in source_partitions() {
+    for (index, _) in found.partitions.range(..partitions(mirror)) {
         all.insert(*index, catalog_partition(catalog, key, *index)?);
     }
-    let unknown = source_partitions().filter(|(index, _)| all[index].prefix.is_none());
-    let logs = read_source_logs(source, (topic, found.topic_id), unknown, &mirror.configs).await;
+    found.partitions.retain(|index, _| all.get(index).is_some_and(|known| known.prefix.is_none()));
+    let logs = read_source_logs(source, topic, &found, &mirror.configs).await;
     let logs = logs.map_err(|error| format!("source: {error}"))?;
-    if topic_id::has_changed(source, topic, mirror.source_topic_id)
-        .await
-        .map_err(|error| format!("source: {error}"))?
-    {
-        return Ok(None);
-    }
-    let (is_earliest, is_cut) = (
-        StartOffsetSpec::from_configs(&mirror.configs) == StartOffsetSpec::Earliest,
-        can_trim(&mirror.configs),
-    );
+    let is_cut = can_trim(&mirror.configs);
     let first = |(index, known): (i32, CatalogPartition)| {
         let first = match known.prefix {
             Some(prefix) => prefix.log_start,
@@ -155,7 +152,7 @@ async fn resolve_start_offsets(
         };
         Some((index, (known, first)))
     };
-    Ok(Some(all.into_iter().filter_map(first).collect()))
+    Ok(StartOffsets(all.into_iter().filter_map(first).collect()))
 }
 
 /// The offset range of a source partition, and the offset at which its mirror starts.
@@ -171,23 +168,28 @@ pub struct SourceLog {
 ///
 /// # Errors
 /// Returns the errors of [`offsets::log_ends`], [`resolve`] and [`first_batch_offset`].
-pub async fn read_source_logs<'a>(
+pub async fn read_source_logs(
     source: &Client,
-    (topic, topic_id): (&str, uuid::Uuid),
-    partitions: impl IntoIterator<Item = (&'a i32, &'a PartitionMetadata)>,
+    name: &str,
+    topic: &TopicMetadata,
     configs: &BTreeMap<String, String>,
 ) -> Result<BTreeMap<i32, SourceLog>, Error> {
     let start = StartOffsetSpec::from_configs(configs);
     let skips_leading_gap = start == StartOffsetSpec::Earliest && is_compacted(configs);
-    partition_leaders::query_each(source, topic, partitions, |connection, index, leader_epoch| async move {
-        let ends = offsets::log_ends(&connection, topic, index, leader_epoch).await?;
+    let all_ends = &partition_leaders::log_ends(source, name, &topic.partitions).await?;
+    let read = |connection: Connection, index: i32, leader_epoch: i32| async move {
+        let ends = all_ends[&index];
         let first_offset = match skips_leading_gap {
-            true => first_batch_offset(&connection, (topic, index), topic_id, ends).await?,
-            false => resolve(start, &connection, (topic, index), leader_epoch, ends.start_offset).await?,
+            true => first_batch_offset(&connection, (name, index), topic.topic_id, ends).await?,
+            false => resolve(start, &connection, (name, index), leader_epoch, ends.start_offset).await?,
         };
         Ok(SourceLog { start_offset: ends.start_offset, end_offset: ends.high_watermark, first_offset })
-    })
-    .await
+    };
+    // A fetch or a search by time takes one request for each partition.
+    if skips_leading_gap || matches!(start, StartOffsetSpec::At { .. }) {
+        return partition_leaders::query_each(source, name, &topic.partitions, read).await;
+    }
+    partition_leaders::query_all(source, name, &topic.partitions, read).await
 }
 
 /// Returns the offset of the first batch of a compacted log.
@@ -218,8 +220,9 @@ pub async fn first_batch_offset(
     Ok(first.map_or(ends.start_offset, |batch| batch.header.base_offset.max(ends.start_offset)))
 }
 
-async fn submit(catalog: &dyn CatalogPort, action: Action) -> Result<(), UnresolvedReason> {
-    catalog.submit_with_retry(action).await.map(drop).map_err(|refusal| refusal.to_string())
+async fn submit(catalog: &dyn CatalogPort, actions: Vec<Action>) -> Result<(), UnresolvedReason> {
+    let refusal = catalog.submit_all(actions).await.into_iter().find_map(Result::err);
+    refusal.map_or(Ok(()), |refusal| Err(refusal.to_string()))
 }
 
 /// The current state of a partition in the catalog.

@@ -31,8 +31,6 @@ pub struct LinkPlan {
 /// A job for a whole mirror topic. The owner of partition 0 runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicJob {
-    /// Prepares the topic for mirroring.
-    SetUp,
     /// Completes the topic's part of a consistent cut in a failover.
     Land,
     /// Fences the topic and records its end offsets.
@@ -125,7 +123,6 @@ fn desired(link: &Link, node: NodeId) -> impl Iterator<Item = AssignedPartition>
 /// Returns the jobs of the topics whose partition 0 belongs to `node`.
 fn jobs(link: &Link, node: NodeId) -> BTreeSet<(Arc<str>, TopicJob)> {
     let job = |m: &catalog::MirrorTopic| match m.status {
-        MirrorStatus::PendingMirror if m.producer.is_none() && !link.is_paused() => Some(TopicJob::SetUp),
         MirrorStatus::PendingStopped if m.is_fenced() => Some(TopicJob::Fence),
         MirrorStatus::PendingStopped if m.is_landing() => m.cut.verdict.is_none().then_some(TopicJob::Land),
         _ => None,
@@ -259,18 +256,6 @@ mod tests {
         assert_eq!(
             plan(&link, HERE, &RunningEpochs::new(), &LeavingPartitions::new()).to_string(),
             "start orders[1] (epoch 1)"
-        );
-    }
-
-    #[test]
-    fn a_pending_mirror_is_set_up_by_the_owner_of_its_first_partition() {
-        let link = link(vec![on(HERE, 1, false)], MirrorStatus::PendingMirror, false);
-        let plan_here = plan(&link, HERE, &RunningEpochs::new(), &LeavingPartitions::new());
-        assert!(plan_here.is_empty());
-        assert_eq!(plan_here.jobs, BTreeSet::from([("orders".into(), TopicJob::SetUp)]));
-        assert_eq!(
-            plan(&link, NodeId(2), &RunningEpochs::new(), &LeavingPartitions::new()).jobs,
-            BTreeSet::new()
         );
     }
 

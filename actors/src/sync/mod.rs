@@ -20,6 +20,7 @@ pub(crate) mod missed_tombstones;
 pub mod restored_offsets;
 pub(crate) mod round_report;
 pub mod runner;
+pub mod set_up_wait;
 pub mod stop_set;
 pub mod topic_configs;
 pub mod wait;

@@ -25,6 +25,7 @@ pub enum Wait {
     /// A gate has kept a request from being sent.
     Gate,
     PausedLink,
+    SetUp(super::set_up_wait::SetUpWait),
     Prefix,
     /// The source's ACLs are not read yet, or the destination's are not written yet.
     Acls {
@@ -94,6 +95,7 @@ impl fmt::Display for Wait {
             Self::Slow { side, step } => write!(f, "{step}: the {side} is slow"),
             Self::Gate => f.write_str("its node to hold a lease: the Raft leader does not respond"),
             Self::PausedLink => f.write_str("the link to be resumed"),
+            Self::SetUp(wait) => wait.fmt(f),
             Self::Prefix => f.write_str("the missing prefix to be filled and durably trimmed"),
             Self::Acls { side, cause } => {
                 let step = match side {

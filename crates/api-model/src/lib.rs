@@ -56,8 +56,9 @@ pub use link_operations::{
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
 pub use loss::Loss;
 pub use mirrors::{
-    AlterMirrorRow, AlterMirrors, AlteredMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow,
-    MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, TopicLayout,
+    AlterMirrorRow, AlterMirrors, AlteredMirrors, CreateMirror, CreateMirrors, CreatedMirrorRow,
+    CreatedMirrors, DeletedMirror, FilledOffsets, LagRow, MirrorPlanBody, MirrorRow, PlannedAdoption,
+    PlannedPartition, TopicLayout,
 };
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use protection::{Cut, Protection, ProtectionLevel, Risk, RiskSeverity};

@@ -34,6 +34,36 @@ pub struct CreateMirror {
     pub adopt: bool,
 }
 
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateMirrors {
+    #[schema(min_items = 1, max_items = 500)]
+    pub mirrors: Vec<CreateMirror>,
+}
+
+impl CreateMirrors {
+    /// The number of mirrors that one request may have.
+    pub const MAX: usize = 500;
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct CreatedMirrors {
+    /// One row for each requested mirror, in the order of the request.
+    pub data: Vec<CreatedMirrorRow>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct CreatedMirrorRow {
+    pub mirror_topic_name: String,
+    /// Null if the mirror was created, or would be created without `validate_only`.
+    pub error_code: Option<u32>,
+    pub error_message: Option<String>,
+    /// True if the mirror was refused only because an empty topic has its name. `adopt` allows the use of that topic.
+    pub has_empty_topic: bool,
+    pub warnings: Vec<String>,
+    pub weaker_guarantees: Vec<String>,
+}
+
 /// The plan for creating a mirror topic.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct MirrorPlanBody {

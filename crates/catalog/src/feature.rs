@@ -97,6 +97,8 @@ pub enum Feature {
     AclPatterns,
     /// A link can record more than 20,000 ACLs and stopped mirrors.
     LargeAclRecords,
+    /// The limit of deleted mirrors does not apply to a failback.
+    LargeFailbacks,
     /// A promotion can limit the time for which it blocks writes.
     BlockTimeout,
     /// The catalog keeps what a stop still owes its topic.
@@ -148,6 +150,7 @@ impl Feature {
             | Self::LargeAclRecords
             | Self::BlockTimeout
             | Self::Managers
+            | Self::LargeFailbacks
             | Self::OffsetsOutsideLink
             | Self::OverridesCleared
             | Self::UnfinishedStops => 20,

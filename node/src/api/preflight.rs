@@ -10,7 +10,9 @@ use std::time::Duration;
 use actors::clusters::capabilities;
 use actors::lifecycle::preflight::after_delete;
 use actors::lifecycle::preflight::divergent::{self, ExportedRecordPage};
-use actors::lifecycle::preflight::fail_back::{self, FailbackOptions, FailbackPlan, FailbackRoute};
+use actors::lifecycle::preflight::fail_back::{
+    self, FailbackOptions, FailbackPlan, FailbackRoute, FailbackSet,
+};
 use actors::lifecycle::preflight::{self, MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::status::group_states::GroupStates;
 use actors::support::catalog_port::CatalogPort;
@@ -20,7 +22,7 @@ use actors::sync::group_offsets::report::{self, OffsetReport};
 use actors::sync::group_offsets::reset;
 use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
-use futures_util::{StreamExt, stream};
+use futures_util::future::join_all;
 use kafka::client::Dial;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
@@ -32,9 +34,8 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The timeout for a trial and the storing of its result. With the plan that follows, it is below the CLI's timeout.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// The maximum number of concurrent failback plans. At this limit, 1000 topics take a few seconds with 100 ms
-/// of latency to the clusters.
-const CONCURRENT_PLANS_MAX: usize = 64;
+/// The timeout for planning a set of new mirrors. The CLI waits ten minutes for that request.
+const SET_TIMEOUT: Duration = Duration::from_secs(480);
 /// The timeout for all failback plans of one request. It is also shorter than the CLI's timeout.
 const ALL_PLANS_TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -80,6 +81,14 @@ pub trait Preflight: Send + Sync {
         link: &'a Link,
         request: &'a MirrorRequest,
     ) -> PreflightFuture<'a, MirrorPlan>;
+
+    /// Returns the plans for a set of mirror topics, in the order of `requests`.
+    fn plan_all<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        requests: &'a [MirrorRequest],
+    ) -> PreflightFuture<'a, Vec<Result<MirrorPlan, PreflightError>>>;
 
     /// Plans the catalog commands that swap the roles of mirror topics and their sources. The results are in
     /// the order of `mirrors`.
@@ -197,42 +206,48 @@ impl Preflight for LivePreflight {
         Box::pin(with_default_timeout(clusters, self.1.plan(catalog, link, request)))
     }
 
+    fn plan_all<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        requests: &'a [MirrorRequest],
+    ) -> PreflightFuture<'a, Vec<Result<MirrorPlan, PreflightError>>> {
+        Box::pin(self.1.plan_all(catalog, link, requests, Some(Instant::now() + SET_TIMEOUT)))
+    }
+
     fn fail_back<'a>(
         &'a self,
         catalog: &'a Catalog,
         mirrors: Vec<FailbackRoute<'a>>,
         options: FailbackOptions,
     ) -> PlansFuture<'a> {
-        let mut clusters_by_link = BTreeMap::new();
-        for FailbackRoute { back, .. } in &mirrors {
-            let clusters = || Arc::new(fail_back::FailbackClients::new(self.0.clone(), catalog, back));
-            clusters_by_link.entry(&back.id).or_insert_with(clusters);
+        let FailbackOptions { mode, compare_logs, allows_writers } = options;
+        let deadline = Some(Instant::now() + ALL_PLANS_TIMEOUT);
+        let mut by_links: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+        for (index, route) in mirrors.iter().enumerate() {
+            by_links.entry((&route.link.id, &route.back.id)).or_default().push(index);
         }
-        let deadline = Instant::now() + ALL_PLANS_TIMEOUT;
-        let plan = |(index, route): (usize, FailbackRoute<'a>)| {
-            let clusters = clusters_by_link[&route.back.id].clone();
-            async move {
-                let names = format!("source or destination of link '{}'", route.back.name);
-                let limit = TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-                let planned = match &*clusters {
-                    Err(error) => Err(error.clone().into()),
-                    Ok(_) if limit.is_zero() => {
-                        let message =
-                            "the preceding topics used up the time limit; request fewer topics at once";
-                        Err(PreflightError::Unreachable { cluster: names, message: message.into() })
+        let mut sets = Vec::new();
+        for indexes in by_links.into_values() {
+            let FailbackRoute { link, back, .. } = mirrors[indexes[0]];
+            let topics: Vec<_> = indexes.iter().map(|index| (mirrors[*index].stopped, Some(mode))).collect();
+            sets.push(async move {
+                let mut plans = Vec::new();
+                match &fail_back::FailbackClients::new(self.0.clone(), catalog, back) {
+                    Ok(clients) => {
+                        let set = FailbackSet { clients, link, back, compare_logs, allows_writers, deadline };
+                        for topics in topics.chunks(preflight::SET_MAX) {
+                            plans.extend(set.plan(topics).await);
+                        }
                     }
-                    Ok(clusters) => {
-                        with_timeout(limit, names, fail_back::plan(clusters, route, options)).await
-                    }
-                };
-                (index, planned)
-            }
-        };
-        let plans: Vec<_> = mirrors.into_iter().enumerate().map(plan).collect();
+                    Err(error) => plans.resize(topics.len(), Err(error.clone().into())),
+                }
+                indexes.into_iter().zip(plans)
+            });
+        }
         Box::pin(async {
-            // Plans complete in any order, so that a slow plan does not delay the others.
-            let plans = stream::iter(plans).buffer_unordered(CONCURRENT_PLANS_MAX);
-            plans.collect::<Vec<_>>().await.into_iter().collect::<BTreeMap<_, _>>().into_values().collect()
+            let plans: BTreeMap<_, _> = join_all(sets).await.into_iter().flatten().collect();
+            plans.into_values().collect()
         })
     }
 

@@ -1,13 +1,17 @@
 //! Creates, lists and describes mirror topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest};
+use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError};
 use api_model::names::check_topic;
 use api_model::states::MirrorStatus;
-use api_model::{CreateMirror, MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, Resource};
+use api_model::{
+    CreateMirror, CreateMirrors, CreatedMirrorRow, CreatedMirrors, MirrorPlanBody, MirrorRow,
+    PlannedAdoption, PlannedPartition, Resource,
+};
 use catalog::command::NewMirror;
 use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
+use futures_util::future::join_all;
 use settings::validate;
 
 use crate::api::error::{ApiError, ApiResult};
@@ -48,11 +52,7 @@ pub async fn create(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     let request = read_request(link, body, validate_only)?;
-    // Check the catalog first. Its errors are more specific than the preflight error that the topic already
-    // exists. The check copies the link's list of mirrors, so an unused name skips it.
-    if applied.catalog.links.values().any(|link| link.mirrors.contains_key(request.mirror_topic.as_str())) {
-        api.dry_run(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
-    }
+    check_name_is_free(api, &applied.catalog, link, &request)?;
     api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
     let plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
     if validate_only {
@@ -73,6 +73,81 @@ pub async fn create(
         }
         None => Ok(Creation::AlreadyDeleted { warnings }),
     }
+}
+
+/// Plans a set of mirrors together, and creates those that have a plan.
+pub async fn create_all(
+    api: &Api,
+    cluster: &str,
+    link: &str,
+    body: CreateMirrors,
+    validate_only: bool,
+) -> ApiResult<CreatedMirrors> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, cluster, link)?;
+    if !(1..=CreateMirrors::MAX).contains(&body.mirrors.len()) {
+        return Err(ApiError::invalid("mirrors", format!("must have 1 to {} entries", CreateMirrors::MAX)));
+    }
+    let mut rows = vec![CreatedMirrorRow::default(); body.mirrors.len()];
+    let mut names = BTreeSet::new();
+    let mut requests = Vec::new();
+    let mut open = Vec::new();
+    for (mirror, row) in body.mirrors.into_iter().zip(&mut rows) {
+        row.mirror_topic_name =
+            mirror.mirror_topic_name.clone().unwrap_or_else(|| link.mirror_name(&mirror.source_topic_name));
+        let checked = read_request(link, mirror, false).and_then(|request| {
+            if !names.insert(request.mirror_topic.clone()) {
+                return Err(ApiError::invalid("mirror_topic_name", "an earlier entry has the same name"));
+            }
+            check_name_is_free(api, &applied.catalog, link, &request).map(|()| request)
+        });
+        match checked {
+            Ok(request) => {
+                requests.push(request);
+                open.push(row);
+            }
+            Err(error) => set_error(row, error),
+        }
+    }
+    api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
+    let plans = api.preflight.plan_all(&api.catalog().catalog, link, &requests).await?;
+    let mut submissions = Vec::new();
+    for ((row, request), plan) in open.into_iter().zip(&requests).zip(plans) {
+        match plan {
+            Ok(plan) if plan.existing.is_some() && !request.adopt => {
+                row.has_empty_topic = true;
+                let cluster = format!("cluster '{}'", link.destination);
+                let message = "it is empty; set adopt to use it".to_owned();
+                set_error(
+                    row,
+                    PreflightError::TopicExists { topic: plan.mirror_topic, cluster, message }.into(),
+                );
+            }
+            Ok(plan) => submissions.push(async move {
+                row.warnings.clone_from(&plan.warnings);
+                row.weaker_guarantees.clone_from(&plan.weaker_guarantees);
+                if let Err(error) = api.submit(plan.into_action(link), validate_only).await {
+                    set_error(row, error);
+                }
+            }),
+            Err(error) => set_error(row, error.into()),
+        }
+    }
+    join_all(submissions).await;
+    Ok(CreatedMirrors { data: rows })
+}
+
+fn set_error(row: &mut CreatedMirrorRow, error: ApiError) {
+    row.error_code = Some(error.code);
+    row.error_message = Some(error.message);
+}
+
+/// The catalog's errors are more specific than the preflight error that the topic already exists.
+fn check_name_is_free(api: &Api, catalog: &Catalog, link: &Link, request: &MirrorRequest) -> ApiResult<()> {
+    if catalog.links.values().any(|link| link.mirrors.contains_key(request.mirror_topic.as_str())) {
+        api.dry_run(catalog, Action::CreateMirror(draft(link, request)))?;
+    }
+    Ok(())
 }
 
 fn read_request(link: &Link, body: CreateMirror, is_dry_run: bool) -> ApiResult<MirrorRequest> {

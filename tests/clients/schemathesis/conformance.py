@@ -135,6 +135,8 @@ def call_every_operation():
         row["signs"] or not row["held_by"] for row in call("listAuthorities")["data"]))
     call("removeAuthority", authority=old_authority)
 
+    copy = {"source_topic_name": "payments", "mirror_topic_name": "payments-copy"}
+    call("createMirrors", {"mirrors": [copy]}, {"validate_only": "true"})
     payments = {"mirror_topic_names": ["payments"]}
     call("pauseMirrors", payments)
     wait_for_status("PAUSED", topic="payments")

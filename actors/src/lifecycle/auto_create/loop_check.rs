@@ -91,7 +91,6 @@ impl LoopCheck<'_> {
         if registry_topic::has_default_name(topic) {
             return Ok(true);
         }
-        let _permit = self.comparisons.acquire().await;
         let content = registry_topic::read(self.source.0, topic).await?;
         // A registry that has written nothing yet is recognised by its counterpart at the destination.
         if content == Content::Empty {

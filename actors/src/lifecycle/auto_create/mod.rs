@@ -19,11 +19,9 @@ mod sample;
 mod topic_list;
 mod unmirrored;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, CommandError, Feature, Link, LinkId, NodeId, NodeState};
+use catalog::{Action, Catalog, CommandError, Feature, Link, NodeId, NodeState};
 use consensus::SubmitError;
 use kafka::{Client, Metadata};
 use settings::filters::{EVERY_TOPIC, Filters};
@@ -36,20 +34,21 @@ use self::plan::{AutoCreatePlan, select_topics};
 use self::topic_list::{CandidateList, TopicList};
 use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::clusters::capabilities::prepare_destination;
-use crate::clusters::link_clusters::LinkClusters;
-use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
-use crate::status::task_rounds::{RoundResult, count_round};
-use crate::support::catalog_port::CatalogPort;
-use crate::support::concurrency::join_unordered;
+use crate::lifecycle::preflight::drafts::Drafts;
+use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
+use crate::status::problem::{Problem, Subject};
+use crate::status::registry::TaskError;
+use crate::support::concurrency::together;
+use crate::sync::context::LinkContext;
 use crate::sync::round_report::RoundReport;
+use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::{first_owner, link_task_owner};
 
 /// The task name that users see.
 pub const TASK: &str = "AutoCreateMirror";
 
-/// The interval at which the task checks whether a round is due. The link's configs may have changed.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval at which the task checks whether this node has become the Raft leader, and repeats the removal of its risk.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The target rate for listing partitions, about 100 KB of metadata per second. A source with more partitions
 /// is listed less often.
 const LISTED_PARTITIONS_PER_SECOND: f64 = 2_000.0;
@@ -57,94 +56,85 @@ const LISTED_PARTITIONS_PER_SECOND: f64 = 2_000.0;
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(5);
 /// The time limit for one request to either cluster.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
-/// The time limit for all requests about one topic.
-const PLAN_MAX: Duration = Duration::from_secs(30);
-/// The number of topics that are checked concurrently.
-const AT_ONCE: usize = 250;
-/// The maximum number of errors and of remarks that are reported. The rest are only counted.
-const REPORTED_MAX: usize = 200;
 /// Kafka's limit on the length of a topic name.
 const TOPIC_CHARS_MAX: usize = 249;
 
 pub struct AutoCreate {
-    pub link: LinkId,
-    pub node: NodeId,
-    pub clusters: Arc<LinkClusters>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub node_status: Arc<StatusRegistry>,
-}
-
-/// The state that the task keeps between rounds.
-#[derive(Default)]
-struct RoundState {
+    /// These clients have connections that only this task uses.
+    source: Client,
+    destination: Client,
+    /// The filters are `None` while the task is off on this node.
+    filters: Option<Filters>,
     attempts: Attempts,
     source_topics: TopicList,
     candidates: CandidateList,
     interval: Duration,
 }
 
+impl LinkTask for AutoCreate {
+    const NAME: &'static str = TASK;
+    const LISTED_MAX: usize = 200;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        let is_owner = task_owner(catalog, link, context.catalog.status().leader) == Some(context.node);
+        let filters = if is_owner && !link.is_paused() { filters_of(link) } else { None };
+        if filters != self.filters {
+            self.filters = filters;
+            self.attempts.clear();
+            self.interval = Duration::ZERO;
+        }
+        if self.filters.is_some() {
+            return Schedule::Every(self.interval);
+        }
+        let follows_raft_leader =
+            link.auto_creates_mirrors() && link.manager.assignment.is_none() && first_owner(link).is_none();
+        match follows_raft_leader || (is_owner && has_obsolete_risk(link)) {
+            true => Schedule::CleanUp(CHECK_INTERVAL),
+            false => Schedule::Off,
+        }
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        self.interval = context.clusters.metadata_max_age() / 2;
+        let Some(link) = context.applied_link() else { return Vec::new() };
+        if has_obsolete_risk(&link) {
+            record_risk(context, &Attempts::new(), &[]).await;
+        }
+        let Some(filters) = self.filters.clone() else { return Vec::new() };
+        let report = self.create_mirrors(context, &link, &filters).await;
+        self.interval = self.attempts.values().map(|attempt| attempt.wait).fold(self.interval, Duration::min);
+        report.into_problems(Subject::Topic)
+    }
+}
+
+fn has_obsolete_risk(link: &Link) -> bool {
+    unmirrored::risk(&Attempts::new(), &[]).changes(link)
+        && filters_of(link).as_ref().is_none_or(Filters::is_empty)
+}
+
+async fn record_risk(context: &LinkContext, attempts: &Attempts, later: &[String]) {
+    // The task reports the same topics, and the next round records them again.
+    if let Err(error) =
+        context.catalog.record_risks(&context.link, vec![unmirrored::risk(attempts, later)]).await
+    {
+        tracing::debug!(%error, "{TASK}: the topics without a mirror are not recorded yet");
+    }
+}
+
 impl AutoCreate {
-    /// Runs until the task is aborted.
-    pub async fn run(self) {
-        let mut state =
-            RoundState { interval: self.clusters.metadata_max_age() / 2, ..RoundState::default() };
-        let clients = AutoCreateClients {
-            source: self.clusters.source().with_own_connections(REQUEST_MAX),
-            destination: self.clusters.destination().with_own_connections(REQUEST_MAX),
-        };
-        let mut last = None::<(Instant, Filters)>;
-        loop {
-            tokio::time::sleep(CHECK_INTERVAL).await;
-            let link = self.owned_link();
-            let filters = link.as_deref().and_then(filters_of);
-            if link.is_some() && filters.as_ref().is_none_or(Filters::is_empty) {
-                self.record_risk(&Attempts::new(), &[]).await;
-            }
-            let Some((link, filters)) = link.filter(|link| !link.is_paused()).zip(filters) else {
-                (state.attempts, last) = (Attempts::new(), None);
-                self.node_status.clear_task(&self.link, TASK);
-                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
-                continue;
-            };
-            let pause =
-                state.attempts.values().map(|attempt| attempt.wait).fold(state.interval, Duration::min);
-            match &last {
-                Some((at, known)) if *known == filters && at.elapsed() < pause => continue,
-                Some((_, known)) if *known == filters => {}
-                _ => state.attempts.clear(),
-            }
-            last = Some((Instant::now(), filters.clone()));
-            let report = self.round(&clients, &link, &filters, &mut state).await;
-            let RoundReport { errors, remarks } = report.bounded(REPORTED_MAX);
-            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks });
-            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
+    pub fn new(context: &LinkContext) -> Self {
+        Self {
+            source: context.clusters.source().with_own_connections(REQUEST_MAX),
+            destination: context.clusters.destination().with_own_connections(REQUEST_MAX),
+            filters: None,
+            attempts: Attempts::new(),
+            source_topics: TopicList::default(),
+            candidates: CandidateList::default(),
+            interval: Duration::ZERO,
         }
     }
 
-    /// Returns the link if this node runs its task.
-    fn owned_link(&self) -> Option<Arc<Link>> {
-        let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(&self.link)?;
-        (task_owner(&applied.catalog, link, self.catalog.status().leader) == Some(self.node))
-            .then(|| link.clone())
-    }
-
-    async fn record_risk(&self, attempts: &Attempts, later: &[String]) {
-        // The task reports the same topics, and the next round records them again.
-        if let Err(error) =
-            self.catalog.record_risks(&self.link, vec![unmirrored::risk(attempts, later)]).await
-        {
-            tracing::debug!(%error, "{TASK}: the topics without a mirror are not recorded yet");
-        }
-    }
-
-    async fn round(
-        &self,
-        clients: &AutoCreateClients,
-        link: &Link,
-        filters: &Filters,
-        state: &mut RoundState,
-    ) -> RoundReport {
+    async fn create_mirrors(&mut self, context: &LinkContext, link: &Link, filters: &Filters) -> RoundReport {
         let mut report = RoundReport::default();
         if filters.is_empty() {
             report.add_general_remark(format!(
@@ -152,7 +142,7 @@ impl AutoCreate {
             ));
             return report;
         }
-        let source = match state.source_topics.read(&clients.source, filters).await {
+        let source = match self.source_topics.read(&self.source, filters).await {
             Ok(source) => source,
             Err(error) => {
                 let message = format!("the source's topics cannot be listed: {error}");
@@ -162,17 +152,16 @@ impl AutoCreate {
                 return report;
             }
         };
-        state.interval = period(self.clusters.metadata_max_age(), state.source_topics.partitions);
+        self.interval = period(context.clusters.metadata_max_age(), self.source_topics.partitions);
         let AutoCreatePlan { topics, remarks } =
-            select_topics(&self.catalog.applied().catalog, link, filters, &source);
+            select_topics(&context.catalog.applied().catalog, link, filters, &source);
         report.remarks = remarks;
         let id_of = |topic: &str| Some(source.topics.get(topic)?.as_ref().ok()?.topic_id);
-        state
-            .attempts
+        self.attempts
             .retain(|topic, attempt| topics.binary_search(topic).is_ok() && attempt.topic_id == id_of(topic));
-        let (due, later) = unmirrored::due(topics, &state.attempts, Instant::now());
-        if later.iter().any(|topic| !state.attempts.contains_key(topic)) {
-            state.interval = CHECK_INTERVAL;
+        let (due, later) = unmirrored::due(topics, &self.attempts, Instant::now());
+        if later.iter().any(|topic| !self.attempts.contains_key(topic)) {
+            self.interval = Duration::ZERO;
         }
         if !later.is_empty() {
             report.add_general_remark(format!(
@@ -180,33 +169,25 @@ impl AutoCreate {
                 later.len()
             ));
         }
-        let outcomes = match self.try_topics(clients, (link, filters), &source, &due, state).await {
+        let outcomes = match self.try_topics(context, link, filters, &source, &due).await {
             Ok(outcomes) => outcomes,
-            Err(error) => due.iter().map(|topic| (topic, Err(error.clone().into()))).collect(),
+            Err(error) => vec![Err(error.into()); due.len()],
         };
-        for (topic, outcome) in outcomes {
-            let before = state.attempts.remove(topic);
+        for (topic, outcome) in due.iter().zip(outcomes) {
+            let before = self.attempts.remove(topic);
             let Err(mut obstacle) = outcome else { continue };
-            match (before.as_ref().map(|before| &before.obstacle), &obstacle) {
-                // A failed check does not turn a known copy into a topic at risk.
-                (Some(known @ (Obstacle::Loop(_) | Obstacle::RegistryStorage)), Obstacle::Error(_))
-                    if self.clusters.has_outage() =>
-                {
-                    obstacle = known.clone()
-                }
-                (known, Obstacle::Error(error))
-                    if known != Some(&obstacle) && !self.clusters.has_outage() =>
-                {
-                    tracing::warn!(link = %link.name, topic, "{TASK}: {}", error.message);
-                }
-                _ => {}
+            // A failed check does not turn a known copy into a topic at risk.
+            if let Some(known @ (Obstacle::Loop(_) | Obstacle::RegistryStorage)) =
+                before.as_ref().map(|before| &before.obstacle)
+                && matches!(obstacle, Obstacle::Error(_))
+                && context.clusters.has_outage()
+            {
+                obstacle = known.clone();
             }
-            state
-                .attempts
-                .insert(topic.clone(), Attempt::new(obstacle, id_of(topic), before, Instant::now()));
+            self.attempts.insert(topic.clone(), Attempt::new(obstacle, id_of(topic), before, Instant::now()));
         }
-        self.record_risk(&state.attempts, &later).await;
-        for (topic, attempt) in &state.attempts {
+        record_risk(context, &self.attempts, &later).await;
+        for (topic, attempt) in &self.attempts {
             match attempt.obstacle.clone() {
                 Obstacle::Error(error) => drop(report.errors.insert(topic.as_str().into(), error)),
                 Obstacle::RegistryStorage => {
@@ -224,50 +205,98 @@ impl AutoCreate {
     ///
     /// # Errors
     /// Fails if the destination is not ready for any mirror.
-    async fn try_topics<'a>(
-        &self,
-        clients: &AutoCreateClients,
-        (link, filters): (&Link, &Filters),
+    async fn try_topics(
+        &mut self,
+        context: &LinkContext,
+        link: &Link,
+        filters: &Filters,
         source: &Metadata,
-        topics: &'a [String],
-        state: &mut RoundState,
-    ) -> Result<Vec<(&'a String, Result<(), Obstacle>)>, TaskError> {
+        topics: &[String],
+    ) -> Result<Vec<Result<(), Obstacle>>, TaskError> {
         if topics.is_empty() {
             return Ok(Vec::new());
         }
         let prepared =
-            prepare_destination(&clients.destination, &*self.catalog, link, self.clusters.now_ms()).await;
+            prepare_destination(&self.destination, &*context.catalog, link, context.clusters.now_ms()).await;
         prepared.map_err(|error| on_preflight(&error))?;
-        let candidates = state.candidates.read(&clients.destination, topics).await;
+        let candidates = self.candidates.read(&self.destination, topics).await;
         let candidates = candidates.map_err(|error| {
             TaskError::internal(format!("the destination's topics cannot be listed: {error}"))
         })?;
-        let applied = self.catalog.applied();
+        let applied = context.catalog.applied();
         let loops = &LoopCheck {
             catalog: &applied.catalog,
             link,
             filters,
-            source: (&clients.source, source),
-            destination: (&clients.destination, &candidates),
+            source: (&self.source, source),
+            destination: (&self.destination, &candidates),
             comparisons: Semaphore::new(COMPARED_AT_ONCE),
         };
-        let mut attempts = Vec::new();
-        for topic in topics {
-            let is_new =
-                state.attempts.get(topic).is_none_or(|known| known.first_at.elapsed() < FIRST_RECORDS_WAIT);
-            attempts.push(async move {
-                let outcome = match tokio::time::timeout(PLAN_MAX, Box::pin(loops.check(topic, is_new))).await
-                {
-                    Ok(Ok(())) => {
-                        clients.create_mirror(link, topic, &*self.catalog).await.map_err(Obstacle::from)
-                    }
-                    Ok(obstacle) => obstacle,
-                    Err(_) => Err(no_response().into()),
-                };
-                (topic, outcome)
-            });
+        let mut outcomes = Vec::new();
+        for set in topics.chunks(SET_MAX) {
+            let checked = self.check_origins(loops, set).await;
+            outcomes.extend(self.plan_and_submit(context, link, set, checked).await);
         }
-        Ok(join_unordered(AT_ONCE, attempts).await)
+        Ok(outcomes)
+    }
+
+    async fn check_origins(&self, loops: &LoopCheck<'_>, topics: &[String]) -> Vec<Result<(), Obstacle>> {
+        let mut checks =
+            Drafts::new(loops.link, topics.iter().map(|topic| (topic, Ok::<(), Obstacle>(()))), None);
+        let step = checks.read_each(|(topic, outcome)| async move {
+            let is_new =
+                self.attempts.get(*topic).is_none_or(|known| known.first_at.elapsed() < FIRST_RECORDS_WAIT);
+            *outcome = Box::pin(loops.check(topic, is_new)).await;
+            Ok(())
+        });
+        step.await;
+        let results = checks.finish(|(_, outcome)| outcome).into_iter();
+        results.map(|result| result.unwrap_or_else(|error| Err(on_preflight(&error).into()))).collect()
+    }
+
+    /// Plans the mirrors of the topics that have no obstacle yet, and submits them together.
+    async fn plan_and_submit(
+        &self,
+        context: &LinkContext,
+        link: &Link,
+        topics: &[String],
+        mut outcomes: Vec<Result<(), Obstacle>>,
+    ) -> Vec<Result<(), Obstacle>> {
+        let mut requests = Vec::new();
+        let mut open = Vec::new();
+        for (topic, outcome) in topics.iter().zip(&mut outcomes).filter(|(_, outcome)| outcome.is_ok()) {
+            let name = link.mirror_name(topic);
+            if name.len() > TOPIC_CHARS_MAX {
+                let message = format!(
+                    "'{name}' is longer than the {TOPIC_CHARS_MAX} characters that a topic name may have"
+                );
+                *outcome = Err(TaskError::misconfiguration(message).into());
+            } else {
+                requests.push(MirrorRequest::plain(topic, &name));
+                open.push(outcome);
+            }
+        }
+        let Self { source, destination, .. } = self;
+        let applied = context.catalog.applied();
+        let planner = NewMirrors { source, destination, catalog: &applied.catalog, link, deadline: None };
+        let plans = planner.plan(&requests).await;
+        // The link's configs may have changed since the round started.
+        let filters = context.applied_link().and_then(|link| filters_of(&link));
+        let mut submissions = Vec::new();
+        for (outcome, plan) in open.into_iter().zip(plans) {
+            match plan {
+                Ok(plan) if filters.as_ref().is_some_and(|filters| filters.includes(&plan.source_topic)) => {
+                    submissions.push(async move {
+                        *outcome = submit(context, link, plan).await.map_err(Obstacle::from)
+                    });
+                }
+                // The topic was excluded or deleted after it was listed.
+                Ok(_) | Err(PreflightError::TopicNotFound { .. }) => {}
+                Err(error) => *outcome = Err(on_preflight(&error).into()),
+            }
+        }
+        together(submissions).await;
+        outcomes
     }
 }
 
@@ -276,10 +305,6 @@ pub(crate) fn filters_of(link: &Link) -> Option<Filters> {
     let parse =
         || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
     link.auto_creates_mirrors().then(|| parse().unwrap_or_default())
-}
-
-fn no_response() -> TaskError {
-    TaskError::internal(format!("the clusters did not respond within {} s", PLAN_MAX.as_secs()))
 }
 
 /// Returns the node that runs auto-create for the link, which is its manager. Until the link has one, it is the owner
@@ -304,76 +329,24 @@ fn period(max_age: Duration, partitions: usize) -> Duration {
     Duration::from_secs_f64(partitions as f64 / LISTED_PARTITIONS_PER_SECOND).clamp(max_age / 5, max_age / 2)
 }
 
-/// Returns true if the link should still mirror the topic. Its configs may have changed since the round
-/// started.
-fn is_still_wanted(catalog: &dyn CatalogPort, link: &LinkId, topic: &str) -> bool {
-    let applied = catalog.watch().borrow().clone();
-    let filters = applied.catalog.links.get(link).and_then(|link| filters_of(link));
-    filters.is_some_and(|filters| filters.includes(topic))
-}
-
-/// Clients for both clusters of a link, with connections that only this task uses.
-struct AutoCreateClients {
-    source: Client,
-    destination: Client,
-}
-
-impl AutoCreateClients {
-    /// Plans a mirror of `topic` and submits it to the catalog.
-    ///
-    /// # Errors
-    /// Returns the reason why the topic cannot be mirrored.
-    async fn create_mirror(
-        &self,
-        link: &Link,
-        topic: &str,
-        catalog: &dyn CatalogPort,
-    ) -> Result<(), TaskError> {
-        let mirror_topic = link.mirror_name(topic);
-        if mirror_topic.len() > TOPIC_CHARS_MAX {
-            let message = format!(
-                "'{mirror_topic}' is longer than the {TOPIC_CHARS_MAX} characters that a topic name may have"
-            );
-            return Err(TaskError::misconfiguration(message));
+async fn submit(context: &LinkContext, link: &Link, plan: MirrorPlan) -> Result<(), TaskError> {
+    let topic = plan.source_topic.clone();
+    let partitions = plan.partitions;
+    for warning in &plan.warnings {
+        tracing::warn!(link = %link.name, topic, "{TASK}: {warning}");
+    }
+    match context.catalog.submit(Action::AutoCreateMirror(plan.into_new_mirror(link))).await {
+        Ok(_) => {
+            tracing::trace!(mark = "mirror-auto-created");
+            tracing::info!(link = %link.name, topic, partitions, "{TASK}: created a mirror for a new topic");
+            Ok(())
         }
-        let request = MirrorRequest {
-            source_topic: topic.to_owned(),
-            mirror_topic,
-            replication_factor: None,
-            configs: BTreeMap::new(),
-            adopt: false,
-            estimates_gaps: false,
-        };
-        let applied = catalog.applied();
-        let of = (&applied.catalog, link);
-        let planned = preflight::plan_mirror_with_clients(&self.source, &self.destination, of, &request);
-        let plan = match tokio::time::timeout(PLAN_MAX, planned).await {
-            Ok(Ok(plan)) => plan,
-            // The topic was deleted after it was listed.
-            Ok(Err(PreflightError::TopicNotFound { .. })) => return Ok(()),
-            Ok(Err(error)) => return Err(on_preflight(&error)),
-            Err(_) => return Err(no_response()),
-        };
-        if !is_still_wanted(catalog, &link.id, topic) {
-            return Ok(());
+        // The catalog changed after the plan was made. The next round uses the new state.
+        Err(SubmitError::Refused(CommandError::Stale(_))) => Ok(()),
+        Err(SubmitError::Refused(refusal @ CommandError::Exists { .. })) => {
+            Err(TaskError::topic_exists(refusal.to_string()))
         }
-        let partitions = plan.partitions;
-        for warning in &plan.warnings {
-            tracing::warn!(link = %link.name, topic, "{TASK}: {warning}");
-        }
-        match catalog.submit(Action::AutoCreateMirror(plan.into_new_mirror(link))).await {
-            Ok(_) => {
-                tracing::trace!(mark = "mirror-auto-created");
-                tracing::info!(link = %link.name, topic, partitions, "{TASK}: created a mirror for a new topic");
-                Ok(())
-            }
-            // The catalog changed after the plan was made. The next round uses the new state.
-            Err(SubmitError::Refused(CommandError::Stale(_))) => Ok(()),
-            Err(SubmitError::Refused(refusal @ CommandError::Exists { .. })) => {
-                Err(TaskError::topic_exists(refusal.to_string()))
-            }
-            Err(error) => Err(TaskError::internal(error.to_string())),
-        }
+        Err(error) => Err(TaskError::internal(error.to_string())),
     }
 }
 

@@ -9,21 +9,20 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use catalog::adoption::ExistingTopicState;
 use catalog::{Action, Feature, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
 use parking_lot::Mutex;
 
-use super::{SetupError, take_over};
-use crate::clusters::link_clusters::LinkClusters;
+use super::SetupError;
+use super::state::{Readings, SetUp};
 use crate::clusters::log::reader::{CommittedRecord, CommittedRecordReader};
 use crate::clusters::log::topic_partition;
-use crate::clusters::partition_leaders;
 use crate::config::topic;
 use crate::partition::keyless;
-use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
-use crate::sync::locks::{CONCURRENT_ADOPTION_CHECKS, SyncLocks};
+use crate::sync::context::LinkContext;
+use crate::sync::locks::CONCURRENT_ADOPTION_CHECKS;
+use crate::sync::set_up_wait::SetUpWait;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -53,45 +52,45 @@ pub(crate) fn comparable_offsets(
 
 /// The progress of an adoption check. It is kept across retries, so a short broker outage loses no work. A
 /// new owner starts from the beginning.
-pub(super) struct AdoptionCheck<'a> {
-    clusters: &'a LinkClusters,
-    locks: &'a SyncLocks,
-    node_status: &'a StatusRegistry,
-    key: &'a MirrorKey,
-    mirror: &'a MirrorTopic,
+pub(super) struct AdoptionProgress {
     /// The offset below which the logs are known to match, indexed by partition.
     reached: Vec<AtomicI64>,
     /// The source's records without a key that the topic lacks, by partition.
     keyless: Mutex<BTreeMap<i32, Option<KeylessRecords>>>,
 }
 
-impl<'a> AdoptionCheck<'a> {
-    pub fn new(
-        clusters: &'a LinkClusters,
-        locks: &'a SyncLocks,
-        node_status: &'a StatusRegistry,
-        key: &'a MirrorKey,
-        mirror: &'a MirrorTopic,
-    ) -> Self {
+impl AdoptionProgress {
+    pub fn new(mirror: &MirrorTopic) -> Self {
         let reached =
             mirror.adopted.iter().flat_map(|adopted| &adopted.ends).map(|_| AtomicI64::new(0)).collect();
-        Self { clusters, locks, node_status, key, mirror, reached, keyless: Mutex::default() }
+        Self { reached, keyless: Mutex::default() }
     }
+}
 
-    pub async fn run(
-        &self,
-        catalog: &dyn CatalogPort,
-        adopted: &ExistingTopicState,
-    ) -> Result<(), SetupError> {
-        let Self { clusters, mirror, .. } = *self;
+pub(super) async fn run(context: &LinkContext, set_up: &SetUp) -> Result<(), SetupError> {
+    let SetUp { key, mirror, adoption, readings, .. } = set_up;
+    AdoptionCheck { context, key, mirror, progress: adoption }.run(readings).await?;
+    tracing::trace!(mark = "topic-adopted");
+    tracing::info!(topic = %key.topic, "the topic to adopt has the same records as its source");
+    Ok(())
+}
+
+struct AdoptionCheck<'a> {
+    context: &'a LinkContext,
+    key: &'a MirrorKey,
+    mirror: &'a MirrorTopic,
+    progress: &'a AdoptionProgress,
+}
+
+impl AdoptionCheck<'_> {
+    async fn run(&self, readings: &Readings) -> Result<(), SetupError> {
+        let LinkContext { clusters, catalog, .. } = self.context;
+        let mirror = self.mirror;
         let may_lack_keyless = topic::is_compacted(&mirror.configs)
             && catalog.applied().catalog.supports(Feature::KeylessRecords);
-        let (topic, logs, source) = take_over::check_unchanged(clusters, mirror, adopted).await?;
-        let source_logs =
-            partition_leaders::log_ends(clusters.source(), &mirror.source_topic, &source.partitions).await;
-        let source_logs = source_logs.map_err(|error| SetupError::Retriable(format!("source: {error}")))?;
+        let Readings { topic, logs, source, source_logs, .. } = readings;
         let (mut comparisons, mut all) = (Vec::new(), Vec::new());
-        for ((&index, destination_side), reached) in logs.iter().zip(&self.reached) {
+        for ((&index, destination_side), reached) in logs.iter().zip(&self.progress.reached) {
             // This partition is done. The source's retention may have deleted the compared offsets since.
             if reached.load(Ordering::Relaxed) >= destination_side.end_offset {
                 all.push(destination_side.start_offset..destination_side.end_offset);
@@ -108,13 +107,13 @@ impl<'a> AdoptionCheck<'a> {
             let at = |name| topic_partition(name, index as u32);
             let at_mirror = CommittedRecordReader::new(
                 ("destination", clusters.group_destination()),
-                &topic,
+                topic,
                 at(&mirror.name),
                 left.clone(),
             );
             let at_source = CommittedRecordReader::new(
                 ("source", clusters.group_source()),
-                &source,
+                source,
                 at(&mirror.source_topic),
                 left,
             );
@@ -126,25 +125,25 @@ impl<'a> AdoptionCheck<'a> {
             compared = concurrency::try_join_ordered(CONCURRENT_ADOPTION_CHECKS, comparisons) => drop(compared?),
             never = self.report_progress(&all) => match never {},
         }
-        self.record_keyless(catalog).await
+        self.record_keyless(&**catalog).await
     }
 
     /// Records in the catalog the records without a key that the topic lacks, as if this mirror had left them out.
     async fn record_keyless(&self, catalog: &dyn CatalogPort) -> Result<(), SetupError> {
-        let counted = self.keyless.lock().clone();
+        let counted = self.progress.keyless.lock().clone();
         for (index, counted) in counted {
             let Some(KeylessRecords { count, last }) = counted else { continue };
             let applied = catalog.applied();
             let partition = applied.catalog.mirror(self.key).and_then(|m| m.partitions.get(index as usize));
             let assignment_epoch = partition.and_then(|p| p.assignment.as_ref()).map(|a| a.epoch);
             let assignment_epoch = assignment_epoch
-                .ok_or_else(|| SetupError::Retriable(format!("partition {index} has no owner yet")))?;
+                .ok_or_else(|| SetUpWait::Catalog(format!("partition {index} has no owner yet")))?;
             let (mirror, partition, offsets) = (self.key.clone(), index as u32, 0..last + 1);
             let action = Action::SkipKeylessRecords { mirror, partition, assignment_epoch, count, offsets };
             catalog
                 .submit_with_retry(action)
                 .await
-                .map_err(|refusal| SetupError::Retriable(refusal.to_string()))?;
+                .map_err(|refusal| SetUpWait::Catalog(refusal.to_string()))?;
         }
         Ok(())
     }
@@ -156,7 +155,7 @@ impl<'a> AdoptionCheck<'a> {
         reached: &AtomicI64,
         may_lack_keyless: bool,
     ) -> Result<(), SetupError> {
-        let _permit = self.locks.adoption_checks().acquire().await;
+        let _permit = self.context.locks.adoption_checks().acquire().await;
         loop {
             let (destination_record, mut source_record) =
                 (destination_side.next_record().await?, source_side.next_record().await?);
@@ -165,7 +164,7 @@ impl<'a> AdoptionCheck<'a> {
                     .filter(|_| may_lack_keyless)
             {
                 reached.store(offset + 1, Ordering::Relaxed);
-                keyless::count(self.keyless.lock().entry(index).or_default(), offset);
+                keyless::count(self.progress.keyless.lock().entry(index).or_default(), offset);
                 source_record = source_side.next_record().await?;
             }
             if let Some(difference) = difference(destination_record.as_ref(), source_record.as_ref()) {
@@ -184,9 +183,10 @@ impl<'a> AdoptionCheck<'a> {
             let done = |(offsets, reached): (&Range<i64>, &AtomicI64)| {
                 reached.load(Ordering::Relaxed).clamp(offsets.start, offsets.end) - offsets.start
             };
-            let done: i64 = shared.iter().zip(&self.reached).map(done).sum();
-            let message = format!("its records to be compared with the source's: {done} of {all} offsets");
-            self.node_status.set_waiting(self.key, Some(message));
+            let done: i64 = shared.iter().zip(&self.progress.reached).map(done).sum();
+            self.context
+                .registry
+                .set_waiting(self.key, Some(SetUpWait::Comparison { done, all }.to_string()));
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
     }

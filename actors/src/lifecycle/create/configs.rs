@@ -3,23 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use catalog::{MirrorKey, MirrorTopic};
+use catalog::MirrorTopic;
 use kafka::api::create_topics::{self, CreatedTopic};
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
 use settings::link_keys;
 use settings::topic::{ALWAYS, SYNCED};
 
 use super::SetupError;
-use crate::clusters::link_clusters::LinkClusters;
+use super::error::check_source_id;
+use super::state::SetUp;
+use super::steps::{SetResult, source_metadata};
 use crate::clusters::topic_configs::{self, alter, search};
-use crate::clusters::{chained_source, temporary_cleanup_policy, topic_id};
+use crate::clusters::{chained_source, partition_leaders, temporary_cleanup_policy};
 use crate::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
-use crate::config::topic::{self, BOUND_BEFORE_3_6, Values, overrides};
+use crate::config::topic::{self, BOUND_BEFORE_3_6, overrides};
 use crate::lifecycle::start_offset;
-use crate::status::registry::StatusRegistry;
-use crate::support::catalog_port::CatalogPort;
+use crate::support::concurrency::together;
+use crate::sync::context::LinkContext;
+use crate::sync::set_up_wait::SetUpWait;
 
 /// The time that partition leaders get to apply a config change that one broker has already shown. They
 /// usually need only milliseconds.
@@ -81,98 +83,97 @@ async fn request(
 }
 
 /// Returns the keys that the mirror's link syncs in addition to those that are always synced.
-pub(super) fn included(catalog: &dyn CatalogPort, key: &MirrorKey) -> BTreeSet<String> {
-    let applied = catalog.applied();
-    let link = applied.catalog.links.get(&key.link);
-    settings::topic::synced_topic_configs(link.map_or(&BTreeMap::new(), |link| &link.configs))
+pub(super) fn included(context: &LinkContext) -> BTreeSet<String> {
+    let link = context.applied_link();
+    settings::topic::synced_topic_configs(link.as_ref().map_or(&BTreeMap::new(), |link| &link.configs))
 }
 
-/// The set-up step that gives the topic its configs.
-pub(super) struct ConfigureStep<'a> {
-    pub clusters: &'a LinkClusters,
-    pub catalog: &'a dyn CatalogPort,
-    pub node_status: &'a StatusRegistry,
-    pub key: &'a MirrorKey,
-    pub mirror: &'a MirrorTopic,
-}
-
-impl ConfigureStep<'_> {
-    /// Sets the topic's configs and reads them back. `synced` is the result of [`Self::synced_values`].
-    ///
-    /// # Errors
-    /// Returns [`SetupError::Retriable`] while the topic would delete records that its source keeps, or would
-    /// not be an exact copy. A change to the destination's policy, an ACL or the link fixes that without a
-    /// new mirror.
-    pub async fn run(
-        &self,
-        synced: Values,
-        policy_mode: start_offset::CleanupPolicyMode,
-        gate: &Gate,
-    ) -> Result<(), SetupError> {
-        let (destination, name) = (self.clusters.destination(), &*self.mirror.name);
-        let before = topic::values(&topics::topic_configs(destination, name).await?);
-        let mut required = synced;
-        if policy_mode == start_offset::CleanupPolicyMode::TemporaryDelete {
-            required.extend(
-                temporary_cleanup_policy::CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())),
+/// Reads the current values of the synced keys. The source may have changed them since the mirrors were requested.
+pub(super) async fn read_source(context: &LinkContext, set: &mut [SetUp]) -> SetResult {
+    let mut reads = Vec::new();
+    for set_up in set.iter() {
+        reads.push(topic_configs::source::read(context.clusters.source(), &set_up.mirror.source_topic));
+    }
+    let described = together(reads).await;
+    if described.iter().all(Result::is_err) {
+        return Ok(described.into_iter().map(|read| read.map(drop).map_err(SetupError::at_source)).collect());
+    }
+    // The ids are read last. The retention of another topic with the same name could delete the only copy of the records.
+    let metadata = source_metadata(context, set).await?;
+    let applied = context.catalog.applied();
+    let include = included(context);
+    let results = set.iter_mut().zip(described).map(|(SetUp { mirror, readings, .. }, configs)| {
+        let mut configs = configs.map_err(SetupError::at_source)?;
+        let source =
+            partition_leaders::listed(&metadata, &mirror.source_topic).map_err(SetupError::at_source)?;
+        check_source_id(mirror, source)?;
+        if let Some(link) = applied.catalog.links.get(&context.link) {
+            chained_source::undo_temporary_configs(
+                &applied.catalog,
+                link,
+                &mirror.source_topic,
+                &mut configs,
             );
         }
-        let mut wanted = self.mirror.configs.clone();
-        wanted.extend(required.clone());
-        let mut changes = topic::difference(&wanted, &before);
-        changes.extend(topic::widen_bounds(&before));
-        let altered = alter::apply(destination, name, before, changes, Some(gate)).await?;
-        let has_changed = !altered.accepted().is_empty();
-        let altered = BTreeMap::from([(name.to_owned(), altered)]);
-        let Some(actual) = alter::read_back(destination, &altered).await?.remove(name) else {
-            return Err(SetupError::Retriable(format!(
-                "the configs of topic '{name}' could not be read back"
-            )));
-        };
-        let mut left_out = altered[name].left_out(&actual);
-        for config in &left_out {
-            tracing::warn!(topic = name, config = %config, "the mirror topic did not get a config");
-        }
-        // A key that the link does not sync is the user's choice, and does not block the mirror.
-        left_out.retain(|config| required.contains_key(&config.key) || topic::is_held(&config.key));
-        let blocked = blocked(name, &left_out, policy_mode);
-        self.node_status.set_left_out(self.key, left_out);
-        if let Some(message) = blocked {
-            return Err(SetupError::Retriable(message));
-        }
-        if has_changed {
-            tokio::time::sleep(CONFIG_PROPAGATION_WAIT).await;
-        }
-        Ok(())
-    }
-
-    /// Returns the current values of the synced keys. The source may have changed them since the mirror was requested.
-    pub async fn synced_values(&self) -> Result<Values, SetupError> {
-        let Self { clusters, catalog, key, mirror, .. } = *self;
-        let (source, topic) = (clusters.source(), &*mirror.source_topic);
-        let at_source = |error| SetupError::Retriable(format!("source: {error}"));
-        let mut configs = topic_configs::source::read(source, topic).await.map_err(at_source)?;
-        // The retention of another topic with the same name could delete the only copy of the records.
-        if topic_id::has_changed(source, topic, mirror.source_topic_id).await.map_err(at_source)? {
-            return Err(super::source_recreated(mirror));
-        }
-        let applied = catalog.applied();
-        if let Some(link) = applied.catalog.links.get(&key.link) {
-            chained_source::undo_temporary_configs(&applied.catalog, link, topic, &mut configs);
-        }
         overrides::apply(&mirror.configs, &mut configs);
-        let include = included(catalog, key);
         configs.retain(|key, _| ALWAYS.contains(&key.as_str()) || include.contains(key));
-        Ok(topic::values(&configs))
-    }
+        readings.required_configs = topic::values(&configs);
+        readings.source = source.clone();
+        Ok(())
+    });
+    Ok(results.collect())
 }
 
-/// Returns what the mirror waits for, if a config that was left out blocks its first record.
-fn blocked(
-    topic: &str,
-    left_out: &[LeftOut],
-    policy_mode: start_offset::CleanupPolicyMode,
-) -> Option<String> {
+/// Sets the configs that the topic lacks.
+pub(super) async fn change(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {
+    let SetUp { mirror, readings, gate, .. } = set_up;
+    let destination = context.clusters.destination();
+    let before = topic::values(&topics::topic_configs(destination, &mirror.name).await?);
+    if readings.policy_mode == start_offset::CleanupPolicyMode::TemporaryDelete {
+        let temporary =
+            temporary_cleanup_policy::CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        readings.required_configs.extend(temporary);
+    }
+    let mut wanted = mirror.configs.clone();
+    wanted.extend(readings.required_configs.clone());
+    let mut changes = topic::difference(&wanted, &before);
+    changes.extend(topic::widen_bounds(&before));
+    readings.altered = alter::apply(destination, &mirror.name, before, changes, Some(&*gate)).await?;
+    Ok(())
+}
+
+/// Reads the changed configs back.
+///
+/// # Errors
+/// Returns [`SetupError::Retriable`] while the topic would delete records that its source keeps, or would not be an
+/// exact copy. A change to the destination's policy, an ACL or the link fixes that without a new mirror.
+pub(super) async fn read_back(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {
+    let SetUp { key, readings, .. } = set_up;
+    let name = &*key.topic;
+    let has_changed = !readings.altered.accepted().is_empty();
+    let altered = BTreeMap::from([(name.to_owned(), std::mem::take(&mut readings.altered))]);
+    let actual = alter::read_back(context.clusters.destination(), &altered).await?.remove(name);
+    let actual = actual.ok_or_else(|| SetUpWait::ReadBack { topic: key.topic.clone() })?;
+    let mut left_out = altered[name].left_out(&actual);
+    for config in &left_out {
+        tracing::warn!(topic = name, config = %config, "the mirror topic did not get a config");
+    }
+    // A key that the link does not sync is the user's choice, and does not block the mirror.
+    left_out
+        .retain(|config| readings.required_configs.contains_key(&config.key) || topic::is_held(&config.key));
+    let blocked = blocked(&left_out, readings.policy_mode);
+    context.registry.set_left_out(key, left_out);
+    if let Some(explanation) = blocked {
+        return Err(SetUpWait::Configs { topic: key.topic.clone(), explanation }.into());
+    }
+    if has_changed {
+        tokio::time::sleep(CONFIG_PROPAGATION_WAIT).await;
+    }
+    Ok(())
+}
+
+/// Returns the explanation if a config that was left out blocks the mirror's first record.
+fn blocked(left_out: &[LeftOut], policy_mode: start_offset::CleanupPolicyMode) -> Option<String> {
     let blocking: Vec<&LeftOut> = left_out.iter().filter(|config| config.blocks_first_record()).collect();
     let is_temporary =
         |config: &&LeftOut| temporary_cleanup_policy::CONFIGS.iter().any(|(key, _)| *key == config.key);
@@ -180,11 +181,11 @@ fn blocked(
         && let Some(LeftOut { key, reason, .. }) = blocking.iter().copied().find(is_temporary)
     {
         return Some(format!(
-            "the configs of topic '{topic}'. The topic needs cleanup.policy=compact,delete and unlimited retention while \
+            "The topic needs cleanup.policy=compact,delete and unlimited retention while \
              its first offsets are filled, and {key} cannot be set ({reason}). Allow that at the destination, or raise \
              the link's {} to fill the offsets with markers.",
             link_keys::GAP_FILL_MARKERS_MAX
         ));
     }
-    (!blocking.is_empty()).then(|| format!("the configs of topic '{topic}'. {}", left_out::explain(blocking)))
+    (!blocking.is_empty()).then(|| left_out::explain(blocking))
 }

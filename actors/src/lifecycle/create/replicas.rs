@@ -1,43 +1,74 @@
-//! Turns a link's `mirror.replication.factor` into the factor of one new topic.
+//! Turns a link's `mirror.replication.factor` into the factors of new topics.
 
 use std::collections::BTreeMap;
 
+use catalog::Link;
 use kafka::api::create_topics;
 use kafka::api::topics::TopicAdminError;
-use kafka::{Client, Error};
+use kafka::{Client, Error, TopicMetadata};
 use settings::topic::LinkFactor;
 
-use crate::clusters::partition_leaders;
 use crate::config::topic::durability;
+use crate::support::concurrency::together;
 
-/// Returns the factor to request for `topic`, or `None` for the destination's default.
-pub(crate) async fn resolve(
-    factor: Option<LinkFactor>,
-    (source, source_topic): (&Client, &str),
-    (destination, topic): (&Client, &str),
-) -> Result<Option<i16>, Error> {
-    match factor {
-        None => Ok(None),
-        Some(LinkFactor::Fixed(factor)) => Ok(Some(factor)),
-        Some(LinkFactor::Source) => {
-            let at_source = durability::replicas(&partition_leaders::topic(source, source_topic).await?);
-            let brokers = destination.metadata(Some(&[])).await?.brokers.len();
-            let possible = i16::try_from(brokers.min(at_source as usize)).unwrap_or(i16::MAX);
-            Ok(match default_factor(destination, topic).await? {
-                Some(default) => Some(possible.max(default)),
-                // No default is below one replica.
-                None => Some(possible).filter(|possible| *possible > 1),
-            })
+/// A link's setting, with what it needs to know of the destination.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum FactorRule {
+    DestinationDefault,
+    Fixed(i16),
+    Source { brokers: usize, default: Option<i16> },
+}
+
+impl FactorRule {
+    /// Reads the rule once for the destination topics with these names.
+    pub async fn read(link: &Link, destination: &Client, topics: &[&str]) -> Result<Self, Error> {
+        Ok(match LinkFactor::from_configs(&link.configs) {
+            Some(LinkFactor::Fixed(factor)) => Self::Fixed(factor),
+            Some(LinkFactor::Source) if !topics.is_empty() => Self::Source {
+                brokers: destination.metadata(Some(&[])).await?.brokers.len(),
+                default: default_factor(destination, topics).await?,
+            },
+            Some(LinkFactor::Source) | None => Self::DestinationDefault,
+        })
+    }
+
+    /// Returns the factor to request for a mirror of `source`, or `None` for the destination's default.
+    pub fn factor(self, source: &TopicMetadata) -> Option<i16> {
+        match self {
+            Self::DestinationDefault => None,
+            Self::Fixed(factor) => Some(factor),
+            Self::Source { brokers, default } => {
+                let possible =
+                    i16::try_from(brokers.min(durability::replicas(source) as usize)).unwrap_or(i16::MAX);
+                match default {
+                    Some(default) => Some(possible.max(default)),
+                    // No default is below one replica.
+                    None => (possible > 1).then_some(possible),
+                }
+            }
         }
     }
 }
 
 /// Returns the destination's default factor. The controller is asked first, because its value can differ from the
 /// brokers' and needs no permission on the cluster.
-async fn default_factor(destination: &Client, topic: &str) -> Result<Option<i16>, Error> {
-    match create_topics::create(destination, topic, 1, None, &BTreeMap::new(), true).await {
-        Ok(validated) if validated.replication_factor.is_some() => Ok(validated.replication_factor),
-        Err(TopicAdminError::Failed(error)) => Err(error),
-        _ => create_topics::described_default_factor(destination).await,
+async fn default_factor(destination: &Client, topics: &[&str]) -> Result<Option<i16>, Error> {
+    let no_configs = BTreeMap::new();
+    // A validation counts against the mutation quota, so the other names are tried only if the first gives no factor.
+    for names in [&topics[..1], &topics[1..]] {
+        let mut validations = Vec::new();
+        for name in names {
+            validations.push(create_topics::create(destination, name, 1, None, &no_configs, true));
+        }
+        for result in together(validations).await {
+            match result {
+                Ok(validated) if validated.replication_factor.is_some() => {
+                    return Ok(validated.replication_factor);
+                }
+                Err(TopicAdminError::Failed(error)) => return Err(error),
+                Ok(_) | Err(TopicAdminError::Refused { .. }) => {}
+            }
+        }
     }
+    create_topics::described_default_factor(destination).await
 }

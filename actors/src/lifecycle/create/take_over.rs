@@ -8,178 +8,177 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::adoption::ExistingTopicState;
-use catalog::{MirrorError, MirrorKey, MirrorStatus, MirrorTopic};
+use catalog::{MirrorError, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
-use kafka::api::offsets::{self, LogEnds};
+use kafka::api::offsets::LogEnds;
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::net::connection::Gate;
-use kafka::{Client, ErrorCode, TopicMetadata};
-use uuid::Uuid;
+use kafka::net::connection::all_open;
+use kafka::{Client, ErrorCode, Metadata, TopicMetadata};
 
-use super::SetupError;
+use super::error::{SetupError, check_source_id};
+use super::new_topic::check_empty;
+use super::state::{Kind, Readings, SetUp};
+use super::steps::{SetResult, destination_metadata, source_metadata};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::tail_check;
-use crate::clusters::partition_leaders;
+use crate::clusters::partition_leaders::{self, listed, with_leaders};
 use crate::clusters::registry_topic::{self, Content};
 use crate::partition::keyless;
-use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
+use crate::sync::context::LinkContext;
+use crate::sync::set_up_wait::SetUpWait;
+use crate::sync::wait::Wait;
 
-/// Returns a gate that is open while this node holds its lease and is responsible for setting up this mirror.
-/// The gate closes when another node takes the mirror over or a user deletes it.
-pub fn gate(
-    clusters: &LinkClusters,
-    catalog: &dyn CatalogPort,
-    key: &MirrorKey,
-    requested: &Arc<MirrorTopic>,
-) -> Gate {
-    let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
-    let (applied, node, key, original) = (catalog.watch(), catalog.node(), key.clone(), requested.clone());
-    Arc::new(move || {
-        let applied = applied.borrow();
-        let is_managed_here = |mirror: &Arc<MirrorTopic>| {
-            mirror.status == MirrorStatus::PendingMirror
-                && (&mirror.former_source, &mirror.adopted) == (&original.former_source, &original.adopted)
-                && mirror.is_managed_by(node)
-        };
-        lease() && applied.catalog.mirror(&key).is_some_and(is_managed_here)
-    })
-}
-
-/// The number of partitions whose last batches are read concurrently.
+/// The number of partitions of one topic whose last batches are read concurrently.
 const TAILS_AT_ONCE: usize = 16;
 
-/// Checks that the topic can become the mirror with the records that it holds.
-pub(super) async fn take_over(
-    clusters: &LinkClusters,
-    mirror: &MirrorTopic,
-    former: &ExistingTopicState,
-) -> Result<TopicMetadata, SetupError> {
-    let (topic, ends, source) = check_unchanged(clusters, mirror, former).await?;
-    let check = |(partition, ends)| check_tail(clusters, mirror, (&topic, &source), partition, ends);
-    concurrency::try_join_ordered(TAILS_AT_ONCE, ends.into_iter().map(check).collect()).await?;
-    Ok(topic)
+/// Returns the state that the topic had when the command was issued.
+fn recorded(mirror: &MirrorTopic) -> Option<&ExistingTopicState> {
+    mirror.adopted.as_deref().or(mirror.former_source.as_ref().map(|former| &former.topic))
 }
 
-/// Checks that both topics have the recorded topic ids and that the destination's log ends have not changed.
-/// Returns the destination topic's metadata, its log ends and the source topic's metadata.
-pub(super) async fn check_unchanged(
-    clusters: &LinkClusters,
-    mirror: &MirrorTopic,
-    former: &ExistingTopicState,
-) -> Result<(TopicMetadata, BTreeMap<i32, LogEnds>, TopicMetadata), SetupError> {
-    let destination = clusters.destination();
-    let topic = partition_leaders::topic(destination, &mirror.name).await?;
-    if !former.topic_id.may_match(topic.topic_id.as_bytes()) {
+/// Finds out whether a restore would delete a registry's storage. A node of an earlier release may have planned the
+/// restore without this check.
+pub(super) async fn read_content(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {
+    let link = context.applied_link();
+    if link.is_some_and(|link| context.catalog.applied().catalog.keeps_registry_topics(&link)) {
+        let content = registry_topic::read(context.clusters.destination(), &set_up.mirror.name).await;
+        set_up.readings.is_registry_storage = content.map_err(SetUpWait::Log)? == Content::Registry;
+    }
+    Ok(())
+}
+
+/// Reads the ids and leaders of the existing topics and of their sources.
+pub(super) async fn find(context: &LinkContext, set: &mut [SetUp]) -> SetResult {
+    let destination = destination_metadata(context, set).await?;
+    let source = source_metadata(context, set).await?;
+    let pick = |set_up: &mut SetUp| match Kind::of(&set_up.mirror) {
+        Kind::Restore => pick_former(set_up, &source, &destination),
+        _ => pick_kept(set_up, &source, &destination),
+    };
+    Ok(set.iter_mut().map(pick).collect())
+}
+
+/// Checks that both topics have the recorded topic ids.
+fn pick_kept(set_up: &mut SetUp, source: &Metadata, destination: &Metadata) -> Result<(), SetupError> {
+    let SetUp { mirror, readings, .. } = set_up;
+    readings.topic = with_leaders(destination, &mirror.name)?.clone();
+    if !recorded(mirror).is_some_and(|kept| kept.topic_id.may_match(readings.topic.topic_id.as_bytes())) {
         let message =
             format!("topic '{}' at the destination was recreated: its topic id has changed", mirror.name);
         return Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message));
     }
-    let source = partition_leaders::topic(clusters.source(), &mirror.source_topic).await;
-    let source = source.map_err(|error| SetupError::Retriable(format!("source: {error}")))?;
-    if !mirror.source_topic_id.may_match(source.topic_id.as_bytes()) {
-        return Err(super::source_recreated(mirror));
-    }
-    let ends = check_ends(destination, mirror, &topic, former).await?;
-    Ok((topic, ends, source))
+    readings.source = with_leaders(source, &mirror.source_topic).map_err(SetupError::at_source)?.clone();
+    check_source_id(mirror, &readings.source)
 }
 
-/// Checks that the new source topic exists and that all its partitions have a leader. Otherwise the topic
-/// that a restore deletes may hold the only copy of the records.
-pub(super) async fn check_source_available(source: &Client, mirror: &MirrorTopic) -> Result<(), SetupError> {
-    let name = &*mirror.source_topic;
-    let metadata = source.metadata(Some(&[name])).await?;
-    let is_available = |found: &TopicMetadata| {
-        mirror.source_topic_id.may_match(found.topic_id.as_bytes())
-            && found.partitions.values().all(|partition| partition.leader.is_some())
-    };
-    if metadata.topics.get(name).is_some_and(|found| found.as_ref().is_ok_and(is_available)) {
+fn pick_former(set_up: &mut SetUp, source: &Metadata, destination: &Metadata) -> Result<(), SetupError> {
+    let SetUp { mirror, readings, .. } = set_up;
+    // Without the new source, the topic that a restore deletes may hold the only copy of the records.
+    if !with_leaders(source, &mirror.source_topic).is_ok_and(|found| check_source_id(mirror, found).is_ok()) {
+        return Err(SetUpWait::NewSource { topic: mirror.source_topic.clone() }.into());
+    }
+    match listed(destination, &mirror.name) {
+        // If another topic has the name, the check of the new topic decides about it.
+        Ok(found) => {
+            readings.has_former_topic = has_recorded_id(mirror, found);
+            readings.topic = found.clone();
+            Ok(())
+        }
+        Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Checks that a topic that keeps its records has not changed, and reads its source's log ends.
+pub(super) async fn check_kept(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {
+    let SetUp { mirror, readings, .. } = set_up;
+    let clusters = &context.clusters;
+    let (logs, source_logs) = tokio::join!(
+        biased;
+        confirmed_logs(clusters.destination(), &mirror.name, &readings.topic),
+        partition_leaders::log_ends(clusters.source(), &mirror.source_topic, &readings.source.partitions),
+    );
+    readings.logs = logs?;
+    check_ends(mirror, &readings.logs)?;
+    readings.source_logs = source_logs.map_err(SetupError::at_source)?;
+    Ok(())
+}
+
+/// Checks that the former topic may be deleted, if it still exists.
+pub(super) async fn check_former(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {
+    let SetUp { mirror, readings, .. } = set_up;
+    if !readings.has_former_topic {
         return Ok(());
     }
-    Err(SetupError::Retriable(format!(
-        "the source to have topic '{name}' with the expected topic id and a leader for every partition"
-    )))
-}
-
-/// Deletes the former topic if it still exists.
-pub(super) async fn remove(
-    destination: &Client,
-    mirror: &MirrorTopic,
-    former: &ExistingTopicState,
-    keeps_registry_topics: bool,
-    gate: &Gate,
-) -> Result<(), SetupError> {
-    let metadata = destination.metadata(Some(&[&mirror.name])).await?;
-    match metadata.topics.get(&*mirror.name) {
-        Some(Ok(found)) if found.topic_id.as_bytes() == &former.topic_id.0 => {
-            if found.topic_id.is_nil() {
-                let logs = partition_leaders::log_ends(destination, &mirror.name, &found.partitions).await?;
-                if !is_former_topic(mirror, former, found, &logs) {
-                    return Ok(());
-                }
-            }
-            if keeps_registry_topics {
-                check_is_no_registry_topic(destination, &mirror.name).await?;
-            }
-            check_ends(destination, mirror, found, former).await?;
-        }
-        // The topic is deleted, or another topic has its name. The step that creates the mirror topic checks
-        // that case.
-        Some(Ok(_)) | None | Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => return Ok(()),
-        Some(Err(code)) => {
-            return Err(SetupError::Retriable(format!("topic '{}' at the destination: {code}", mirror.name)));
-        }
-    }
-    tracing::warn!(topic = %mirror.name, "deleting the topic to mirror it again");
-    let topic_id = Uuid::from_bytes(former.topic_id.0);
-    let deleted = topics::delete_topic(destination, &mirror.name, topic_id, Some(gate.clone())).await;
-    match deleted {
-        Ok(()) | Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => Ok(()),
-        Err(error) => Err(refused("be deleted", &error, "DELETE")),
-    }
-}
-
-/// A node of an earlier release may have planned the restore without this check.
-async fn check_is_no_registry_topic(destination: &Client, topic: &str) -> Result<(), SetupError> {
-    if registry_topic::read(destination, topic).await.map_err(SetupError::Retriable)? != Content::Registry {
+    let logs = confirmed_logs(context.clusters.destination(), &mirror.name, &readings.topic).await?;
+    readings.has_former_topic = is_former_topic(mirror, &readings.topic, &logs);
+    if !readings.has_former_topic {
         return Ok(());
     }
-    let message = format!("topic '{topic}' is a schema registry's storage, and was left as it is");
-    Err(SetupError::Fatal(MirrorError::IllegalState, message))
+    if readings.is_registry_storage {
+        let message =
+            format!("topic '{}' is a schema registry's storage, and was left as it is", mirror.name);
+        return Err(SetupError::Fatal(MirrorError::IllegalState, message));
+    }
+    check_ends(mirror, &logs)
+}
+
+/// Deletes the former topics with one request. If a gate holds it back, all of them are checked again.
+pub(super) async fn delete(context: &LinkContext, set: &[SetUp]) -> SetResult {
+    let mut results = vec![Ok(()); set.len()];
+    let mut due = Vec::new();
+    for (set_up, result) in set.iter().zip(&mut results) {
+        if set_up.readings.has_former_topic && (set_up.gate)() {
+            tracing::warn!(topic = %set_up.mirror.name, "deleting the topic to mirror it again");
+            due.push((set_up, result));
+        } else if set_up.readings.has_former_topic {
+            *result = Err(SetupError::Retriable(Wait::Gate));
+        }
+    }
+    let ids: Vec<_> =
+        due.iter().map(|(set_up, _)| (&*set_up.mirror.name, set_up.readings.topic.topic_id)).collect();
+    let gate = all_open(due.iter().map(|(set_up, _)| set_up.gate.clone()));
+    let deleted = topics::delete_topics(context.clusters.destination(), &ids, Some(gate)).await;
+    let deleted = deleted.map_err(|error| SetUpWait::Deletion(Arc::new(error.into())))?;
+    for ((_, result), deleted) in due.into_iter().zip(deleted) {
+        match deleted {
+            Ok(()) | Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => {}
+            Err(error) => *result = Err(SetUpWait::Deletion(Arc::new(error)).into()),
+        }
+    }
+    Ok(results)
+}
+
+fn has_recorded_id(mirror: &MirrorTopic, found: &TopicMetadata) -> bool {
+    recorded(mirror).is_some_and(|former| found.topic_id.as_bytes() == &former.topic_id.0)
 }
 
 /// Returns true if `found` is the topic that a restore must delete. Without topic ids, an empty topic with the
 /// mirror's partition count is taken for its successor.
 pub(super) fn is_former_topic(
     mirror: &MirrorTopic,
-    former: &ExistingTopicState,
     found: &TopicMetadata,
     logs: &BTreeMap<i32, LogEnds>,
 ) -> bool {
-    let is_successor = found.topic_id.is_nil() && super::check_empty(mirror, logs).is_ok();
-    found.topic_id.as_bytes() == &former.topic_id.0 && !is_successor
+    let is_successor = found.topic_id.is_nil() && check_empty(mirror, logs).is_ok();
+    has_recorded_id(mirror, found) && !is_successor
 }
 
-fn refused(what: &str, error: &TopicAdminError, grant: &str) -> SetupError {
-    let grant = match error {
-        TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. } => {
-            format!("; grant {grant} on it")
-        }
-        _ => String::new(),
-    };
-    SetupError::Retriable(format!("the topic cannot {what}: {error}{grant}"))
-}
-
-/// Checks that the partition count and every log end offset equal the recorded values. Returns the log ends.
-async fn check_ends(
+async fn confirmed_logs(
     destination: &Client,
-    mirror: &MirrorTopic,
+    name: &str,
     topic: &TopicMetadata,
-    former: &ExistingTopicState,
 ) -> Result<BTreeMap<i32, LogEnds>, SetupError> {
+    let logs = partition_leaders::log_ends(destination, name, &topic.partitions).await?;
+    partition_leaders::confirm(destination, name, topic).await.map_err(SetUpWait::Log)?;
+    Ok(logs)
+}
+
+/// Checks that the partition count and every log end offset equal the recorded values.
+fn check_ends(mirror: &MirrorTopic, logs: &BTreeMap<i32, LogEnds>) -> Result<(), SetupError> {
     let changed = |message: String| {
         let next_step =
             if mirror.adopted.is_some() { "stop its producers, delete the mirror and " } else { "" };
@@ -190,40 +189,49 @@ async fn check_ends(
         );
         SetupError::Fatal(MirrorError::DestinationLogDiverged, message)
     };
-    if topic.partitions.len() != former.ends.len() {
-        let (has, had) = (topic.partitions.len(), former.ends.len());
-        return Err(changed(format!("it has {has} partitions instead of {had}")));
+    let expected = recorded(mirror).map_or(&[][..], |former| &former.ends);
+    if logs.len() != expected.len() {
+        return Err(changed(format!("it has {} partitions instead of {}", logs.len(), expected.len())));
     }
-    let all = partition_leaders::log_ends(destination, &mirror.name, &topic.partitions).await?;
-    partition_leaders::confirm(destination, &mirror.name, topic).await.map_err(SetupError::Retriable)?;
-    match all.iter().zip(&former.ends).find(|((_, ends), expected_end)| ends.end_offset != **expected_end) {
+    match logs.iter().zip(expected).find(|((_, ends), expected_end)| ends.end_offset != **expected_end) {
         Some(((index, ends), then)) => {
             Err(changed(format!("partition {index} ends at offset {} instead of {then}", ends.end_offset)))
         }
-        None => Ok(all),
+        None => Ok(()),
     }
 }
 
-/// Checks that the partition's last batch matches the new source at the same offsets.
+/// Checks that each partition's last batch matches the new source at the same offsets.
+pub(super) async fn compare_tails(context: &LinkContext, set_up: &SetUp) -> Result<(), SetupError> {
+    let mut checks = Vec::new();
+    for &partition in set_up.readings.logs.keys() {
+        checks.push(async move {
+            let leader = set_up.readings.topic.partitions[&partition].leader.unwrap_or(-1);
+            let _permit = context.clusters.destination().request_permit(leader).await;
+            Box::pin(check_tail(&context.clusters, set_up, partition, leader)).await
+        });
+    }
+    concurrency::try_join_ordered(TAILS_AT_ONCE, checks).await.map(drop)
+}
+
 async fn check_tail(
     clusters: &LinkClusters,
-    mirror: &MirrorTopic,
-    (topic, source): (&TopicMetadata, &TopicMetadata),
+    set_up: &SetUp,
     partition: i32,
-    destination_ends: LogEnds,
+    leader: i32,
 ) -> Result<(), SetupError> {
-    let leader = |of: &TopicMetadata| of.partitions.get(&partition).cloned();
-    let (Some(destination_partition), Some(source_partition)) = (leader(topic), leader(source)) else {
+    let mirror = &set_up.mirror;
+    let Readings { topic, logs, source, source_logs, .. } = &set_up.readings;
+    let Some(source_partition) = source.partitions.get(&partition) else {
         let message = format!("topic '{}' at the source has no partition {partition}", mirror.source_topic);
         return Err(SetupError::Fatal(MirrorError::SourcePartitionsDecreased, message));
     };
     let at = TopicPartition { topic: mirror.name.clone(), partition };
-    let connection = clusters.destination().control(destination_partition.leader.unwrap_or(-1)).await?;
-    let tail = tail_check::read_tail(&connection, &at, topic.topic_id, destination_ends).await?;
+    let connection = clusters.destination().control(leader).await?;
+    let tail = tail_check::read_tail(&connection, &at, topic.topic_id, logs[&partition]).await?;
     let at = TopicPartition { topic: mirror.source_topic.clone(), partition };
     let connection = clusters.source().control(source_partition.leader.unwrap_or(-1)).await?;
-    let source_ends =
-        offsets::log_ends(&connection, &at.topic, partition, source_partition.leader_epoch).await?;
+    let source_ends = source_logs[&partition];
     let compared = (source_ends, source_ends.start_offset);
     let checked =
         tail_check::verify((clusters.source(), &connection), &at, source.topic_id, compared, tail.as_ref())

@@ -1,5 +1,5 @@
 //! Plans how a link's source comes to follow each destination topic. The API plans all topics before an operation
-//! starts, and the operation plans each topic again just before it changes it.
+//! starts, and then submits those plans. The operation plans only the topics that are left, and those of a promotion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,19 +8,161 @@ use std::time::Duration;
 use api_model::DivergentPartition;
 use catalog::command::NewMirror;
 use catalog::fail_back::FailbackMode;
-use catalog::link_operation::{ReverseMirror, TopicFailback};
-use catalog::{Catalog, Link, MirrorError, MirrorStatus, MirrorTopic};
+use catalog::link_operation::{OperationKind, OperationStep, ReverseMirror, TopicFailback, TopicState};
+use catalog::{Action, Catalog, Link, MirrorError, MirrorStatus, MirrorTopic};
+use consensus::Applied;
 use kafka::client::Dial;
+use tokio::time::Instant;
 
 use crate::lifecycle::auto_create::forecast::{NewTopic, new_topics};
-use crate::lifecycle::preflight::fail_back::{
-    self, FailbackClients, FailbackOptions, FailbackPlan, FailbackRoute,
-};
-use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
+use crate::lifecycle::preflight::fail_back::{FailbackClients, FailbackPlan, FailbackSet};
+use crate::lifecycle::preflight::{MirrorRequest, NewMirrors, PreflightError, SET_MAX};
+use crate::support::catalog_port::CatalogPort;
 
-/// The number of topics that are planned concurrently.
-pub const PLANS_AT_ONCE: usize = 64;
 const PLAN_TIMEOUT: Duration = Duration::from_secs(25);
+/// How long a failback waits for the next plans of the node that has requested it.
+const SUBMISSION_WAIT: Duration = Duration::from_secs(2);
+/// An older restore is planned again, because the new source's retention may have increased its loss.
+const RESTORE_PLAN_AGE_MAX: Duration = Duration::from_secs(60);
+/// A command is sent once it has this size. A Raft entry must reach the followers within the timeout of an append.
+const COMMAND_BYTES: usize = 128 * 1024;
+
+/// One topic's plan, ready for the catalog.
+pub struct PlannedTopic {
+    pub name: Arc<str>,
+    pub method: TopicFailback,
+    mirror: ReverseMirror,
+    /// The time at which the plan's first read began.
+    read_at: Instant,
+}
+
+impl PlannedTopic {
+    pub fn swap(plan: FailbackPlan, read_at: Instant) -> Self {
+        Self {
+            name: plan.command.stopped.topic.clone(),
+            method: method(&plan),
+            mirror: ReverseMirror::Swap(Box::new(plan.command), plan.offsets.kept),
+            read_at,
+        }
+    }
+
+    fn new_mirror(mirror: NewMirror, read_at: Instant) -> Self {
+        Self {
+            name: mirror.source_topic.clone(),
+            method: TopicFailback::Mirror,
+            mirror: ReverseMirror::New(mirror),
+            read_at,
+        }
+    }
+
+    fn is_current(&self, accepted: &TopicFailback) -> bool {
+        let is_restore = matches!(self.method, TopicFailback::Restore { .. });
+        is_within(&self.method, accepted) && (!is_restore || self.read_at.elapsed() < RESTORE_PLAN_AGE_MAX)
+    }
+}
+
+/// Submits the plans with which the link's running failback was requested. The operation plans any other topic itself.
+///
+/// # Errors
+/// Returns the catalog's error.
+pub async fn submit_plans(
+    port: &dyn CatalogPort,
+    link: &Link,
+    mut plans: Vec<PlannedTopic>,
+) -> Result<(), String> {
+    let operation = link.running_operation().filter(|operation| operation.kind == OperationKind::Failback);
+    let Some(operation) = operation else { return Ok(()) };
+    // A concurrent request may have started the operation with other plans.
+    plans.retain(|plan| {
+        let back = match &plan.mirror {
+            ReverseMirror::Swap(command, _) => Some(&command.mirror.mirror.link),
+            ReverseMirror::New(new) => Some(&new.mirror.link),
+            ReverseMirror::Impossible(_) => None,
+        };
+        let accepted = operation.topics.get(&plan.name).and_then(|topic| topic.failback.as_ref());
+        back == operation.back.as_ref() && accepted.is_some_and(|accepted| plan.is_current(accepted))
+    });
+    let mirrors = plans.into_iter().map(|plan| (plan.name, plan.mirror)).collect();
+    submit(port, link, mirrors).await
+}
+
+async fn submit(
+    port: &dyn CatalogPort,
+    link: &Link,
+    mirrors: Vec<(Arc<str>, ReverseMirror)>,
+) -> Result<(), String> {
+    let mut rest = mirrors.into_iter();
+    while rest.len() > 0 {
+        let mut part = Vec::new();
+        let mut bytes = 0;
+        while bytes < COMMAND_BYTES
+            && let Some(mirror) = rest.next()
+        {
+            bytes += catalog::codec::encode(&mirror).len();
+            part.push(mirror);
+        }
+        let step = OperationStep::FailBack(part);
+        let action = Action::AdvanceOperation { link: link.id.clone(), number: link.operations.number, step };
+        port.submit(action).await.map_err(|error| format!("the catalog: {error}"))?;
+    }
+    Ok(())
+}
+
+/// Plans and submits the reverse mirrors of the topics that are due. The error says what the operation waits for.
+pub(super) async fn advance(
+    port: &dyn CatalogPort,
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+    due: &[&Arc<str>],
+) -> Result<(), String> {
+    let Some(operation) = link.running_operation() else { return Ok(()) };
+    let Some(back) = operation.back.as_ref().and_then(|back| catalog.links.get(back)) else { return Ok(()) };
+    if due.is_empty() || (operation.kind == OperationKind::Failback && are_plans_arriving(port, link).await) {
+        return Ok(());
+    }
+    let planner = FailbackPlanner::new(dial, catalog, link, back);
+    let planner = planner.map_err(|error| format!("valid client configs: {error}"))?;
+    planner.check_clusters().await.map_err(|why| format!("the check of topic '{}': {why}", due[0]))?;
+    let mut result = Ok(());
+    for names in due.chunks(SET_MAX) {
+        let accepted: BTreeMap<&str, &TopicFailback> = names
+            .iter()
+            .filter_map(|&name| Some((&**name, operation.topics.get(name)?.failback.as_ref()?)))
+            .collect();
+        let mut mirrors = Vec::new();
+        for (name, planned) in planner.plan_accepted(&accepted).await {
+            let mirror = match planned {
+                Ok(plan) if is_within(&plan.method, accepted[&*name]) => plan.mirror,
+                Ok(_) => ReverseMirror::Impossible(
+                    "the records that only the source holds have changed since they were counted, so nothing was deleted; \
+                     stop the producers at the source and repeat the failback".into(),
+                ),
+                Err(why @ PreflightError::Unreachable { .. }) => {
+                    result = Err(format!("the check of topic '{name}': {why}"));
+                    continue;
+                }
+                Err(error) => ReverseMirror::Impossible(error.to_string().into()),
+            };
+            mirrors.push((name, mirror));
+        }
+        submit(port, link, mirrors).await?;
+    }
+    result
+}
+
+/// Returns true as soon as the catalog has plans that `link` lacks, or false after [`SUBMISSION_WAIT`].
+async fn are_plans_arriving(port: &dyn CatalogPort, link: &Link) -> bool {
+    let count_due = |link: &Link| {
+        let topics = link.running_operation()?.topics.values();
+        Some(topics.filter(|topic| topic.state == TopicState::FailbackDue).count())
+    };
+    let before = count_due(link);
+    let has_changed =
+        |now: &Arc<Applied>| now.catalog.links.get(&link.id).and_then(|now| count_due(now)) != before;
+    let mut watch = port.watch();
+    matches!(tokio::time::timeout(SUBMISSION_WAIT, watch.wait_for(has_changed)).await, Ok(Ok(_)))
+}
 
 pub struct FailbackPlanner<'a> {
     clients: FailbackClients,
@@ -59,19 +201,22 @@ impl<'a> FailbackPlanner<'a> {
         Ok(())
     }
 
-    /// Plans a reversal if the source topic can keep its records, and otherwise a restore. A mirror that is still
+    /// Plans a reversal for each source topic that can keep its records, and otherwise a restore. A mirror that is still
     /// running gets a reversal.
-    ///
-    /// # Errors
-    /// Returns the reason why the topic cannot fail back.
-    pub async fn choose(&self, mirror: &MirrorTopic) -> Result<FailbackPlan, PreflightError> {
-        let route = FailbackRoute { link: self.link, stopped: mirror, back: self.back };
-        let earlier = self.back.mirrors.get(&mirror.source_topic).and_then(|earlier| earlier.first_failure());
-        let was_refused =
-            earlier.is_some_and(|(_, failure)| failure.error == MirrorError::DestinationLogDiverged);
-        let reverses = mirror.status != MirrorStatus::Stopped
-            || (!was_refused && self.limited(fail_back::can_reverse(&self.clients, route)).await?);
-        self.swap(mirror, if reverses { FailbackMode::Reverse } else { FailbackMode::Restore }).await
+    pub async fn choose(&self, mirrors: &[&MirrorTopic]) -> Vec<Result<FailbackPlan, PreflightError>> {
+        let mut modes = Vec::new();
+        for &mirror in mirrors {
+            let earlier =
+                self.back.mirrors.get(&mirror.source_topic).and_then(|earlier| earlier.first_failure());
+            let was_refused =
+                earlier.is_some_and(|(_, failure)| failure.error == MirrorError::DestinationLogDiverged);
+            let mode = match mirror.status {
+                MirrorStatus::Stopped => was_refused.then_some(FailbackMode::Restore),
+                _ => Some(FailbackMode::Reverse),
+            };
+            modes.push((mirror, mode));
+        }
+        self.swaps().plan(&modes).await
     }
 
     /// Returns the destination topics that the link's filters select and that are not its mirrors.
@@ -84,59 +229,52 @@ impl<'a> FailbackPlanner<'a> {
         self.limited(async { found.await.map_err(|error| self.unreachable(error.to_string())) }).await
     }
 
-    /// Plans the mirror of a topic that only the destination has.
-    ///
-    /// # Errors
-    /// Returns the reason why the topic cannot be mirrored.
-    pub async fn new_mirror(&self, topic: &str) -> Result<NewMirror, PreflightError> {
-        let request = MirrorRequest {
-            source_topic: topic.to_owned(),
-            mirror_topic: topic.to_owned(),
-            replication_factor: None,
-            configs: BTreeMap::new(),
-            adopt: false,
-            estimates_gaps: false,
-        };
+    /// Plans the mirrors of topics that only the destination has.
+    pub async fn new_mirrors(&self, topics: &[String]) -> Vec<Result<PlannedTopic, PreflightError>> {
+        let requests: Vec<_> = topics.iter().map(|topic| MirrorRequest::plain(topic, topic)).collect();
         let FailbackClients { source, destination, .. } = &self.clients;
-        let plan =
-            preflight::plan_mirror_with_clients(source, destination, (self.catalog, self.back), &request);
-        Ok(self.limited(plan).await?.into_new_mirror(self.back))
+        let planner =
+            NewMirrors { source, destination, catalog: self.catalog, link: self.back, deadline: None };
+        let read_at = Instant::now();
+        let plans = planner.plan(&requests).await.into_iter();
+        plans.map(|plan| Ok(PlannedTopic::new_mirror(plan?.into_new_mirror(self.back), read_at))).collect()
     }
 
-    /// Plans what the operator has accepted. It fails only with an error that may pass.
-    pub(super) async fn reverse_mirror(
+    /// Plans each topic with the method that the operator has accepted.
+    async fn plan_accepted(
         &self,
-        topic: &str,
-        accepted: &TopicFailback,
-    ) -> Result<ReverseMirror, PreflightError> {
-        let mode =
-            if *accepted == TopicFailback::Reverse { FailbackMode::Reverse } else { FailbackMode::Restore };
-        let planned = match self.link.mirrors.get(topic) {
-            Some(mirror) => self.swap(mirror, mode).await.map(|plan| match is_within(&method(&plan), accepted) {
-                true => ReverseMirror::Swap(Box::new(plan.command), plan.offsets.kept),
-                false => ReverseMirror::Impossible(
-                    "the records that only the source holds have changed since they were counted, so nothing was deleted; \
-                     stop the producers at the source and repeat the failback".into(),
-                ),
-            }),
-            None => self.new_mirror(topic).await.map(ReverseMirror::New),
-        };
-        match planned {
-            Err(error @ PreflightError::Unreachable { .. }) => Err(error),
-            planned => {
-                Ok(planned.unwrap_or_else(|error| ReverseMirror::Impossible(error.to_string().into())))
+        accepted: &BTreeMap<&str, &TopicFailback>,
+    ) -> Vec<(Arc<str>, Result<PlannedTopic, PreflightError>)> {
+        let mut swapped = Vec::new();
+        let mut new = Vec::new();
+        for (&topic, &method) in accepted {
+            let mode =
+                if *method == TopicFailback::Reverse { FailbackMode::Reverse } else { FailbackMode::Restore };
+            match self.link.mirrors.get(topic) {
+                Some(mirror) => swapped.push((&**mirror, Some(mode))),
+                None => new.push(topic.to_owned()),
             }
         }
+        let plans = self.new_mirrors(&new).await;
+        let mut results: Vec<_> = new.into_iter().map(Arc::<str>::from).zip(plans).collect();
+        let read_at = Instant::now();
+        let plans = self.swaps().plan(&swapped).await;
+        for ((mirror, _), plan) in swapped.into_iter().zip(plans) {
+            results.push((mirror.name.clone(), plan.map(|plan| PlannedTopic::swap(plan, read_at))));
+        }
+        results
     }
 
-    async fn swap(&self, mirror: &MirrorTopic, mode: FailbackMode) -> Result<FailbackPlan, PreflightError> {
-        let route = FailbackRoute { link: self.link, stopped: mirror, back: self.back };
-        self.limited(fail_back::plan(
-            &self.clients,
-            route,
-            FailbackOptions { mode, compare_logs: true, allows_writers: true },
-        ))
-        .await
+    fn swaps(&self) -> FailbackSet<'_> {
+        let Self { link, back, .. } = *self;
+        FailbackSet {
+            clients: &self.clients,
+            link,
+            back,
+            compare_logs: true,
+            allows_writers: true,
+            deadline: None,
+        }
     }
 
     async fn limited<T>(
@@ -178,16 +316,26 @@ fn is_within(planned: &TopicFailback, accepted: &TopicFailback) -> bool {
     }
 }
 
-pub(super) fn saved_offsets(mirror: &ReverseMirror) -> usize {
-    match mirror {
-        ReverseMirror::Swap(_, offsets) => offsets.values().map(BTreeMap::len).sum(),
-        ReverseMirror::New(_) | ReverseMirror::Impossible(_) => 0,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_plan_of_a_restore_expires() {
+        let plans =
+            [TopicFailback::Reverse, TopicFailback::Restore { ends: vec![1], lost: 0 }].map(|method| {
+                PlannedTopic {
+                    name: "t".into(),
+                    method,
+                    mirror: ReverseMirror::Impossible("".into()),
+                    read_at: Instant::now(),
+                }
+            });
+        let are_current = || plans.each_ref().map(|plan| plan.is_current(&plan.method));
+        assert_eq!(are_current(), [true, true]);
+        tokio::time::sleep(RESTORE_PLAN_AGE_MAX).await;
+        assert_eq!(are_current(), [true, false]);
+    }
 
     #[test]
     fn a_restore_deletes_only_what_was_counted() {

@@ -22,13 +22,11 @@ use catalog::{Action, Catalog, Link, LinkId};
 use kafka::client::Dial;
 use tokio::time::{Instant, timeout};
 
-use self::failback::{FailbackPlanner, PLANS_AT_ONCE};
 use super::auto_create::forecast::unseen_topics;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::problem::{Problem, ProblemKind};
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
-use crate::support::concurrency::join_unordered;
 use crate::sync::acls::write_block::{BlockWriter, has_due_step, has_unsettled};
 use crate::sync::runner;
 
@@ -42,8 +40,6 @@ const TAKEOVER_INTERVAL: Duration = Duration::from_millis(200);
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 /// The time limit for listing the source's topics after a stop.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-/// A command is sent once it holds this many saved offsets.
-const OFFSETS_PER_COMMAND: usize = 10_000;
 
 /// Returns true if this node takes the steps of the link's operations.
 pub(crate) fn runs_operations(port: &dyn CatalogPort, _catalog: &Catalog, link: &Link) -> bool {
@@ -185,54 +181,7 @@ impl OperationRunner {
             .filter(|(_, state)| *state == TopicState::FailbackDue)
             .map(|(name, _)| *name)
             .collect();
-        match operation.back.as_ref().and_then(|back| catalog.links.get(back)) {
-            Some(back) if !due.is_empty() => {
-                let planner = FailbackPlanner::new(self.dial.clone(), catalog, link, back);
-                let planner = planner.map_err(|error| format!("valid client configs: {error}"))?;
-                self.fail_back(&planner, link, operation, &due).await
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn fail_back(
-        &self,
-        planner: &FailbackPlanner<'_>,
-        link: &Link,
-        operation: &LinkOperation,
-        due: &[&Arc<str>],
-    ) -> Result<(), String> {
-        let mut result = Ok(());
-        for names in due.chunks(PLANS_AT_ONCE) {
-            let mut plans = Vec::new();
-            for &name in names {
-                let Some(failback) = &operation.topics[name].failback else { continue };
-                plans.push(
-                    async move { (name.clone(), Box::pin(planner.reverse_mirror(name, failback)).await) },
-                );
-            }
-            let (mut mirrors, mut offsets) = (Vec::new(), 0);
-            for (name, planned) in join_unordered(PLANS_AT_ONCE, plans).await {
-                match planned {
-                    Ok(mirror) => {
-                        offsets += failback::saved_offsets(&mirror);
-                        mirrors.push((name, mirror));
-                    }
-                    Err(why) => {
-                        result = Err(format!("the check of topic '{name}': {why}"));
-                        self.set_remark(TASK, result.clone().err());
-                    }
-                }
-                if offsets >= OFFSETS_PER_COMMAND {
-                    offsets = 0;
-                    self.submit(link, OperationStep::FailBack(std::mem::take(&mut mirrors))).await?;
-                }
-            }
-            if !mirrors.is_empty() {
-                self.submit(link, OperationStep::FailBack(mirrors)).await?;
-            }
-        }
-        result
+        failback::advance(&*self.catalog, self.dial.clone(), catalog, link, &due).await
     }
 
     /// Lists the selected source topics that have no mirror, unless the source has not responded to the stop.

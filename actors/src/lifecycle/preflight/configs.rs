@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use catalog::Feature;
-use kafka::api::topics;
 use kafka::{Client, ErrorCode};
 use settings::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
@@ -39,10 +38,9 @@ pub(super) async fn left_out_of_existing_topic(
     destination: &Client,
     cluster: &str,
     topic: &str,
+    before: Values,
     wanted: &Values,
 ) -> Result<Vec<LeftOut>, PreflightError> {
-    let before = topics::topic_configs(destination, topic).await.map_err(|e| unreachable(cluster, &e))?;
-    let before = topic::values(&before);
     let changes = topic::difference(wanted, &before);
     let altered = alter::apply(destination, topic, before, changes, None).await;
     let altered = altered.map_err(|e| unreachable(cluster, &e))?;
@@ -88,9 +86,10 @@ pub(super) async fn check_reversal(
     destination: &Client,
     cluster: &str,
     topic: &str,
+    before: Values,
     wanted: &Values,
 ) -> Result<(), PreflightError> {
-    let left_out = left_out_of_existing_topic(destination, cluster, topic, wanted).await?;
+    let left_out = left_out_of_existing_topic(destination, cluster, topic, before, wanted).await?;
     let blocking: Vec<&LeftOut> = left_out.iter().filter(|config| config.blocks_first_record()).collect();
     if blocking.is_empty() {
         return Ok(());

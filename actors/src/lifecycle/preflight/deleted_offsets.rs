@@ -1,6 +1,6 @@
 //! Finds the committed offsets that Kafka would delete with a topic, and says what becomes of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,31 @@ pub struct OffsetsPlan {
     pub warning: Option<String>,
 }
 
-pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Result<Groups, TaskError> {
+/// A cluster's committed offsets, sorted so that each topic's plan looks only at its own.
+#[derive(Default)]
+pub(super) struct GroupsByTopic {
+    readers: BTreeMap<Arc<str>, Groups>,
+    denied: Groups,
+}
+
+impl GroupsByTopic {
+    fn new(groups: Groups) -> Self {
+        let mut sorted = Self::default();
+        for (group, offsets) in groups {
+            if offsets.is_empty() {
+                sorted.denied.insert(group, offsets);
+                continue;
+            }
+            for (at, offset) in offsets {
+                let readers = sorted.readers.entry(at.topic.clone()).or_default();
+                readers.entry(group.clone()).or_default().insert(at, offset);
+            }
+        }
+        sorted
+    }
+}
+
+pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Result<GroupsByTopic, TaskError> {
     let attempts = async {
         for _ in 1..READ_ATTEMPTS {
             match groups_of_topics(cluster, topics).await {
@@ -38,7 +62,10 @@ pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Resul
         }
         groups_of_topics(cluster, topics).await
     };
-    tokio::time::timeout(READ_TIMEOUT, attempts).await.unwrap_or_else(|_| Err(timed_out()))
+    tokio::time::timeout(READ_TIMEOUT, attempts)
+        .await
+        .unwrap_or_else(|_| Err(timed_out()))
+        .map(GroupsByTopic::new)
 }
 
 /// A missing permission only gives a warning, because a restore itself needs none on groups.
@@ -55,7 +82,7 @@ fn timed_out() -> TaskError {
 /// # Errors
 /// Fails if the groups could not be read and a later attempt may succeed, unless `must_read` is false.
 pub(super) fn plan(
-    groups: &Result<Groups, TaskError>,
+    groups: &Result<GroupsByTopic, TaskError>,
     (cluster, topic): (&str, &str),
     ranges: &[ResumeRange],
     (can_save, must_read): (bool, bool),
@@ -74,14 +101,15 @@ pub(super) fn plan(
             return Ok(OffsetsPlan { warning: Some(unread(cluster, topic, error)), kept: [].into() });
         }
     };
-    let (mut kept, mut lost) = offsets_to_keep(groups, topic, ranges);
+    let (mut kept, mut lost) =
+        offsets_to_keep(groups.readers.get(topic).unwrap_or(&Groups::new()), topic, ranges);
     let mut cause = "The topic has too many offsets to save them all";
     if !can_save {
         lost.extend(std::mem::take(&mut kept).into_keys());
         cause = "Lockstep can save them only when every node is upgraded";
     }
     let warning = loss(cluster, topic, &lost).map(|loss| format!("{loss}. {cause}"));
-    Ok(OffsetsPlan { kept, warning: with_denied(warning, cluster, topic, groups) })
+    Ok(OffsetsPlan { kept, warning: with_denied(warning, cluster, topic, &groups.denied) })
 }
 
 /// Returns the warning for deleting a destination topic, unless no group has an offset in it.
@@ -146,8 +174,8 @@ mod tests {
             plan(groups, ("east", "orders"), &[ResumeRange { start: 0, divergence: 9 }], flags)
         };
         let offsets = [(topic_partition(&"orders".into(), 0), GroupOffset::new(7, ""))].into();
-        let (read, failed) = (Ok([("app".to_owned(), offsets)].into()), Err(timed_out()));
-        let denied = Ok([("hidden".to_owned(), [].into())].into());
+        let (read, failed) = (Ok(GroupsByTopic::new([("app".to_owned(), offsets)].into())), Err(timed_out()));
+        let denied = Ok(GroupsByTopic::new([("hidden".to_owned(), [].into())].into()));
         let refused = Err(TaskError::authorization("grant it".into()));
         for (groups, text) in [(&denied, "group 'hidden'"), (&refused, "grant it")] {
             assert!(of(groups, (true, true)).expect("planned").warning.expect("named").contains(text));

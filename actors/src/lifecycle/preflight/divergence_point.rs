@@ -10,7 +10,6 @@ use std::ops::Range;
 use catalog::MirrorTopic;
 use catalog::stop::StoppedPartition;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::offsets;
 use kafka::{Client, TopicMetadata};
 
 use crate::clusters::log::leader_epochs::LeaderEpochs;
@@ -44,6 +43,8 @@ pub(super) struct PartitionPair<'a> {
     pub mirror: ComparedPartition<'a>,
     /// The offsets that were mirrored and that both logs still have.
     pub shared: Range<i64>,
+    /// The former source's last stable offset.
+    pub last_stable_offset: i64,
     /// True if the topic is compacted, so that a record missing from the mirror may have been replaced by a
     /// later record with the same key.
     pub is_compacted: bool,
@@ -67,11 +68,11 @@ impl PartitionPair<'_> {
     /// Returns a message that says what could not be read. Unreadable records are never assumed to be
     /// mirrored.
     pub async fn divergence_point(&self) -> Result<i64, String> {
-        let (last_stable_offset, epoch_starts) = self.former.history(self.shared.clone()).await?;
+        let epoch_starts = self.former.epoch_starts(self.shared.clone()).await?;
         // A transaction that is still open at the former source has lost its marker. The records after it
         // cannot be read, so they count as divergent.
         let mut first =
-            self.missing_before(last_stable_offset.clamp(self.shared.start, self.shared.end)).await?;
+            self.missing_before(self.last_stable_offset.clamp(self.shared.start, self.shared.end)).await?;
         // Records that producers resent after a loss can equal the lost records, so the start of each recent
         // leader epoch is checked too.
         for offset in epoch_starts {
@@ -126,19 +127,16 @@ impl PartitionPair<'_> {
 }
 
 impl ComparedPartition<'_> {
-    /// Returns the last stable offset, and the offsets within `offsets` at which the latest leader epochs
+    /// Returns the offsets within `offsets` at which the latest leader epochs
     /// start. A log loses records only when its leader changes or restarts.
-    async fn history(&self, offsets: Range<i64>) -> Result<(i64, Vec<i64>), String> {
+    async fn epoch_starts(&self, offsets: Range<i64>) -> Result<Vec<i64>, String> {
         let Self { name, client, topic, at } = self;
         let describe = |why: String| format!("{}[{}] at the {name}: {why}", at.topic, at.partition);
         let leader = topic.partitions.get(&at.partition).and_then(|p| Some((p.leader?, p.leader_epoch)));
         let (leader, leader_epoch) = leader.ok_or_else(|| describe("it has no partition leader".into()))?;
         let connection = client.control(leader).await.map_err(|error| describe(error.to_string()))?;
         let epochs = LeaderEpochs { connection: &connection, partition: at, leader_epoch };
-        let last_stable_offset =
-            offsets::last_stable_offset(&connection, &at.topic, at.partition, leader_epoch);
-        tokio::try_join!(biased; last_stable_offset, epochs.last_start_offsets(offsets))
-            .map_err(|error| describe(error.to_string()))
+        epochs.last_start_offsets(offsets).await.map_err(|error| describe(error.to_string()))
     }
 
     async fn first_record(&self, offsets: Range<i64>) -> Result<Option<CommittedRecord>, String> {
@@ -232,9 +230,18 @@ mod tests {
             at: topic_partition(&name.into(), 0),
         };
         let (former, mirror) = (side("former", &former), side("mirror", &mirror));
-        PartitionPair { former, mirror, shared: 0..ends[0].min(ends[1]).min(100), is_compacted }
-            .divergence_point()
-            .await
+        let connection = client.any_broker().await.expect("a broker");
+        let last_stable_offset =
+            kafka::api::offsets::last_stable_offset(&connection, "former", 0, -1).await.expect("there");
+        PartitionPair {
+            former,
+            mirror,
+            last_stable_offset,
+            shared: 0..ends[0].min(ends[1]).min(100),
+            is_compacted,
+        }
+        .divergence_point()
+        .await
     }
 
     const MIRRORED: Step = Writes(10, false);

@@ -1,16 +1,25 @@
 //! Plans mirrors at a user's request. Concurrent plans for one link share their clients, and thereby their requests.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use catalog::{Catalog, Link, LinkId};
 use kafka::client::Dial;
 use kafka::{Client, ClientConfig};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
-use super::{MirrorPlan, MirrorRequest, PreflightError, plan_mirror_with_clients, readers};
+use super::new_mirrors::SAMPLES_AT_ONCE;
+use super::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, readers};
 use crate::clusters::readers::SharedSurvey;
 use crate::config::client::client_configs;
 use crate::config::topic::is_compacted;
+use crate::support::concurrency::{join_unordered, together};
+
+/// This many validations fit into the one request that a new connection can send while the mutation quota is used up.
+const THROTTLED_SET_MAX: usize = 100;
+/// No further estimate of gaps starts after this time. A plan without one assumes that markers are slow.
+const ESTIMATES_TIME_MAX: Duration = Duration::from_secs(10);
 
 pub struct MirrorPlanner {
     dial: Arc<dyn Dial>,
@@ -43,29 +52,46 @@ impl MirrorPlanner {
         link: &Link,
         request: &MirrorRequest,
     ) -> Result<MirrorPlan, PreflightError> {
+        self.plan_all(catalog, link, std::slice::from_ref(request), None).await?.remove(0)
+    }
+
+    /// Plans a set of mirrors, and returns the results in the order of `requests`.
+    ///
+    /// # Errors
+    /// Fails if the link's client configs are invalid.
+    pub async fn plan_all(
+        &self,
+        catalog: &Catalog,
+        link: &Link,
+        requests: &[MirrorRequest],
+        deadline: Option<Instant>,
+    ) -> Result<Vec<Result<MirrorPlan, PreflightError>>, PreflightError> {
         let clients = self.clients(link, client_configs(catalog, link)?);
-        let PlanClients { source, destination, .. } = &*clients;
-        let mut planned = plan_mirror_with_clients(source, destination, (catalog, link), request).await;
-        if matches!(planned, Err(PreflightError::Unreachable { .. }))
-            && destination.are_mutations_throttled().await
-        {
-            // The validations of other plans have muted the shared connection. A new one can still validate.
-            let own = destination.with_own_connections(destination.request_timeout());
-            planned = plan_mirror_with_clients(source, &own, (catalog, link), request).await;
+        let PlanClients { source, destination, readers: survey, .. } = &*clients;
+        let planner = NewMirrors { source, destination, catalog, link, deadline };
+        let mut plans = planner.plan(requests).await;
+        repeat_throttled(planner, requests, &mut plans).await;
+        let is_alone = requests.len() == 1 && Arc::strong_count(&clients) == 1;
+        let until = Instant::now() + ESTIMATES_TIME_MAX;
+        let mut estimates = Vec::new();
+        for (request, plan) in requests.iter().zip(&mut plans) {
+            if let Ok(plan) = plan
+                && plan.gaps.is_none()
+                && (request.estimates_gaps || is_compacted(&plan.topic_configs))
+            {
+                estimates.push(clients.estimate_gaps(plan, is_alone, until));
+            }
         }
-        let mut plan = planned?;
-        if plan.gaps.is_none() && (request.estimates_gaps || is_compacted(&plan.topic_configs)) {
-            // A sample reads many records, which must not delay the requests of other plans.
-            let own = (Arc::strong_count(&clients) > 1).then(|| {
-                let idle = clients.samplers.lock().pop();
-                idle.unwrap_or_else(|| source.with_own_connections(source.request_timeout()))
+        join_unordered(SAMPLES_AT_ONCE, estimates).await;
+        let mut forecasts = Vec::new();
+        for plan in plans.iter_mut().flatten() {
+            forecasts.push(async move {
+                readers::forecast(destination, survey, catalog, link, plan).await;
+                readers::forecast_first_copy(destination, survey, catalog, link, plan).await;
             });
-            plan.sample_gaps(own.as_ref().unwrap_or(source), destination).await;
-            clients.samplers.lock().extend(own);
         }
-        readers::forecast(destination, &clients.readers, catalog, link, &mut plan).await;
-        readers::forecast_first_copy(destination, &clients.readers, catalog, link, &mut plan).await;
-        Ok(plan)
+        together(forecasts).await;
+        Ok(plans)
     }
 
     fn clients(&self, link: &Link, configs: (ClientConfig, ClientConfig)) -> Arc<PlanClients> {
@@ -90,5 +116,42 @@ impl MirrorPlanner {
             in_use.push(Arc::downgrade(&clients));
             clients
         })
+    }
+}
+
+impl PlanClients {
+    async fn estimate_gaps(&self, plan: &mut MirrorPlan, is_alone: bool, until: Instant) {
+        if Instant::now() >= until {
+            return;
+        }
+        // A sample reads many records, which must not delay the requests of other plans.
+        let own = (!is_alone).then(|| {
+            let idle = self.samplers.lock().pop();
+            idle.unwrap_or_else(|| self.source.with_own_connections(self.source.request_timeout()))
+        });
+        Box::pin(plan.sample_gaps(own.as_ref().unwrap_or(&self.source), &self.destination)).await;
+        self.samplers.lock().extend(own);
+    }
+}
+
+/// Plans again on new connections if earlier validations have muted the shared one.
+async fn repeat_throttled(
+    planner: NewMirrors<'_>,
+    requests: &[MirrorRequest],
+    plans: &mut [Result<MirrorPlan, PreflightError>],
+) {
+    let failed: Vec<usize> = (0..plans.len())
+        .filter(|index| matches!(plans[*index], Err(PreflightError::Unreachable { .. })))
+        .collect();
+    if failed.is_empty() || !planner.destination.are_mutations_throttled().await {
+        return;
+    }
+    for indexes in failed.chunks(THROTTLED_SET_MAX) {
+        let own = planner.destination.with_own_connections(planner.destination.request_timeout());
+        let set: Vec<MirrorRequest> = indexes.iter().map(|index| requests[*index].clone()).collect();
+        let repeated = NewMirrors { destination: &own, ..planner }.plan(&set).await;
+        for (index, plan) in indexes.iter().zip(repeated) {
+            plans[*index] = plan;
+        }
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::{LinkSupervisorState, NodeContext};
 use crate::lifecycle::add_partitions;
-use crate::lifecycle::create;
 use crate::lifecycle::stop::StopJob;
 use crate::lifecycle::stop::promotions::{PromotionLoop, is_catching_up};
 use crate::status::registry::TaskError;
@@ -65,7 +64,6 @@ impl LinkSupervisorState {
     }
 
     pub(super) fn start_job(&mut self, topic: Arc<str>, job: TopicJob) {
-        let Some(mirror) = self.link.mirrors.get(&topic).cloned() else { return };
         if self.jobs.contains(&(topic.clone(), job)) {
             return;
         }
@@ -79,10 +77,9 @@ impl LinkSupervisorState {
             let context = context.clone();
             let (clusters, catalog, node_status) =
                 (clusters.clone(), catalog.clone(), status_registry.clone());
-            let (locks, reports, key, mirror) = (locks.clone(), reports.clone(), key.clone(), mirror.clone());
+            let (locks, reports, key) = (locks.clone(), reports.clone(), key.clone());
             async move {
                 match job {
-                    TopicJob::SetUp => create::run(clusters, locks, catalog, node_status, key, mirror).await,
                     TopicJob::Land => {
                         Box::pin(
                             StopJob { context, clusters, locks, catalog, node_status, reports, key }.land(),
@@ -96,7 +93,6 @@ impl LinkSupervisorState {
             }
         };
         let name = match job {
-            TopicJob::SetUp => "MirrorSetUp",
             TopicJob::Land => "MirrorLanding",
             TopicJob::Fence => "MirrorFence",
         };

@@ -10,6 +10,7 @@ mod large_link;
 mod partitions;
 pub mod paused_lag;
 mod periodic_checks;
+mod set_ups;
 mod state_report;
 mod syncs;
 #[cfg(test)]
@@ -25,7 +26,7 @@ use kafka::ClientConfig;
 use kafka::client::{Client, Dial};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use runtime::clock::WallClock;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;
@@ -34,6 +35,7 @@ use crate::cuts;
 use crate::fleet::lease::NodeLease;
 use crate::fleet::release::ReleaseQueue;
 use crate::lifecycle::add_partitions::{self, PartitionIncrease};
+use crate::lifecycle::create::set_ups::PendingMirrors;
 use crate::lifecycle::stop::reports::StopReports;
 use crate::partition::PartitionMessage;
 use crate::pipeline::Pipeline;
@@ -55,7 +57,7 @@ use crate::throttle::governor::Governors;
 use crate::throttle::pacer::LinkPacer;
 
 use acknowledge::Acknowledgements;
-use large_link::{Growth, topics};
+use large_link::topics;
 use state_report::LinkStateReporter;
 use worklist::Worklist;
 
@@ -152,7 +154,8 @@ pub struct LinkSupervisorState {
     is_reconcile_due: bool,
     /// The duration of the last reconciliation.
     reconcile_duration: Duration,
-    growth: Growth,
+    /// The input of the set-up loop.
+    pending_mirrors: watch::Sender<Arc<PendingMirrors>>,
     idle_check: Option<CheckRound>,
     lag_check: Option<CheckRound>,
     /// The link's long-running tasks. Like `jobs` and `add_partition_tasks`, they are cancelled when this
@@ -232,7 +235,7 @@ impl Actor for LinkSupervisor {
         }
         myself.cast(LinkMessage::Reconcile)?;
         Ok(LinkSupervisorState {
-            growth: Growth::new(&link, Instant::now()),
+            pending_mirrors: watch::Sender::default(),
             link,
             node_context,
             clusters,
@@ -306,7 +309,6 @@ impl Actor for LinkSupervisor {
                 let begun = Instant::now();
                 named("LinkSupervisor", state.reconcile(&myself)).await;
                 state.reconcile_duration = begun.elapsed();
-                state.growth.record(&state.link, Instant::now());
                 return Ok(());
             }
             LinkMessage::Stop(reply) => state.stop = Some(reply),
@@ -339,7 +341,7 @@ impl LinkSupervisorState {
     fn schedule_reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
         if !std::mem::replace(&mut self.is_reconcile_due, true) {
             let pause = (self.reconcile_duration * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX);
-            match pause.max(self.growth.pause(Instant::now())) {
+            match pause {
                 pause if pause < RECONCILE_PAUSE_MIN => drop(myself.cast(LinkMessage::Reconcile)),
                 pause => drop(myself.send_after(pause, || LinkMessage::Reconcile)),
             }
@@ -347,6 +349,7 @@ impl LinkSupervisorState {
     }
 
     async fn reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
+        self.reconcile_set_ups();
         if self.stop.is_some() {
             self.stop_all(myself);
             return;

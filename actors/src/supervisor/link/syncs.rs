@@ -7,7 +7,7 @@ use catalog::Link;
 use super::NodeContext;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::cuts::{self, CutTask};
-use crate::lifecycle::auto_create::{self, AutoCreate};
+use crate::lifecycle::auto_create::AutoCreate;
 use crate::lifecycle::link_operation::{self, OperationRunner, registry_mirrors, source_activity};
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::pipeline::Pipeline;
@@ -51,12 +51,7 @@ impl LinkContext {
             self.listed(topic_configs::TASK, topic_configs::task::run),
             self.listed(group_offsets::TASK, group_offsets::task::run),
             self.rounds(|_| AclTask::default()),
-            self.listed(
-                auto_create::TASK,
-                |Self { link, node, clusters, catalog, registry: node_status, .. }| {
-                    AutoCreate { link, node, clusters, catalog, node_status }.run()
-                },
-            ),
+            self.rounds(AutoCreate::new),
             self.rounds(|_| OffsetRestore::default()),
             self.rounds(|_| LogStartSync::default()),
             self.rounds(|_| MissedTombstoneWatch),

@@ -10,4 +10,5 @@ mod hold;
 mod link;
 mod manager;
 mod offsets;
+mod set_up;
 mod wire;

@@ -9,7 +9,7 @@ use crate::command::{Action, CommandError, NewMirror};
 use crate::model::{Catalog, Link, LinkId};
 
 /// The maximum number of source topics that one link excludes from auto-creation because their mirrors were
-/// deleted.
+/// deleted. A failback may exceed it, because each of its entries replaces a whole mirror.
 pub const DELETED_MIRRORS_MAX: usize = 20_000;
 
 /// The source topics of consecutive auto-creations on one link that have no mirror. One pass over the link finds them all.
@@ -81,18 +81,26 @@ impl Catalog {
         id: &LinkId,
         source_topic: Arc<str>,
     ) -> Result<(), CommandError> {
-        if !self.tracks_deleted_mirrors(id) {
-            return Ok(());
+        self.check_deleted_mirrors(id, &source_topic)?;
+        self.exclude_from_auto_create(id, source_topic);
+        Ok(())
+    }
+
+    pub(super) fn exclude_from_auto_create(&mut self, id: &LinkId, source_topic: Arc<str>) {
+        if self.tracks_deleted_mirrors(id) {
+            Arc::make_mut(self.deleted_mirrors.entry(id.clone()).or_default()).insert(source_topic);
         }
-        let topics = self.deleted_mirrors.entry(id.clone()).or_default();
-        if topics.len() >= DELETED_MIRRORS_MAX && !topics.contains(&source_topic) {
+    }
+
+    pub(super) fn check_deleted_mirrors(&self, id: &LinkId, source_topic: &str) -> Result<(), CommandError> {
+        let is_full = self.deleted_mirrors.get(id).is_some_and(|topics| topics.len() >= DELETED_MIRRORS_MAX);
+        if is_full && self.tracks_deleted_mirrors(id) && !self.was_mirror_deleted(id, source_topic) {
             return Err(CommandError::Illegal(format!(
                 "this link already excludes {DELETED_MIRRORS_MAX} deleted mirrors from auto-creation, \
                  which is the limit; remove {} from the link first, which clears the list",
                 Link::AUTO_CREATE_FILTERS_KEY
             )));
         }
-        Arc::make_mut(topics).insert(source_topic);
         Ok(())
     }
 }

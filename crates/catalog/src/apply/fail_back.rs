@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use super::events::Cause;
 use crate::Feature;
 use crate::command::{Action, Command, CommandError, Outcome};
 use crate::fail_back::{FailBack, FailbackMode, FormerSource};
@@ -28,13 +29,10 @@ impl MirrorTopic {
 
 impl Catalog {
     pub(super) fn fail_back(&mut self, request: FailBack, at_ms: i64) -> ApplyResult {
-        // Work on a copy, because any of several changes may be rejected. The clone copies only pointers.
-        let mut changed = self.clone();
         match self.promotes_first(&request) {
-            true => changed.promote_to_reverse(request, at_ms)?,
-            false => changed.try_to_fail_back(request, at_ms)?,
+            true => self.promote_to_reverse(request, at_ms)?,
+            false => self.try_to_fail_back(request, at_ms)?,
         }
-        *self = changed;
         Ok(Outcome::Done)
     }
 
@@ -44,21 +42,38 @@ impl Catalog {
         offsets: RestoredOffsets,
         at_ms: i64,
     ) -> ApplyResult {
-        if request.mode != FailbackMode::Restore {
-            return Err(CommandError::Illegal("only a restore saves committed offsets".into()));
-        }
-        let all = self.restored_offsets.values().flat_map(|saved| saved.iter()).chain(&offsets);
-        if all.map(group_bytes).sum::<usize>() > FLEET_BYTES_MAX {
-            return Err(CommandError::Illegal(
-                "the fleet cannot save more committed offsets; repeat the request when the topics that are being \
-                 restored have caught up"
-                    .into(),
-            ));
-        }
+        check_saved_offsets(&request, &offsets, self.saved_offset_bytes())?;
         let key = request.mirror.mirror.clone();
         self.fail_back(request, at_ms)?;
         self.restored_offsets.insert(key, Arc::new(offsets));
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn saved_offset_bytes(&self) -> usize {
+        self.restored_offsets.values().map(|saved| offset_bytes(saved)).sum()
+    }
+
+    /// Applies one of the many failbacks of a command. It keeps `saved_bytes` equal to [`Self::saved_offset_bytes`].
+    pub(super) fn fail_back_part(
+        &mut self,
+        request: FailBack,
+        offsets: RestoredOffsets,
+        saved_bytes: &mut usize,
+        cause: &Cause,
+    ) -> ApplyResult {
+        if !offsets.is_empty() {
+            check_saved_offsets(&request, &offsets, *saved_bytes)?;
+        }
+        let key = request.mirror.mirror.clone();
+        let own_bytes =
+            |catalog: &Self| catalog.restored_offsets.get(&key).map_or(0, |saved| offset_bytes(saved));
+        let other_bytes = *saved_bytes - own_bytes(self);
+        let outcome = self.apply_part(Action::FailBack(request), cause)?;
+        if !offsets.is_empty() {
+            self.restored_offsets.insert(key.clone(), Arc::new(offsets));
+        }
+        *saved_bytes = other_bytes + own_bytes(self);
+        Ok(outcome)
     }
 
     pub(super) fn offsets_restored(
@@ -91,9 +106,20 @@ impl Catalog {
     }
 
     fn promote_to_reverse(&mut self, request: FailBack, at_ms: i64) -> Result<(), CommandError> {
+        if let Err(obstacle) = self.check_later_reversal(&request) {
+            // An obstacle to the promotion itself is reported first.
+            return self.clone().promote(&request.stopped, at_ms).and(Err(obstacle));
+        }
         self.promote(&request.stopped, at_ms)?;
-        // Report known obstacles now, before the promotion becomes final.
-        self.check_is_reverse(&request)?;
+        if let Some(stop) = &mut self.mirror_mut(&request.stopped)?.stop {
+            stop.reversal = Some(Arc::new(request));
+        }
+        Ok(())
+    }
+
+    /// Reports known obstacles before the promotion becomes final.
+    fn check_later_reversal(&self, request: &FailBack) -> Result<(), CommandError> {
+        self.check_is_reverse(request)?;
         if let Some(reverse_link) =
             self.links.get(&request.mirror.mirror.link).filter(|back| back.is_paused())
         {
@@ -103,11 +129,7 @@ impl Catalog {
             );
             return Err(CommandError::Illegal(message));
         }
-        self.clone().create_mirror(request.mirror.clone(), at_ms)?;
-        if let Some(stop) = &mut self.mirror_mut(&request.stopped)?.stop {
-            stop.reversal = Some(Arc::new(request));
-        }
-        Ok(())
+        self.check_new_mirror(&request.mirror, false)
     }
 
     /// Starts the reversal that was waiting for this mirror to stop. If the reversal is no longer possible,
@@ -180,12 +202,18 @@ impl Catalog {
             ));
         }
         let key = new.mirror.clone();
-        if self.mirror(&key).is_some_and(|before| is_failed_attempt(before, &of)) {
+        if !self.supports(Feature::LargeFailbacks) {
+            self.check_deleted_mirrors(&of.link, &stopped.source_topic)?;
+        }
+        let replaces = self.mirror(&key).is_some_and(|before| is_failed_attempt(before, &of));
+        self.check_new_mirror(&new, replaces)?;
+        // A refusal must change nothing, so every check belongs above this line.
+        if replaces {
             self.unassign_all(&key)?;
             self.restored_offsets.remove(&key);
             self.link_mut(&key.link)?.mirrors.remove(&key.topic);
         }
-        self.record_deleted_mirror(&of.link, stopped.source_topic.clone())?;
+        self.exclude_from_auto_create(&of.link, stopped.source_topic.clone());
         self.create_mirror(new, at_ms)?;
         self.fail_back_schemas(&of.link, &key.link)?;
         let topic = self.existing_topic(topic_id, ends);
@@ -220,4 +248,26 @@ impl Catalog {
 fn is_failed_attempt(before: &MirrorTopic, of: &MirrorKey) -> bool {
     let is_same = before.former_source.as_ref().is_some_and(|former| former.stopped_mirror == *of);
     is_same && before.producer.is_none() && before.status == MirrorStatus::Failed
+}
+
+fn offset_bytes(offsets: &RestoredOffsets) -> usize {
+    offsets.iter().map(group_bytes).sum()
+}
+
+fn check_saved_offsets(
+    request: &FailBack,
+    offsets: &RestoredOffsets,
+    saved_bytes: usize,
+) -> Result<(), CommandError> {
+    if request.mode != FailbackMode::Restore {
+        return Err(CommandError::Illegal("only a restore saves committed offsets".into()));
+    }
+    if saved_bytes + offset_bytes(offsets) > FLEET_BYTES_MAX {
+        return Err(CommandError::Illegal(
+                "the fleet cannot save more committed offsets; repeat the request when the topics that are being \
+                 restored have caught up"
+                    .into(),
+            ));
+    }
+    Ok(())
 }

@@ -339,12 +339,13 @@ impl Catalog {
                 self.cancel_link_promotion(&held, &Cause::of_link(at_ms))?;
             }
             (Phase::Running, OperationStep::FailBack(mirrors)) => {
+                let mut saved_bytes = self.saved_offset_bytes();
                 for (name, mirror) in mirrors {
                     let topic = operation.topics.get_key_value(&name);
                     if topic.is_some_and(|topic| {
                         self.topic_state(&link, operation, topic) == TopicState::FailbackDue
                     }) {
-                        self.create_reverse_mirror(&link, &name, mirror, at_ms)?;
+                        self.create_reverse_mirror(&link, &name, mirror, &mut saved_bytes, at_ms)?;
                     }
                 }
             }
@@ -372,19 +373,20 @@ impl Catalog {
         link: &Link,
         name: &Arc<str>,
         mirror: ReverseMirror,
+        saved_bytes: &mut usize,
         at_ms: i64,
     ) -> Result<(), CommandError> {
-        let action = match mirror {
-            ReverseMirror::Swap(request, offsets) if offsets.is_empty() => Ok(Action::FailBack(*request)),
+        let cause = Cause::of_link(at_ms);
+        let describe = |error: CommandError| Arc::<str>::from(error.to_string());
+        let created = match mirror {
             ReverseMirror::Swap(request, offsets) => {
-                Ok(Action::RestoreWithOffsets { request: *request, offsets })
+                self.fail_back_part(*request, offsets, saved_bytes, &cause).map_err(describe)
             }
-            ReverseMirror::New(mirror) => Ok(Action::CreateMirror(mirror)),
+            ReverseMirror::New(mirror) => {
+                self.apply_part(Action::CreateMirror(mirror), &cause).map_err(describe)
+            }
             ReverseMirror::Impossible(why) => Err(why),
         };
-        let created = action.and_then(|action| {
-            self.apply_part(action, &Cause::of_link(at_ms)).map_err(|error| error.to_string().into())
-        });
         let operation = self.operation_mut(link)?;
         let promoted = link.mirrors.get(name).filter(|_| operation.kind != OperationKind::Failback);
         if let Some(topic) = operation.topics.get_mut(name) {

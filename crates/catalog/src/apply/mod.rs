@@ -460,8 +460,9 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
-    fn create_mirror(&mut self, new: NewMirror, at_ms: i64) -> ApplyResult {
-        let topic = new.mirror.topic.clone();
+    /// `replaces` is true if the caller removes the link's mirror of that name first.
+    fn check_new_mirror(&self, new: &NewMirror, replaces: bool) -> Result<(), CommandError> {
+        let topic = &new.mirror.topic;
         if !(1..=PARTITIONS_MAX).contains(&new.partitions) {
             let message =
                 format!("a mirror topic must have 1 to {PARTITIONS_MAX} partitions, not {}", new.partitions);
@@ -469,11 +470,20 @@ impl Catalog {
         }
         let destination = self.links.get(&new.mirror.link).map(|l| l.destination.clone());
         let same_destination = |l: &&Arc<Link>| Some(&l.destination) == destination.as_ref();
-        if let Some(other) =
-            self.links.values().filter(same_destination).find(|l| l.mirrors.contains_key(&topic))
+        if let Some(other) = self
+            .links
+            .values()
+            .filter(same_destination)
+            .find(|l| l.mirrors.contains_key(topic) && !(replaces && l.id == new.mirror.link))
         {
-            return Err(CommandError::exists(&format!("mirror topic (link '{}')", other.name), &topic));
+            return Err(CommandError::exists(&format!("mirror topic (link '{}')", other.name), topic));
         }
+        Ok(())
+    }
+
+    fn create_mirror(&mut self, new: NewMirror, at_ms: i64) -> ApplyResult {
+        self.check_new_mirror(&new, false)?;
+        let topic = new.mirror.topic.clone();
         let is_ordered = self.links.get(&new.mirror.link).is_some_and(|link| link.orders_offsets());
         let mirror = MirrorTopic {
             name: topic.clone(),

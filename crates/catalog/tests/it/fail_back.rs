@@ -388,3 +388,25 @@ fn saved_offsets_last_until_they_are_back_or_the_mirror_ends() {
     stops(&mut stopped, "west-east", 6, [5, 5], None);
     assert_eq!([done, deleted, stopped].map(|catalog| catalog.restored_offsets.len()), [0; 3]);
 }
+
+#[test]
+fn a_full_list_of_deleted_mirrors_refuses_a_failback_only_beside_an_older_node() {
+    for level in [19, 20] {
+        let mut catalog = with_mirror(level);
+        runs_until(&mut catalog, "east-west", 5, [10, 20]);
+        let id = key("east-west").link;
+        let link = std::sync::Arc::make_mut(catalog.links.get_mut(&id).unwrap());
+        link.configs.insert(catalog::Link::AUTO_CREATE_FILTERS_KEY.into(), "{}".into());
+        let topics = (0..catalog::apply::DELETED_MIRRORS_MAX)
+            .map(|number| std::sync::Arc::<str>::from(number.to_string()));
+        catalog.deleted_mirrors.insert(id.clone(), std::sync::Arc::new(topics.collect()));
+        let action =
+            Action::FailBack(fail_back("east-west", 5, "west-east", FailbackMode::Reverse, [10, 20]));
+        if level == 19 {
+            assert!(apply_rejected(&mut catalog, action).contains("which is the limit"));
+        } else {
+            apply_ok(&mut catalog, action);
+            assert!(catalog.was_mirror_deleted(&id, "orders"));
+        }
+    }
+}

@@ -2,14 +2,14 @@
 
 use api_model::error::IN_DOUBT;
 use api_model::{
-    AlterMirrorRow, AlterMirrors, CreateMirror, DeletedMirror, DivergentRecords, MirrorPlanBody, MirrorRow,
-    Protection, RestoreMirrors, TransitionErrorRow,
+    AlterMirrorRow, AlterMirrors, CreateMirror, CreateMirrors, CreatedMirrors, DeletedMirror,
+    DivergentRecords, MirrorPlanBody, MirrorRow, Protection, RestoreMirrors, TransitionErrorRow,
 };
 use serde_json::{Value, json};
 
-use super::Client;
 use super::paths::{LinkName, Query, escaped};
 use super::received::{Received, Response, parse};
+use super::{Client, Method};
 use crate::failure::Failure;
 
 /// The maximum number of topics that the API accepts in one request.
@@ -85,6 +85,16 @@ impl Client {
 
     pub fn create_mirror(&self, link: &LinkName, body: &CreateMirror) -> Response<MirrorRow> {
         parse(self.post(&format!("{}/mirrors", link.path()), body)?)
+    }
+
+    pub fn create_mirrors(
+        &self,
+        link: &LinkName,
+        body: &CreateMirrors,
+        dry_run: bool,
+    ) -> Response<CreatedMirrors> {
+        let path = format!("{}/mirrors:create{}", link.own_path(), Query::dry_run(dry_run));
+        parse(self.call(&Method::SlowPost(super::json(body)?), &path)?)
     }
 
     pub fn delete_mirror(

@@ -2,7 +2,7 @@
 
 use api_model::{
     AlterConfigs, ConfigChange, ConfigEntry, ConfigOperation, CreateCluster, CreateLink, CreateMirror,
-    UpdateCluster,
+    CreateMirrors, CreatedMirrorRow, UpdateCluster,
 };
 
 use super::model::State;
@@ -11,6 +11,12 @@ use super::step::{Change, Object, Step, Verb};
 use crate::client::{ChangeOptions, Client, LinkDeletion, LinkName, MirrorAction, MirrorDeletion};
 use crate::failure::Failure;
 use crate::{output, protection};
+
+/// The error code for a route that the node does not have. A missing link has another code.
+const UNKNOWN_ROUTE: u32 = 404;
+/// The topic may be a mirror that has stopped, and that the fleet no longer lists.
+const TOPIC_EXISTS: &str = "the topic already exists, and apply never takes over a topic; run 'lockstep mirror create' \
+                            once, or set the mirror's state to stopped";
 
 /// Returns the other topics that a step's request must name. Only one failover of all mirrors lands on a link's cut, and
 /// the steps of those topics then repeat it without effect.
@@ -93,6 +99,58 @@ fn send_mirror(
     row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
 }
 
+/// Creates mirrors of one link with one request. Returns `None` if the node is too old for that request.
+pub fn create_mirrors(
+    client: &Client,
+    link: &LinkName,
+    steps: &[&Step],
+    dry_run: bool,
+) -> Option<Vec<Result<(), Failure>>> {
+    let mut body = CreateMirrors::default();
+    for step in steps {
+        if let Object::Mirror(_, topic) = &step.object {
+            body.mirrors.push(new_mirror(step, topic));
+        }
+    }
+    let failure = match client.create_mirrors(link, &body, dry_run) {
+        Ok(created) if created.body.data.len() == steps.len() => {
+            return Some(
+                steps.iter().zip(created.body.data).map(|(step, row)| report_creation(step, row)).collect(),
+            );
+        }
+        Ok(_) => Failure::new("the node's response does not have one result for each mirror"),
+        Err(failure) if failure.error_code == Some(UNKNOWN_ROUTE) => return None,
+        Err(failure) => failure,
+    };
+    Some(vec![Err(failure); steps.len()])
+}
+
+fn report_creation(step: &Step, row: CreatedMirrorRow) -> Result<(), Failure> {
+    if row.has_empty_topic {
+        return Err(Failure::new(TOPIC_EXISTS));
+    }
+    if let Some(message) = row.error_message {
+        return Err(Failure::new(message));
+    }
+    warn(step, &[row.warnings, row.weaker_guarantees].concat());
+    Ok(())
+}
+
+fn new_mirror(step: &Step, topic: &str) -> CreateMirror {
+    let mut configs = entries(step);
+    let mut take = |name: &str| {
+        let index = configs.iter().position(|entry| entry.name == name)?;
+        Some(configs.remove(index).value)
+    };
+    CreateMirror {
+        source_topic_name: take(SOURCE_TOPIC).unwrap_or_else(|| topic.to_owned()),
+        mirror_topic_name: Some(topic.to_owned()),
+        replication_factor: take(REPLICATION_FACTOR).and_then(|factor| factor.parse().ok()),
+        configs,
+        adopt: false,
+    }
+}
+
 fn create_mirror(
     client: &Client,
     step: &Step,
@@ -100,25 +158,10 @@ fn create_mirror(
     topic: &str,
     dry_run: bool,
 ) -> Result<(), Failure> {
-    let mut configs = entries(step);
-    let mut take = |name: &str| {
-        let index = configs.iter().position(|entry| entry.name == name)?;
-        Some(configs.remove(index).value)
-    };
-    let body = CreateMirror {
-        source_topic_name: take(SOURCE_TOPIC).unwrap_or_else(|| topic.to_owned()),
-        mirror_topic_name: Some(topic.to_owned()),
-        replication_factor: take(REPLICATION_FACTOR).and_then(|factor| factor.parse().ok()),
-        configs,
-        adopt: false,
-    };
+    let body = new_mirror(step, topic);
     let plan = client.plan_mirror(link, &body)?.body;
-    // The topic may be a mirror that has stopped, and that the fleet no longer lists.
     if plan.adopts_existing {
-        return Err(Failure::new(
-            "the topic already exists, and apply never takes over a topic; run 'lockstep mirror create' once, or set \
-             the mirror's state to stopped",
-        ));
+        return Err(Failure::new(TOPIC_EXISTS));
     }
     let warnings = if dry_run {
         [plan.warnings, plan.weaker_guarantees]

@@ -84,9 +84,12 @@ impl ApplyCommand {
             )?;
         }
         let (mut rows, mut errors, mut skipped) = (Vec::new(), Vec::new(), 0);
-        let outcomes = schedule::run(&steps, self.dry_run, |step| {
-            execute::send(&client, step, &execute::companions(step, &steps, &fleet), self.dry_run)
-        });
+        let outcomes = schedule::run(
+            &steps,
+            self.dry_run,
+            |link, set| execute::create_mirrors(&client, link, set, self.dry_run),
+            |step| execute::send(&client, step, &execute::companions(step, &steps, &fleet), self.dry_run),
+        );
         let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
         for (step, outcome) in steps.iter().zip(outcomes) {
             let (result, error) = match outcome {

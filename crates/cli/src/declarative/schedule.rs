@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
+use api_model::CreateMirrors;
+
 use super::step::{Object, Step, Verb};
 use crate::client::{CONCURRENT_REQUESTS_MAX, LinkName};
 use crate::failure::Failure;
@@ -20,42 +22,66 @@ pub enum Outcome {
 /// A step with its position in the plan.
 type Numbered<'a> = (usize, &'a Step);
 
-/// Applies the steps in order, or only validates them. The new mirrors of one link are created
-/// concurrently. A failure skips the steps that depend on the failed one, and every step that deletes something.
+/// Applies the steps in order, or only validates them. A failure skips the steps that depend on the failed one, and
+/// every step that deletes something.
+///
+/// The new mirrors of one link go to `create` in sets. If it returns `None`, they are sent concurrently instead.
 pub fn run(
     steps: &[Step],
     dry_run: bool,
+    create: impl Fn(&LinkName, &[&Step]) -> Option<Vec<Result<(), Failure>>>,
     send: impl Fn(&Step) -> Result<(), Failure> + Sync,
 ) -> Vec<Outcome> {
     let progress = Mutex::new(Progress { dry_run, ..Progress::default() });
     let bar = Mutex::new(ProgressBar::start());
-    let apply = |&(index, step): &Numbered<'_>| {
-        let is_skipped = lock(&progress).skips(step);
-        let result = (!is_skipped).then(|| send(step));
-        let (done, total) = (lock(&progress).record((index, step), result) as i64, steps.len() as i64);
+    let record = |step: Numbered<'_>, result| {
+        let done = lock(&progress).record(step, result) as i64;
+        let total = steps.len() as i64;
         lock(&bar).show_or_log(Some(Share { done, total }), &format!("{done} of {total} changes processed"));
     };
+    let apply = |&(index, step): &Numbered<'_>| {
+        let is_skipped = lock(&progress).skips(step);
+        record((index, step), (!is_skipped).then(|| send(step)));
+    };
     let numbered: Vec<Numbered<'_>> = steps.iter().enumerate().collect();
-    for batch in numbered.chunk_by(|(_, a), (_, b)| batch_of(a).is_some() && batch_of(a) == batch_of(b)) {
-        let mut objects = batch.chunk_by(|(_, a), (_, b)| a.object == b.object);
-        // The first new mirror goes alone, because it may cause the trial of its destination.
+    let batches = numbered.chunk_by(|(_, a), (_, b)| batch_of(a).is_some() && batch_of(a) == batch_of(b));
+    for batch in batches.flat_map(|batch| batch.chunks(CreateMirrors::MAX)) {
+        let (new, others): (Vec<Numbered<'_>>, Vec<Numbered<'_>>) = batch
+            .iter()
+            .copied()
+            .partition(|(_, step)| step.verb == Verb::Create && !lock(&progress).skips(step));
+        let set: Vec<&Step> = new.iter().map(|(_, step)| *step).collect();
+        match set.first().and_then(|first| create(batch_of(first)?, &set)) {
+            Some(results) => {
+                new.into_iter().zip(results).for_each(|(step, result)| record(step, Some(result)));
+                apply_concurrently(&others, apply);
+            }
+            None => apply_concurrently(batch, apply),
+        }
+    }
+    std::mem::take(&mut lock(&progress).outcomes).into_values().collect()
+}
+
+fn apply_concurrently(batch: &[Numbered<'_>], apply: impl Fn(&Numbered<'_>) + Copy + Sync) {
+    let mut objects = batch.chunk_by(|(_, a), (_, b)| a.object == b.object);
+    // The first new mirror goes alone, because it may cause the trial of its destination.
+    if batch.iter().any(|(_, step)| step.verb == Verb::Create) {
         for object in objects.by_ref() {
             object.iter().for_each(apply);
             if object.iter().any(|(_, step)| step.verb == Verb::Create) {
                 break;
             }
         }
-        let objects = Mutex::new(objects);
-        let work = || std::iter::from_fn(|| lock(&objects).next()).flatten().for_each(apply);
-        thread::scope(|scope| {
-            for _ in 1..batch.len().min(CONCURRENT_REQUESTS_MAX) {
-                // The other threads take the share of one that cannot be started.
-                let _ = thread::Builder::new().spawn_scoped(scope, work);
-            }
-            work();
-        });
     }
-    std::mem::take(&mut lock(&progress).outcomes).into_values().collect()
+    let objects = Mutex::new(objects);
+    let work = || std::iter::from_fn(|| lock(&objects).next()).flatten().for_each(apply);
+    thread::scope(|scope| {
+        for _ in 1..batch.len().min(CONCURRENT_REQUESTS_MAX) {
+            // The other threads take the share of one that cannot be started.
+            let _ = thread::Builder::new().spawn_scoped(scope, work);
+        }
+        work();
+    });
 }
 
 /// Returns the link of a step that may run beside the steps of the link's other mirrors.

@@ -207,7 +207,7 @@ fn a_failure_holds_back_deletions_but_not_other_failovers() {
     };
     let failed = || Outcome::Failed("no".into());
     assert_eq!(
-        schedule::run(&plan.steps, false, send),
+        schedule::run(&plan.steps, false, |_, _| None, send),
         [failed(), failed(), Outcome::Done, Outcome::Skipped]
     );
 }
@@ -247,19 +247,45 @@ fn a_mirror_with_an_unknown_status_is_neither_paused_nor_pruned() {
 }
 
 #[test]
-fn mirrors_are_created_concurrently_between_the_steps_of_their_link() {
+fn mirrors_are_created_in_sets_and_a_refused_one_is_not_paused() {
+    let more: String = (0..300).map(|n| format!("  - {{topic: t{n}, state: paused}}\n")).collect();
+    let plan = Plan::new(&state(&(FILE.to_owned() + &more)), &State::default(), PRUNE);
+    let requests = std::cell::Cell::new(0);
+    let create = |_: &LinkName, set: &[&Step]| {
+        requests.set(requests.get() + 1);
+        let result =
+            |step: &&Step| if step.to_string().contains("'t1'") { Err(Failure::new("no")) } else { Ok(()) };
+        Some(set.iter().map(result).collect())
+    };
+    let mut outcomes = schedule::run(&plan.steps, false, create, |step| {
+        assert!(!step.to_string().starts_with("create mirror"), "{step}");
+        Ok(())
+    });
+    assert_eq!(outcomes.len(), plan.steps.len());
+    outcomes.retain(|outcome| *outcome != Outcome::Done);
+    assert_eq!(outcomes, [Outcome::Failed("no".into()), Outcome::Skipped]);
+    assert_eq!(requests.get(), 2);
+}
+
+#[test]
+fn an_older_node_gets_new_mirrors_concurrently_between_the_steps_of_their_link() {
     let more: String =
         (0..CONCURRENT_REQUESTS_MAX).map(|n| format!("  - {{topic: t{n}, state: paused}}\n")).collect();
     let plan = Plan::new(&state(&(FILE.to_owned() + &more)), &State::default(), PRUNE);
     let (all_in_flight, sent) = (Barrier::new(CONCURRENT_REQUESTS_MAX), Mutex::new(Vec::new()));
-    let outcomes = schedule::run(&plan.steps, false, |step| {
-        let name = step.to_string();
-        if name.starts_with("create mirror 't") {
-            all_in_flight.wait();
-        }
-        sent.lock().expect("no panic").push(name.clone());
-        if name.contains("'t1'") { Err(Failure::new("no")) } else { Ok(()) }
-    });
+    let outcomes = schedule::run(
+        &plan.steps,
+        false,
+        |_, _| None,
+        |step| {
+            let name = step.to_string();
+            if name.starts_with("create mirror 't") {
+                all_in_flight.wait();
+            }
+            sent.lock().expect("no panic").push(name.clone());
+            if name.contains("'t1'") { Err(Failure::new("no")) } else { Ok(()) }
+        },
+    );
     let undone = plan.steps.iter().zip(outcomes).filter(|(_, outcome)| *outcome != Outcome::Done);
     let undone: Vec<_> = undone.map(|(step, outcome)| (step.to_string().contains("'t1'"), outcome)).collect();
     assert_eq!(undone, [(true, Outcome::Failed("no".into())), (true, Outcome::Skipped)]);
@@ -313,5 +339,8 @@ fn the_keys_of_a_registry_never_block_a_failover() {
     let plan = Plan::new(&state(&file), &running(), STOP);
     assert_eq!(plan.problems, [""; 0]);
     let send = |step: &Step| if step.verb.is_stop() { Ok(()) } else { Err(Failure::new("no")) };
-    assert_eq!(schedule::run(&plan.steps, false, send), [Outcome::Failed("no".into()), Outcome::Done]);
+    assert_eq!(
+        schedule::run(&plan.steps, false, |_, _| None, send),
+        [Outcome::Failed("no".into()), Outcome::Done]
+    );
 }

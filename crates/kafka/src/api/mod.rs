@@ -5,6 +5,7 @@ pub mod acls;
 mod alter_configs;
 pub mod authorized;
 pub mod create_topics;
+mod delete_topics;
 pub mod fetch;
 pub mod groups;
 mod list_offsets;

@@ -4,20 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
-use kafka_protocol::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    DescribeConfigsRequest,
-};
+use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse, DescribeConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
 use runtime::batch::Batched;
-use uuid::Uuid;
 
 pub use super::alter_configs::{alter_topic_configs, validate_topic_configs};
+pub use super::delete_topics::{delete_topic, delete_topics};
 use crate::client::dedicated::{CREATE_DEADLINE, CREATE_TIMEOUT};
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
@@ -45,7 +41,7 @@ pub(crate) const BROKER_RESOURCE: i8 = 4;
 
 /// The error of a request that creates, changes or deletes a topic. A rejection includes the broker's own
 /// message.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum TopicAdminError {
     #[error("{code}: {message}")]
     Refused { code: ErrorCode, message: String },
@@ -97,73 +93,6 @@ pub async fn create_partitions(
         reason: "CreatePartitions response without the topic".into(),
     })?;
     check_admin_result(reply.error_code, reply.error_message.as_ref())
-}
-
-pub(crate) static DELETE_TOPICS: Api = api!(
-    DeleteTopics,
-    versions: [6, 5, 4, 3, 2, 1],
-    flexible_from: 4,
-    response: &[I32, Array(&[Str, Since(6, &[Field::Uuid]), I16, Since(5, &[Str]), Tags]), Tags]
-);
-
-/// Deletes a topic by its id, so that another topic with the same name is never affected. The request is sent
-/// only while the optional `gate` is open.
-///
-/// If the brokers cannot delete by id, the topic is deleted by name after its id has been compared. A nil id
-/// matches only on brokers that have no topic ids.
-///
-/// # Errors
-/// Returns [`TopicAdminError::Refused`] with the broker's reason. The code is `UNKNOWN_TOPIC_ID` if the topic
-/// no longer exists.
-pub async fn delete_topic(
-    client: &Client,
-    name: &str,
-    topic_id: Uuid,
-    gate: Option<Gate>,
-) -> Result<(), TopicAdminError> {
-    let has_id_field = client.any_broker().await?.version(&DELETE_TOPICS)?.0 >= 6;
-    let by_name = !has_id_field || topic_id.is_nil();
-    if by_name {
-        check_topic_id(client, name, topic_id).await?;
-    }
-    let request = DeleteTopicsRequest::default().with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32);
-    let request = if has_id_field {
-        let wanted = DeleteTopicState::default().with_name(by_name.then(|| topic_name(name)));
-        request.with_topics(vec![wanted.with_topic_id(topic_id)])
-    } else {
-        request.with_topic_names(vec![topic_name(name)])
-    };
-    let (request, gate) = (&request, &gate);
-    let delete = |connection: Connection| async move {
-        connection.call_gated_within(&DELETE_TOPICS, request, CREATE_DEADLINE, gate.clone()).await
-    };
-    let code =
-        |response: &DeleteTopicsResponse| response.responses.first().map_or(0, |result| result.error_code);
-    let response = client.send_to_controller(delete, code).await?;
-    let reply = response.responses.first().ok_or_else(|| Error::Protocol {
-        address: client.bootstrap(),
-        reason: "DeleteTopics response without the topic".into(),
-    })?;
-    let is_missing = reply.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
-    let code = if is_missing { ErrorCode::UNKNOWN_TOPIC_ID.0 } else { reply.error_code };
-    check_admin_result(code, reply.error_message.as_ref())
-}
-
-/// Checks that the topic with this name has the expected id.
-async fn check_topic_id(client: &Client, name: &str, expected: Uuid) -> Result<(), TopicAdminError> {
-    let (code, message) = match client.metadata(Some(&[name])).await?.topics.remove(name) {
-        Some(Ok(found)) if found.topic_id == expected => return Ok(()),
-        Some(Ok(found)) if found.topic_id.is_nil() || expected.is_nil() => (
-            ErrorCode::INCONSISTENT_TOPIC_ID,
-            "the topic's id cannot be compared; delete it with Kafka's tools",
-        ),
-        Some(Ok(_)) => (ErrorCode::UNKNOWN_TOPIC_ID, "another topic has the name"),
-        None | Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => {
-            (ErrorCode::UNKNOWN_TOPIC_ID, "the topic does not exist")
-        }
-        Some(Err(code)) => (code, "cannot read the topic's id"),
-    };
-    Err(TopicAdminError::Refused { code, message: message.to_owned() })
 }
 
 /// One config value, and where it was set.

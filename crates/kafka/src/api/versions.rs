@@ -27,7 +27,7 @@ static SPOKEN: &[&Api] = &[
     &sasl::HANDSHAKE,
     &API_VERSIONS,
     &create_topics::CREATE_TOPICS,
-    &topics::DELETE_TOPICS,
+    &super::delete_topics::DELETE_TOPICS,
     &offsets::DELETE_RECORDS,
     &producers::INIT_PRODUCER_ID,
     &offsets::OFFSET_FOR_LEADER_EPOCH,

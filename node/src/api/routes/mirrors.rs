@@ -1,7 +1,7 @@
 //! Creates, lists and describes mirror topics: `/kafka/v3/clusters/{cluster}/links/{link}/mirrors`.
 
 use api_model::states::MirrorStatus;
-use api_model::{CreateMirror, MirrorPlanBody, MirrorRow, Page, Resource};
+use api_model::{CreateMirror, CreateMirrors, CreatedMirrors, MirrorPlanBody, MirrorRow, Page, Resource};
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
@@ -43,6 +43,27 @@ pub async fn create(
         Creation::Created(row) => (StatusCode::CREATED, Json(row)).into_response(),
         Creation::AlreadyDeleted { .. } => StatusCode::NO_CONTENT.into_response(),
     })
+}
+
+/// Creates up to 500 mirror topics with one plan.
+///
+/// Each mirror is created or refused on its own. An existing destination topic is used only with `adopt`, even if it is empty.
+#[utoipa::path(
+    post,
+    path = "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors:create",
+    operation_id = "createMirrors",
+    tag = "mirrors",
+    params(LinkPath, CreateQuery),
+    request_body = CreateMirrors,
+    responses((status = 200, description = "The result for each mirror topic.", body = CreatedMirrors))
+)]
+pub async fn create_all(
+    api: Api,
+    ApiPath(path): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<CreateQuery>,
+    ApiJson(body): ApiJson<CreateMirrors>,
+) -> ApiResult<Json<CreatedMirrors>> {
+    mirrors::create_all(&api, &path.cluster, &path.link, body, query.validate_only).await.map(Json)
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

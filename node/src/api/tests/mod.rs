@@ -134,6 +134,8 @@ impl Preflight for FakeClusters {
                     topic_configs: BTreeMap::from([("compression.type".into(), "producer".into())]),
                     source_logs: [(0, 10, 0), (5, 25, 5)].map(log).into(),
                     markers_max: 1_000_000,
+                    existing: (request.source_topic == "empty")
+                        .then_some(actors::lifecycle::preflight::ExistingTopic::Empty),
                     warnings: Vec::from_iter(
                         (request.source_topic == "tiered").then(|| "it is tiered".into()),
                     ),
@@ -141,6 +143,17 @@ impl Preflight for FakeClusters {
                 }),
             }
         })
+    }
+
+    fn plan_all<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        requests: &'a [MirrorRequest],
+    ) -> PreflightFuture<'a, Vec<Result<MirrorPlan, PreflightError>>> {
+        let plans =
+            futures_util::future::join_all(requests.iter().map(|request| self.plan(catalog, link, request)));
+        Box::pin(async { Ok(plans.await) })
     }
 
     fn fail_back<'a>(

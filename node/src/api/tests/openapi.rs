@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 64] = [
+const ROUTES: [&str; 65] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -64,6 +64,7 @@ const ROUTES: [&str; 64] = [
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failover",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:promote",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failback",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/mirrors:create",
     "POST /lockstep/v1/authorities",
     "POST /lockstep/v1/clusters",
     "POST /lockstep/v1/join-tokens",

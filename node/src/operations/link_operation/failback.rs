@@ -1,19 +1,18 @@
 //! Plans and starts the failback of a whole link.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use actors::clusters::registry_topic;
 use actors::lifecycle::auto_create::forecast::NewTopic;
-use actors::lifecycle::link_operation::failback::{FailbackPlanner, PLANS_AT_ONCE, method};
-use actors::lifecycle::preflight::PreflightError;
+use actors::lifecycle::link_operation::failback::{FailbackPlanner, PlannedTopic, method, submit_plans};
 use actors::lifecycle::preflight::fail_back::FailbackPlan;
+use actors::lifecycle::preflight::{PreflightError, SET_MAX};
 use api_model::{FailBackLink, LinkOperationRow, TopicDeletion, TopicOutcome, text};
-use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
+use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink};
 use catalog::{Action, Catalog, Link, MirrorStatus, MirrorTopic};
-use futures_util::{StreamExt, stream};
 use settings::link_keys::AUTO_CREATE_ENABLE;
+use tokio::time::Instant;
 
 use super::registry_mirrors::WithoutRegistryMirrors;
 use super::{describe, find_supported_link};
@@ -24,8 +23,6 @@ use crate::operations::{reverse_link, reverse_syncs, schema_sync};
 
 /// The time limit for planning all topics. It is below the time for which the command line waits for a plan.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(540);
-
-type Methods = BTreeMap<Arc<str>, TopicFailback>;
 
 /// Makes the source of a stopped link follow its destination.
 pub async fn fail_back(
@@ -45,7 +42,7 @@ pub async fn fail_back(
     catalog.check_operation_start(link, OperationKind::Failback)?;
     let back = reverse_link::choose(api, catalog, link, body.back_link.as_deref())?;
     let rest = WithoutRegistryMirrors::find(api, catalog, link, |_| true).await?;
-    let link = &rest.link;
+    let link = &rest.link.clone();
     let mut plan = Plan::new(OperationKind::Failback);
     for mirror in link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped) {
         plan.topics.set(
@@ -54,14 +51,23 @@ pub async fn fail_back(
             "the mirror has not stopped; promote the link first, or fail it over",
         );
     }
-    let mut topics = Methods::new();
+    let mut planned = Vec::new();
     if plan.refusal().is_none() {
-        topics = Box::pin(plan_topics(api, link, &back, &mut plan)).await?;
+        planned = Box::pin(plan_topics(api, link, &back, &mut plan)).await?;
     }
     if !validate_only && plan.refusal().is_none() {
         check_consent(&plan.deletions, &body, &source_name(catalog, link))?;
     }
-    rest.start(api, plan, OperationRequest::FailBack { back, topics }, validate_only).await
+    let topics = planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
+    let row = rest.start(api, plan, OperationRequest::FailBack { back, topics }, validate_only).await?;
+    let started = api.catalog().catalog.links.get(&link.id).cloned();
+    if !validate_only
+        && let Some(started) = started
+        && let Err(error) = submit_plans(&api.consensus, &started, planned).await
+    {
+        tracing::info!(link = %link.name, %error, "the failback plans its remaining topics again");
+    }
+    Ok(row)
 }
 
 /// Checks that the request allows every deletion of records that only the former source holds.
@@ -88,13 +94,13 @@ fn check_consent(deletions: &[TopicDeletion], body: &FailBackLink, source: &str)
     )))
 }
 
-/// Adds each topic's failback to the plan, and returns the methods of the topics that can fail back.
+/// Adds each topic's failback to the plan, and returns the plans of the topics that can fail back.
 pub(super) async fn plan_topics(
     api: &Api,
     link: &Link,
     back: &ReverseLink,
     plan: &mut Plan,
-) -> ApiResult<Methods> {
+) -> ApiResult<Vec<PlannedTopic>> {
     let is_new = matches!(back, ReverseLink::New(_));
     let (mut catalog, back) = reverse_link::with_link(&api.catalog().catalog, back)?;
     api.preflight.prepare_destination(&api.consensus, &back, api.clock.now_ms()).await?;
@@ -111,17 +117,17 @@ pub(super) async fn plan_topics(
         link,
         back: &back,
         plan,
-        methods: Methods::new(),
+        accepted: Vec::new(),
         config_warnings: BTreeMap::new(),
     };
     let all = async {
-        let mut choices = Vec::new();
-        for mirror in link.mirrors.values() {
-            choices.push(async move { (mirror, Box::pin(planner.choose(mirror)).await) });
-        }
-        let mut choices = stream::iter(choices).buffer_unordered(PLANS_AT_ONCE);
-        while let Some((mirror, chosen)) = choices.next().await {
-            draft.add_mirror(mirror, chosen);
+        let mirrors: Vec<&MirrorTopic> = link.mirrors.values().map(|mirror| &**mirror).collect();
+        for set in mirrors.chunks(SET_MAX) {
+            let read_at = Instant::now();
+            let plans = planner.choose(set).await;
+            for (mirror, chosen) in set.iter().zip(plans) {
+                draft.add_mirror(mirror, chosen, read_at);
+            }
         }
         match draft.plan.kind {
             OperationKind::Failback => draft.add_new_topics(planner).await,
@@ -138,7 +144,7 @@ pub(super) async fn plan_topics(
     for (warning, topics) in &draft.config_warnings {
         draft.plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), NAMED_MAX)));
     }
-    Ok(draft.methods)
+    Ok(draft.accepted)
 }
 
 /// The plan of a failback while its topics are checked.
@@ -147,13 +153,18 @@ struct Draft<'a> {
     link: &'a Link,
     back: &'a Link,
     plan: &'a mut Plan,
-    methods: Methods,
+    accepted: Vec<PlannedTopic>,
     /// The former source topics to which each warning applies.
     config_warnings: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Draft<'_> {
-    fn add_mirror(&mut self, mirror: &MirrorTopic, chosen: Result<FailbackPlan, PreflightError>) {
+    fn add_mirror(
+        &mut self,
+        mirror: &MirrorTopic,
+        chosen: Result<FailbackPlan, PreflightError>,
+        read_at: Instant,
+    ) {
         let chosen = match chosen {
             Ok(chosen) => chosen,
             Err(error) => return self.refuse(&mirror.name, &error),
@@ -181,11 +192,11 @@ impl Draft<'_> {
                 partitions: chosen.partitions(),
             });
         }
-        self.plan.warnings.extend(chosen.offsets.warning);
-        for warning in chosen.config_warnings {
-            self.config_warnings.entry(warning).or_default().insert(mirror.source_topic.to_string());
+        self.plan.warnings.extend(chosen.offsets.warning.clone());
+        for warning in &chosen.config_warnings {
+            self.config_warnings.entry(warning.clone()).or_default().insert(mirror.source_topic.to_string());
         }
-        self.accept(&mirror.name, method);
+        self.accept(PlannedTopic::swap(chosen, read_at));
     }
 
     async fn add_new_topics(&mut self, planner: &FailbackPlanner<'_>) -> ApiResult<()> {
@@ -198,12 +209,10 @@ impl Draft<'_> {
             ));
             return Ok(());
         }
-        let mut checks = Vec::new();
+        let mut topics = Vec::new();
         for (topic, found) in planner.new_topics().await? {
             match found {
-                NewTopic::Mirror => {
-                    checks.push(async move { (Box::pin(planner.new_mirror(&topic)).await, topic) })
-                }
+                NewTopic::Mirror => topics.push(topic),
                 NewTopic::LeftOut(why) => {
                     self.plan.topics.set(&topic, TopicOutcome::Unchanged, format!("the topic {why}"))
                 }
@@ -219,20 +228,22 @@ impl Draft<'_> {
                 ),
             }
         }
-        let mut checks = stream::iter(checks).buffer_unordered(PLANS_AT_ONCE);
-        while let Some((checked, topic)) = checks.next().await {
-            match checked {
-                Ok(_) => self.accept(&topic, TopicFailback::Mirror),
-                Err(error) => self.refuse(&topic, &error),
+        for set in topics.chunks(SET_MAX) {
+            let plans = planner.new_mirrors(set).await;
+            for (topic, planned) in set.iter().zip(plans) {
+                match planned {
+                    Ok(planned) => self.accept(planned),
+                    Err(error) => self.refuse(topic, &error),
+                }
             }
         }
         Ok(())
     }
 
-    fn accept(&mut self, topic: &str, method: TopicFailback) {
-        let (outcome, message) = describe_failback(&method, &self.back.destination);
-        self.plan.topics.set(topic, outcome, message);
-        self.methods.insert(topic.into(), method);
+    fn accept(&mut self, topic: PlannedTopic) {
+        let (outcome, message) = describe_failback(&topic.method, &self.back.destination);
+        self.plan.topics.set(&topic.name, outcome, message);
+        self.accepted.push(topic);
     }
 
     fn refuse(&mut self, topic: &str, error: &PreflightError) {

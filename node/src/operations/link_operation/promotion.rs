@@ -92,10 +92,10 @@ pub async fn promote(
         check_block(api, &mut plan, facts).await?;
     }
     if let Some(back) = back.as_ref().filter(|_| plan.refusal().is_none()) {
-        let methods = Box::pin(failback::plan_topics(api, link, back, &mut plan)).await?;
-        for (topic, _) in methods.iter().filter(|(_, method)| **method != TopicFailback::Reverse) {
+        let planned = Box::pin(failback::plan_topics(api, link, back, &mut plan)).await?;
+        for topic in planned.iter().filter(|topic| topic.method != TopicFailback::Reverse) {
             let why = "the mirror has stopped, and its source has other records; promote without --reverse, and then fail back";
-            plan.topics.set(topic, TopicOutcome::Failed, why);
+            plan.topics.set(&topic.name, TopicOutcome::Failed, why);
         }
         plan.deletions.clear();
     }

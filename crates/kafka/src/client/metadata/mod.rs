@@ -60,7 +60,7 @@ impl Metadata {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicMetadata {
     /// The topic id. It is nil if the broker has no topic ids (before Kafka 2.8).
     pub topic_id: Uuid,

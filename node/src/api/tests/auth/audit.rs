@@ -170,6 +170,9 @@ impl AuditedNode {
 
     /// Needs the running mirrors `orders`, `started` and `paused`, and the reverse link.
     async fn change_mirrors(&mut self) {
+        let create = format!("POST {CLUSTERS}/west/links/east-west/mirrors:create");
+        self.change(&create, json!({"mirrors": [{"source_topic_name": "set"}]}), &["MIRROR_CREATED"]).await;
+        self.change(&format!("DELETE {MIRRORS}/set"), Value::Null, &["MIRROR_DELETED"]).await;
         self.change(&format!("POST {MIRRORS}"), json!({"source_topic_name": "brief"}), &["MIRROR_CREATED"])
             .await;
         self.keyed.node.mark_mirror_ready("brief").await;

@@ -15,7 +15,7 @@ const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes
      listMirrors showMirror checkLink checkCluster listRelays showKafkaCluster listLinkLags showLinkHistory listLinkTopics \
      listUnmirroredTopics showLinkOperation";
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig \
-     resetConsumerOffsets createMirror deleteMirror pauseMirrors resumeMirrors promoteMirrors \
+     resetConsumerOffsets createMirror createMirrors deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
      listDivergentRecords tryCluster deleteMirrorTopic dismissForeignConfigs failOverLink promoteLink \
      failBackLink clearOverrides";

@@ -1,0 +1,158 @@
+//! Creates the topics of new mirrors, and checks that they are empty.
+
+use std::collections::BTreeMap;
+
+use catalog::{MirrorError, MirrorTopic};
+use kafka::api::offsets::LogEnds;
+use kafka::api::topics::TopicAdminError;
+use kafka::{Error, ErrorCode};
+
+use super::replicas::FactorRule;
+use super::state::SetUp;
+use super::steps::{SetResult, destination_metadata};
+use super::{SetupError, configs, take_over};
+use crate::clusters::{partition_leaders, temporary_cleanup_policy};
+use crate::config::topic::left_out::{INVALID_CONFIG, INVALID_REQUEST};
+use crate::lifecycle::start_offset::CleanupPolicyMode;
+use crate::sync::context::LinkContext;
+use crate::sync::set_up_wait::SetUpWait;
+use crate::sync::wait::Wait;
+
+const INVALID_TOPIC: ErrorCode = ErrorCode(17);
+const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
+
+/// Applies the link's replication factor to the mirrors that have none of their own.
+pub(super) async fn choose_factors(context: &LinkContext, set: &mut [SetUp]) -> SetResult {
+    let link = context.applied_link().ok_or(SetupError::Retriable(Wait::Gate))?;
+    let names: Vec<&str> = set
+        .iter()
+        .filter(|set_up| set_up.mirror.replication_factor.is_none())
+        .map(|set_up| &*set_up.mirror.name)
+        .collect();
+    let rule = FactorRule::read(&link, context.clusters.destination(), &names).await?;
+    for SetUp { readings, .. } in set.iter_mut() {
+        readings.link_factor = rule.factor(&readings.source);
+    }
+    Ok(vec![Ok(()); set.len()])
+}
+
+/// Creates the mirror's topic if it does not exist.
+pub(super) async fn create(context: &LinkContext, set_up: &SetUp) -> Result<(), SetupError> {
+    let mut mirror = match set_up.readings.policy_mode {
+        CleanupPolicyMode::FromSource => MirrorTopic::clone(&set_up.mirror),
+        CleanupPolicyMode::TemporaryDelete => {
+            temporary_cleanup_policy::with_temporary_configs(&set_up.mirror)
+        }
+    };
+    mirror.replication_factor = mirror.replication_factor.or(set_up.readings.link_factor);
+    match configs::create(context.clusters.destination(), &mirror, &configs::included(context), false).await {
+        Ok(_) => Ok(()),
+        Err(TopicAdminError::Refused { code, message }) => on_create_refused(code, &message, &mirror.name),
+        Err(TopicAdminError::Failed(error)) => Err(error.into()),
+    }
+}
+
+/// Reads the leaders of the topics.
+pub(super) async fn find(context: &LinkContext, set: &mut [SetUp]) -> SetResult {
+    let metadata = destination_metadata(context, set).await?;
+    let pick = |set_up: &mut SetUp| {
+        let found = partition_leaders::with_leaders(&metadata, &set_up.mirror.name);
+        set_up.readings.topic = found.map_err(not_known_yet)?.clone();
+        Ok(())
+    };
+    Ok(set.iter_mut().map(pick).collect())
+}
+
+pub(super) async fn check(context: &LinkContext, set_up: &SetUp) -> Result<(), SetupError> {
+    let SetUp { mirror, readings, .. } = set_up;
+    let destination = context.clusters.destination();
+    let logs = partition_leaders::log_ends(destination, &mirror.name, &readings.topic.partitions).await;
+    let logs = logs.map_err(not_known_yet)?;
+    if take_over::is_former_topic(mirror, &readings.topic, &logs) {
+        return Err(SetUpWait::DeletedTopic { topic: mirror.name.clone() }.into());
+    }
+    check_empty(mirror, &logs)
+}
+
+fn not_known_yet(error: Error) -> SetupError {
+    SetupError::not_yet_on(&partition_leaders::NOT_KNOWN_YET, error)
+}
+
+/// Classifies a rejected CreateTopics request. Returns `Ok` if the topic already exists.
+fn on_create_refused(code: ErrorCode, message: &str, topic: &str) -> Result<(), SetupError> {
+    let wait = SetUpWait::Creation { topic: topic.into(), code, message: message.to_owned() };
+    match code {
+        ErrorCode::TOPIC_ALREADY_EXISTS => Ok(()),
+        // The request is invalid, and a retry would send the same request.
+        INVALID_TOPIC
+        | INVALID_PARTITIONS
+        | INVALID_CONFIG
+        | INVALID_REQUEST
+        | ErrorCode::POLICY_VIOLATION => Err(SetupError::Fatal(MirrorError::IllegalState, wait.to_string())),
+        // A missing controller or grant, too few brokers for the replicas and an exceeded quota are all temporary.
+        _ => Err(wait.into()),
+    }
+}
+
+/// Checks that the topic has as many partitions as the mirror and that every log ends at offset 0.
+pub(super) fn check_empty(mirror: &MirrorTopic, logs: &BTreeMap<i32, LogEnds>) -> Result<(), SetupError> {
+    let wanted = mirror.partitions.len();
+    if logs.len() != wanted {
+        let message = format!(
+            "topic '{}' exists at the destination with {} partitions, but the source has {wanted}",
+            mirror.name,
+            logs.len()
+        );
+        return Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message));
+    }
+    if let Some((index, log)) = logs.iter().find(|(_, log)| log.end_offset != 0) {
+        let message = format!(
+            "topic '{}' exists at the destination and is not empty: partition {index} ends at offset {}",
+            mirror.name, log.end_offset
+        );
+        return Err(SetupError::Fatal(MirrorError::DestinationLogDiverged, message));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_create_topics_error_code_is_retriable_or_fatal() {
+        for code in ErrorCode::every() {
+            match on_create_refused(code, "why", "orders") {
+                Ok(()) => assert_eq!(code.0, 36),
+                Err(SetupError::Fatal(error, message)) => {
+                    assert!([17, 37, 40, 42, 44].contains(&code.0), "{code} must not be fatal");
+                    assert_eq!(error, MirrorError::IllegalState);
+                    assert!(message.contains("'orders'") && message.ends_with("why"), "{message}");
+                }
+                Err(SetupError::Retriable(wait) | SetupError::NotYet(wait)) => {
+                    let message = wait.to_string();
+                    assert!(![17, 36, 37, 40, 42, 44].contains(&code.0), "{code} must not be retriable");
+                    assert!(
+                        message.contains(&code.to_string()),
+                        "the message does not name {code}: {message}"
+                    );
+                    assert_eq!(message.contains("grant CREATE"), [29, 31].contains(&code.0), "{message}");
+                }
+            }
+        }
+    }
+
+    /// Covers InitProducerId, FindCoordinator, Metadata, ListOffsets and DescribeConfigs.
+    #[test]
+    fn other_setup_errors_are_retriable_and_name_the_missing_acl() {
+        for code in ErrorCode::every() {
+            let SetupError::Retriable(wait) = Error::Broker { what: "InitProducerId".into(), code }.into()
+            else {
+                panic!("{code} must not be fatal")
+            };
+            let message = wait.to_string();
+            assert!(message.contains(&code.to_string()), "the message does not name {code}: {message}");
+            assert_eq!(message.contains("; grant "), [29, 53].contains(&code.0), "{message}");
+        }
+    }
+}

@@ -1,0 +1,284 @@
+//! The state of one mirror's set-up, and the order of its steps. This module does no I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Action, Failure, MirrorError, MirrorKey, MirrorTopic, ProducerIdentity, TopicId};
+use kafka::api::offsets::LogEnds;
+use kafka::net::connection::Gate;
+use kafka::{ErrorCode, Metadata, TopicMetadata};
+use runtime::backoff::ExponentialBackoff;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::adoption_check::AdoptionProgress;
+use super::error::{SetupError, check_source_id};
+use crate::clusters::partition_leaders;
+use crate::clusters::topic_configs::alter::Altered;
+use crate::config::topic::Values;
+use crate::lifecycle::start_offset::{CleanupPolicyMode, StartOffsets};
+
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
+/// How long a step is repeated for brokers that are creating thousands of logs.
+const BROKER_WAIT: Duration = Duration::from_secs(10);
+
+/// The way in which a mirror gets its topic. All mirrors of a set have the same kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    New,
+    Reversal,
+    Restore,
+    Adoption,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    ResolveStarts,
+    ReadSource,
+    RecordStarts,
+    WithdrawPatterns,
+    ReadContent,
+    FindExisting,
+    CheckKept,
+    CompareRecords,
+    CompareTails,
+    CheckFormer,
+    Delete,
+    ChooseFactors,
+    Create,
+    FindCreated,
+    CheckEmpty,
+    AlterConfigs,
+    ReadBack,
+    InitProducer,
+}
+
+impl Kind {
+    pub fn of(mirror: &MirrorTopic) -> Self {
+        match (&mirror.adopted, mirror.existing_topic(), &mirror.former_source) {
+            (Some(_), _, _) => Self::Adoption,
+            (None, Some(_), _) => Self::Reversal,
+            (None, None, Some(_)) => Self::Restore,
+            (None, None, None) => Self::New,
+        }
+    }
+
+    /// The source is read first, so that no topic is created for a source topic that is gone.
+    fn steps(self) -> impl Iterator<Item = Step> {
+        use Step::*;
+        let own: &[Step] = match self {
+            Self::New => &[ChooseFactors, Create, FindCreated, CheckEmpty],
+            Self::Reversal => &[FindExisting, CheckKept, CompareTails],
+            Self::Restore => {
+                &[ReadContent, FindExisting, CheckFormer, Delete, Create, FindCreated, CheckEmpty]
+            }
+            // The comparison can take hours, so everything is read again after it.
+            Self::Adoption => {
+                &[FindExisting, CheckKept, CompareRecords, ReadSource, FindExisting, CheckKept, CompareTails]
+            }
+        };
+        let first = [ResolveStarts, ReadSource, RecordStarts, WithdrawPatterns];
+        first.into_iter().chain(own.iter().copied()).chain([AlterConfigs, ReadBack, InitProducer])
+    }
+}
+
+/// What the loop does next with a set-up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Next {
+    Step(Step),
+    /// The step follows a short pause.
+    Repeat(Step),
+    /// The attempt has failed, which is final if the source topic is gone.
+    CheckSource,
+    Submit,
+    Retry {
+        after: Duration,
+    },
+}
+
+/// What the steps of one attempt have found so far.
+#[derive(Default)]
+pub(super) struct Readings {
+    pub start_offsets: StartOffsets,
+    pub policy_mode: CleanupPolicyMode,
+    /// The values without which the topic may get no record.
+    pub required_configs: Values,
+    pub source: TopicMetadata,
+    pub source_logs: BTreeMap<i32, LogEnds>,
+    pub topic: TopicMetadata,
+    pub logs: BTreeMap<i32, LogEnds>,
+    pub is_registry_storage: bool,
+    /// True if the topic that a restore deletes still exists.
+    pub has_former_topic: bool,
+    pub link_factor: Option<i16>,
+    pub altered: Altered,
+    pub producer: Option<ProducerIdentity>,
+}
+
+pub(super) struct SetUp {
+    pub key: MirrorKey,
+    pub mirror: Arc<MirrorTopic>,
+    pub cancellation: CancellationToken,
+    pub gate: Gate,
+    pub readings: Readings,
+    pub adoption: AdoptionProgress,
+    pub next: Next,
+    /// The error that has ended the attempt.
+    pub error: Option<SetupError>,
+    completed_steps: usize,
+    repeated_since: Option<Instant>,
+    backoff: Duration,
+    source_missing_since: Option<Instant>,
+}
+
+impl SetUp {
+    pub fn new(key: MirrorKey, mirror: Arc<MirrorTopic>, cancellation: CancellationToken) -> Self {
+        Self {
+            key,
+            adoption: AdoptionProgress::new(&mirror),
+            mirror,
+            cancellation,
+            gate: Arc::new(|| false),
+            readings: Readings::default(),
+            next: Next::Retry { after: Duration::ZERO },
+            error: None,
+            completed_steps: 0,
+            repeated_since: None,
+            backoff: RETRY.first,
+            source_missing_since: None,
+        }
+    }
+
+    pub fn begin_attempt(&mut self, mirror: Arc<MirrorTopic>, gate: Gate) {
+        self.mirror = mirror;
+        self.gate = gate;
+        self.error = None;
+        self.completed_steps = 0;
+        self.repeated_since = None;
+        self.next = self.step().map_or(Next::Submit, Next::Step);
+    }
+
+    fn step(&self) -> Option<Step> {
+        Kind::of(&self.mirror).steps().nth(self.completed_steps)
+    }
+
+    /// Records the result of the current step.
+    pub fn record(&mut self, result: Result<(), SetupError>, now: Instant) {
+        match result {
+            Ok(()) => {
+                if self.step() != Some(Step::FindCreated) {
+                    self.repeated_since = None;
+                }
+                self.completed_steps += 1;
+                self.next = self.step().map_or(Next::Submit, Next::Step);
+            }
+            Err(SetupError::NotYet(wait)) => {
+                if now - *self.repeated_since.get_or_insert(now) >= BROKER_WAIT {
+                    return self.end_attempt(SetupError::Retriable(wait));
+                }
+                // The leaders may have changed.
+                if self.step() == Some(Step::CheckEmpty) {
+                    self.completed_steps -= 1;
+                }
+                self.next = self.step().map_or(Next::Submit, Next::Repeat);
+            }
+            Err(error) => self.end_attempt(error),
+        }
+    }
+
+    fn end_attempt(&mut self, error: SetupError) {
+        self.next = if matches!(error, SetupError::Fatal(..)) { Next::Submit } else { Next::CheckSource };
+        self.error = Some(error);
+        self.readings = Readings::default();
+    }
+
+    pub fn pause_before_repeat(&self, now: Instant) -> Duration {
+        RETRY.first.max((now - self.repeated_since.unwrap_or(now)) / 3)
+    }
+
+    /// Fails the mirror if its source topic was recreated, or has been missing for `missing_max`. Otherwise it
+    /// schedules the next attempt. `source` is `None` if the source has not responded.
+    pub fn record_source(&mut self, source: Option<&Metadata>, missing_max: Duration, now: Instant) {
+        let name = &self.mirror.source_topic;
+        let found = source.map(|source| partition_leaders::listed(source, name));
+        if let Some(Ok(found)) = found
+            && let Err(error) = check_source_id(&self.mirror, found)
+        {
+            return self.end_attempt(error);
+        }
+        let is_missing =
+            matches!(found, Some(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        self.source_missing_since = is_missing.then_some(self.source_missing_since.unwrap_or(now));
+        if self.source_missing_since.is_some_and(|since| now - since >= missing_max) {
+            let message = format!("there is no topic '{name}' at the source; it may have been deleted");
+            return self.end_attempt(SetupError::Fatal(MirrorError::SourceTopicMayBeDeleted, message));
+        }
+        self.next = Next::Retry { after: self.backoff };
+        self.backoff = RETRY.after(self.backoff);
+    }
+
+    /// Returns the command that records the result. Another attempt follows only if the mirror stays pending.
+    pub fn take_command(&mut self, at_ms: i64) -> Option<Action> {
+        self.next = Next::Retry { after: RETRY.max };
+        let readings = std::mem::take(&mut self.readings);
+        let mirror = self.key.clone();
+        if let Some(SetupError::Fatal(error, message)) = self.error.take() {
+            tracing::error!(topic = %mirror.topic, error = error.name(), "{message}");
+            return Some(Action::FailMirror {
+                mirror,
+                failure: Failure { error, offset: 0, message, at_ms },
+            });
+        }
+        let producer = readings.producer?;
+        tracing::info!(topic = %mirror.topic, producer_id = producer.producer_id, "mirror topic is ready");
+        let destination_topic_id = TopicId(*readings.topic.topic_id.as_bytes());
+        Some(match &self.mirror.adopted {
+            Some(found) => Action::AdoptionVerified { mirror, round: found.round, producer },
+            None => Action::MirrorReady { mirror, destination_topic_id, producer },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::wait::Wait;
+
+    fn set_up_at(step: Step, now: Instant) -> SetUp {
+        let mirror = Arc::new(MirrorTopic::default());
+        let key = catalog::Link::default().key(&mirror.name);
+        let mut set_up = SetUp::new(key, mirror.clone(), CancellationToken::new());
+        set_up.begin_attempt(mirror, Arc::new(|| true));
+        while set_up.next != Next::Step(step) {
+            set_up.record(Ok(()), now);
+        }
+        set_up
+    }
+
+    #[test]
+    fn the_leaders_of_a_new_topic_are_polled_for_a_limited_time() {
+        let now = Instant::now();
+        let mut set_up = set_up_at(Step::CheckEmpty, now);
+        set_up.record(Err(SetupError::NotYet(Wait::Gate)), now);
+        assert_eq!(set_up.next, Next::Repeat(Step::FindCreated));
+        set_up.record(Ok(()), now);
+        set_up.record(Err(SetupError::NotYet(Wait::Gate)), now + BROKER_WAIT);
+        assert_eq!(set_up.next, Next::CheckSource);
+    }
+
+    #[test]
+    fn only_a_source_topic_that_stays_missing_fails_the_mirror() {
+        let start = Instant::now();
+        let limit = Duration::from_secs(60);
+        let mut set_up = set_up_at(Step::ReadSource, start);
+        let empty = Metadata::default();
+        for (minutes, source) in [(0, Some(&empty)), (1, None), (2, Some(&empty))] {
+            set_up.record_source(source, limit, start + limit * minutes);
+            assert!(matches!(set_up.next, Next::Retry { .. }));
+        }
+        set_up.record_source(Some(&empty), limit, start + limit * 3);
+        assert!(matches!(set_up.take_command(0), Some(Action::FailMirror { .. })));
+    }
+}

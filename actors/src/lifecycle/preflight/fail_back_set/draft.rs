@@ -1,0 +1,173 @@
+//! The readings for one topic's failback, and the plan that follows from them. This module does no I/O.
+
+use std::collections::BTreeMap;
+
+use catalog::command::NewMirror;
+use catalog::fail_back::{FailBack, FailbackMode};
+use catalog::{Link, MirrorStatus, TopicId};
+use kafka::TopicMetadata;
+use kafka::api::offsets::LogEnds;
+use kafka::api::topics::{ConfigSource, ConfigValue};
+use settings::link_keys::LOG_START_SYNC_ENABLE;
+use settings::topic::ALWAYS;
+
+use crate::clusters::temporary_cleanup_policy;
+use crate::config::topic::{self, Values, held_keys};
+use crate::lifecycle::preflight::deleted_offsets::OffsetsPlan;
+use crate::lifecycle::preflight::divergence_point::has_left_out;
+use crate::lifecycle::preflight::fail_back::{FailbackPlan, FailbackRoute, Overlap};
+use crate::lifecycle::preflight::kept_configs::{FailbackTopics, earlier_offsets};
+use crate::lifecycle::preflight::{MirrorRequest, PreflightError, topic_configs};
+use crate::sync::restored_offsets::plan::ResumeRange;
+
+#[derive(Default)]
+pub(super) struct TopicReading {
+    pub topic: TopicMetadata,
+    pub logs: Vec<LogEnds>,
+    pub configs: BTreeMap<String, ConfigValue>,
+}
+
+pub(super) struct Draft<'a> {
+    pub route: FailbackRoute<'a>,
+    /// The mode is `None` until the logs have decided it.
+    pub mode: Option<FailbackMode>,
+    /// The former source.
+    pub old: TopicReading,
+    /// The new source.
+    pub new: TopicReading,
+    /// The former source's log ends.
+    pub ends: Vec<i64>,
+    /// The former source's last stable offsets. They are read only for a comparison.
+    pub last_stable_offsets: Vec<i64>,
+    /// The configs of the new mirror.
+    pub configs: Values,
+    pub factor: Option<i16>,
+    pub overlaps: Vec<Overlap>,
+    pub offsets: OffsetsPlan,
+    config_warnings: Vec<String>,
+}
+
+impl<'a> Draft<'a> {
+    pub fn new(route: FailbackRoute<'a>, mode: Option<FailbackMode>) -> Self {
+        Self {
+            route,
+            mode,
+            old: TopicReading::default(),
+            new: TopicReading::default(),
+            ends: Vec::new(),
+            last_stable_offsets: Vec::new(),
+            configs: Values::new(),
+            factor: None,
+            overlaps: Vec::new(),
+            offsets: OffsetsPlan::default(),
+            config_warnings: Vec::new(),
+        }
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.route.stopped.status != MirrorStatus::Stopped
+    }
+
+    pub fn is_restore(&self) -> bool {
+        self.mode == Some(FailbackMode::Restore)
+    }
+
+    /// Returns true if the former source ends where mirroring ended, and the new source still has every later offset.
+    pub fn do_offsets_allow_reversal(&self) -> bool {
+        let stopped = self.route.stopped;
+        self.ends.iter().zip(&self.new.logs).all(|(end, new)| new.start_offset <= *end)
+            && !has_left_out(stopped)
+            && stopped.stop.as_ref().is_some_and(|stop| stop.difference(&self.ends).is_none())
+    }
+
+    /// Returns the new source's configs without a running mirror's temporary values.
+    pub fn new_values(&self) -> Values {
+        let values = topic::values(&self.new.configs);
+        if !self.is_running() {
+            return values;
+        }
+        topic::changed(
+            &values,
+            &temporary_cleanup_policy::original_configs(self.route.stopped, &self.new.configs),
+        )
+    }
+
+    pub fn plan_configs(&mut self) -> Result<(), PreflightError> {
+        let FailbackRoute { stopped, back, .. } = self.route;
+        let mut request = MirrorRequest::plain(&stopped.name, &stopped.source_topic);
+        if self.is_restore() {
+            request.configs = own_configs(self.old.configs.clone(), back);
+        }
+        let include = settings::topic::synced_topic_configs(&back.configs);
+        let old_configs = topic::portable(self.old.configs.clone());
+        let topics = FailbackTopics {
+            route: self.route,
+            own: &topic::values(&old_configs),
+            source: &self.new_values(),
+        };
+        // A running mirror ends with its source's configs, except for those that it overrides or its cluster refuses.
+        let followed = if self.is_running() { &old_configs } else { &self.new.configs };
+        self.configs = topic_configs(followed, &request, &include)?;
+        self.config_warnings = if self.is_restore() {
+            topics.restore(&mut self.configs)
+        } else {
+            let syncs_log_starts = LOG_START_SYNC_ENABLE.is_enabled(&back.configs);
+            let earlier = syncs_log_starts.then(|| earlier_offsets(stopped, &self.old.logs, &self.new.logs));
+            topics.reverse(&mut self.configs, earlier)
+        };
+        Ok(())
+    }
+
+    pub fn resume_ranges(&self) -> Vec<ResumeRange> {
+        let mut ranges = Vec::new();
+        for ((overlap, end), new) in self.overlaps.iter().zip(&self.ends).zip(&self.new.logs) {
+            ranges.push(ResumeRange { start: new.start_offset, divergence: overlap.mirrored.end.min(*end) });
+        }
+        ranges
+    }
+
+    pub fn into_plan(self) -> FailbackPlan {
+        let FailbackRoute { link, stopped, back } = self.route;
+        let mode = if self.is_restore() { FailbackMode::Restore } else { FailbackMode::Reverse };
+        let mirror = NewMirror {
+            mirror: back.key(&stopped.source_topic),
+            source_topic: stopped.name.clone(),
+            source_topic_id: TopicId(*self.new.topic.topic_id.as_bytes()),
+            partitions: match mode {
+                // Partitions that the new source has gained since are added later, as for any mirror.
+                FailbackMode::Reverse => self.ends.len() as u32,
+                FailbackMode::Restore => self.new.topic.partitions.len() as u32,
+            },
+            replication_factor: self.factor,
+            configs: self.configs,
+        };
+        let command = FailBack {
+            stopped: link.key(&stopped.name),
+            producer: stopped.producer,
+            mode,
+            topic_id: TopicId(*self.old.topic.topic_id.as_bytes()),
+            ends: self.ends,
+            mirror,
+            is_paused: false,
+        };
+        FailbackPlan {
+            command,
+            overlaps: self.overlaps,
+            offsets: self.offsets,
+            config_warnings: self.config_warnings,
+        }
+    }
+}
+
+/// Returns the topic-level configs that are neither synced nor held. The restored topic is created with them.
+fn own_configs(found: BTreeMap<String, ConfigValue>, back: &Link) -> BTreeMap<String, String> {
+    let include = settings::topic::synced_topic_configs(&back.configs);
+    let is_kept = |key: &str| {
+        !include.contains(key)
+            && !ALWAYS.contains(&key)
+            && !held_keys().any(|held| held == key)
+            && !key.ends_with(".replication.throttled.replicas")
+    };
+    let kept = found.into_iter().filter(|(key, found)| found.source == ConfigSource::Topic && is_kept(key));
+    kept.map(|(key, found)| (key, found.value)).collect()
+}

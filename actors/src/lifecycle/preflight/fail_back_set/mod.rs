@@ -1,0 +1,293 @@
+//! Plans the failback of a set of mirrors: checks each mirror and its source before they swap roles.
+//!
+//! This module reads both clusters. `overlaps` compares the logs, and `draft` decides without I/O.
+
+mod draft;
+mod overlaps;
+
+use std::time::Duration;
+
+use catalog::fail_back::FailbackMode;
+use catalog::{Link, MirrorTopic, TopicId};
+use kafka::api::offsets::{self, LogEnds};
+use kafka::{Client, TopicMetadata};
+use settings::link_keys::LOG_START_SYNC_ENABLE;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use self::draft::Draft;
+use super::capabilities::Destination;
+use super::divergence_point::has_left_out;
+use super::drafts::Drafts;
+use super::fail_back::{FailbackClients, FailbackPlan, FailbackRoute};
+use super::{
+    PreflightError, configs, deleted_offsets, describe_configs, pick_topic, read_metadata, replicas, schemas,
+    unreachable,
+};
+use crate::clusters::partition_leaders;
+use crate::config::link::GapFill;
+use crate::config::topic;
+
+/// A source that grows within this interval is rejected at once. The promotion's own quiet time detects
+/// slower producers.
+const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of topics whose logs are compared concurrently.
+const COMPARED_TOPICS_MAX: usize = 32;
+
+/// What the failbacks of one link's mirrors over one reverse link have in common.
+#[derive(Clone, Copy)]
+pub struct FailbackSet<'a> {
+    pub clients: &'a FailbackClients,
+    pub link: &'a Link,
+    pub back: &'a Link,
+    /// These two fields are those of [`FailbackOptions`](super::fail_back::FailbackOptions).
+    pub compare_logs: bool,
+    pub allows_writers: bool,
+    pub deadline: Option<Instant>,
+}
+
+impl FailbackSet<'_> {
+    /// Returns each mirror's plan, or why it cannot fail back. A plan is valid only while the former source's log end
+    /// offsets do not change.
+    ///
+    /// A mirror without a mode is reversed if its source can keep its records, and otherwise restored.
+    pub async fn plan(
+        &self,
+        mirrors: &[(&MirrorTopic, Option<FailbackMode>)],
+    ) -> Vec<Result<FailbackPlan, PreflightError>> {
+        let Self { link, back, deadline, .. } = *self;
+        let mut topics = Vec::new();
+        for &(stopped, mode) in mirrors {
+            topics.push(Draft::new(FailbackRoute { link, stopped, back }, mode));
+        }
+        let mut drafts = Drafts::new(back, topics, deadline);
+        Box::pin(self.take_steps(&mut drafts)).await;
+        drafts.finish(Draft::into_plan)
+    }
+
+    /// Ends early once every topic has an error.
+    async fn take_steps(&self, drafts: &mut Drafts<Draft<'_>>) -> Option<()> {
+        let Self { clients, back, .. } = *self;
+        let FailbackClients { source, destination, .. } = clients;
+        let new_name = self.new_cluster();
+        let old_name = self.old_cluster();
+        if clients.keeps_registry_topics {
+            drafts.read_each(|topic| schemas::check_failback(destination, topic.route)).await;
+        }
+        drafts.decide(|topic| self.check_mode(topic));
+        let known = &clients.destination_capabilities;
+        let at_destination = drafts.read_once(Destination::read(destination, known, back)).await?;
+
+        let names = drafts.names(|topic| Some(&*topic.route.stopped.name));
+        let metadata = drafts.read_once(read_metadata(source, &new_name, &names)).await?;
+        drafts.decide(|Draft { route, new, .. }| {
+            new.topic = pick_topic(&metadata, &new_name, &route.stopped.name)?;
+            check_id(&new.topic, route.stopped.destination_topic_id, &route.stopped.name, &new_name)
+        });
+        let names = drafts.names(|topic| Some(&*topic.route.stopped.source_topic));
+        let metadata = drafts.read_once(read_metadata(destination, &old_name, &names)).await?;
+        drafts.decide(|Draft { route, old, .. }| {
+            old.topic = pick_topic(&metadata, &old_name, &route.stopped.source_topic)?;
+            check_id(&old.topic, route.stopped.source_topic_id, &route.stopped.source_topic, &old_name)
+        });
+        drafts.read_each(|topic| self.read_old_logs(topic)).await;
+        drafts.read_each(|topic| self.read_configs(topic)).await;
+        drafts.read_each(|topic| self.read_new_logs(topic)).await;
+
+        let comparisons = Semaphore::new(COMPARED_TOPICS_MAX);
+        drafts.read_each(|topic| self.choose_mode(topic, &comparisons)).await;
+        let restored = drafts.names(|topic| topic.is_restore().then_some(&*topic.route.stopped.source_topic));
+        let rule = drafts.read_once(replicas::read_rule(back, destination, &restored)).await?;
+        drafts.decide(|topic| {
+            topic.plan_configs()?;
+            configs::check_level(&topic.configs, clients.fleet_level)?;
+            topic.factor =
+                topic.old.topic.partitions.values().next().map(|partition| partition.replicas.len() as i16);
+            if !topic.is_restore() {
+                return at_destination.check_reversal();
+            }
+            topic.factor = replicas::factor_of_restore(
+                back,
+                rule,
+                metadata.brokers.len(),
+                topic.factor,
+                &topic.new.topic,
+            )?;
+            let has_prefix = topic.new.logs.iter().any(|log| log.start_offset > 0);
+            at_destination.check_restore(has_prefix, GapFill::from_configs(&back.configs))
+        });
+        drafts.read_each(|topic| self.validate_reversal(topic)).await;
+        drafts.read_each(|topic| self.count_losses(topic, &comparisons)).await;
+        Some(())
+    }
+
+    fn check_mode(&self, topic: &Draft<'_>) -> Result<(), PreflightError> {
+        if topic.mode != Some(FailbackMode::Reverse) || !has_left_out(topic.route.stopped) {
+            return Ok(());
+        }
+        Err(PreflightError::TopicExists {
+            topic: topic.route.stopped.source_topic.to_string(),
+            cluster: self.old_cluster(),
+            message: "it has records that the failover left out, so it cannot be reversed; use truncate-and-restore to \
+                      export those records and mirror the topic again".into(),
+        })
+    }
+
+    async fn read_old_logs(&self, topic: &mut Draft<'_>) -> Result<(), PreflightError> {
+        let client = &self.clients.destination;
+        let cluster = self.old_cluster();
+        let name = &*topic.route.stopped.source_topic;
+        topic.old.logs = logs(client, &cluster, name, &topic.old.topic).await?;
+        if topic.is_running() && !self.allows_writers {
+            tokio::time::sleep(QUIET_CHECK_INTERVAL).await;
+            let later = logs(client, &cluster, name, &topic.old.topic).await?;
+            if let Some(message) = describe_growth(&topic.old.logs, &later) {
+                return Err(PreflightError::NotQuiet { topic: name.to_owned(), cluster, message });
+            }
+        }
+        topic.ends = match topic.is_running() && self.allows_writers {
+            true => topic.old.logs.iter().map(|log| log.end_offset).collect(),
+            false => known_ends(&topic.old.logs, &cluster, name)?,
+        };
+        if self.compare_logs && topic.mode != Some(FailbackMode::Reverse) {
+            let partitions = &topic.old.topic.partitions;
+            let stable = partition_leaders::query_all(
+                client,
+                name,
+                partitions,
+                |connection, index, epoch| async move {
+                    offsets::last_stable_offset(&connection, name, index, epoch).await
+                },
+            );
+            let stable =
+                stable.await.map_err(|error| overlaps::not_compared(self.back, &error.to_string()))?;
+            topic.last_stable_offsets = stable.into_values().collect();
+        }
+        Ok(())
+    }
+
+    async fn read_configs(&self, topic: &mut Draft<'_>) -> Result<(), PreflightError> {
+        let FailbackClients { source, destination, .. } = self.clients;
+        let stopped = topic.route.stopped;
+        topic.old.configs = describe_configs(destination, &self.old_cluster(), &stopped.source_topic).await?;
+        topic.new.configs =
+            topic::portable(describe_configs(source, &self.new_cluster(), &stopped.name).await?);
+        Ok(())
+    }
+
+    async fn read_new_logs(&self, topic: &mut Draft<'_>) -> Result<(), PreflightError> {
+        if topic.mode != Some(FailbackMode::Reverse) || LOG_START_SYNC_ENABLE.is_enabled(&self.back.configs) {
+            let name = &topic.route.stopped.name;
+            topic.new.logs = logs(&self.clients.source, &self.new_cluster(), name, &topic.new.topic).await?;
+        }
+        Ok(())
+    }
+
+    async fn choose_mode(
+        &self,
+        topic: &mut Draft<'_>,
+        comparisons: &Semaphore,
+    ) -> Result<(), PreflightError> {
+        if topic.mode.is_some() {
+            return Ok(());
+        }
+        topic.mode = Some(FailbackMode::Restore);
+        if topic.do_offsets_allow_reversal() {
+            // Compaction that began after the stop is no reason to delete the topic that still has all records.
+            let is_compacted =
+                topic::is_compacted(&topic.route.stopped.configs) || topic::is_compacted(&topic.new_values());
+            let overlaps = overlaps::read(self, topic, is_compacted, comparisons).await?;
+            if overlaps.iter().zip(&topic.ends).all(|(overlap, end)| overlap.mirrored.end >= *end) {
+                topic.mode = Some(FailbackMode::Reverse);
+            }
+        }
+        Ok(())
+    }
+
+    async fn validate_reversal(&self, topic: &Draft<'_>) -> Result<(), PreflightError> {
+        if topic.is_restore() {
+            return Ok(());
+        }
+        let name = &topic.route.stopped.source_topic;
+        let before = topic::values(&topic.old.configs);
+        configs::check_reversal(&self.clients.destination, &self.old_cluster(), name, before, &topic.configs)
+            .await
+    }
+
+    /// Finds the records and the committed offsets that a restore deletes.
+    async fn count_losses(
+        &self,
+        topic: &mut Draft<'_>,
+        comparisons: &Semaphore,
+    ) -> Result<(), PreflightError> {
+        if !topic.is_restore() {
+            return Ok(());
+        }
+        let is_compacted = topic::is_compacted(&topic.new_values());
+        let compared = overlaps::read(self, topic, is_compacted, comparisons);
+        let (overlaps, groups) = tokio::join!(biased; compared, Box::pin(self.clients.groups(self.link)));
+        topic.overlaps = overlaps?;
+        topic.offsets = deleted_offsets::plan(
+            groups,
+            (&self.old_cluster(), &topic.route.stopped.source_topic),
+            &topic.resume_ranges(),
+            (self.clients.can_save_offsets, self.compare_logs),
+        )?;
+        Ok(())
+    }
+
+    fn new_cluster(&self) -> String {
+        format!("cluster '{}'", self.link.destination)
+    }
+
+    fn old_cluster(&self) -> String {
+        format!("cluster '{}'", self.back.destination)
+    }
+}
+
+/// Returns a message about the first partition whose log end changed between two reads.
+fn describe_growth(before: &[LogEnds], later: &[LogEnds]) -> Option<String> {
+    let grown = before.iter().zip(later).map(|(before, later)| later.end_offset - before.end_offset);
+    let (partition, offsets) = grown.enumerate().find(|(_, offsets)| *offsets != 0)?;
+    Some(format!(
+        "partition {partition} grew by {offsets} offsets in {QUIET_CHECK_INTERVAL:?}; stop its producers \
+         first"
+    ))
+}
+
+/// Checks that the topic still has the topic id that it had while it was mirrored.
+fn check_id(found: &TopicMetadata, id: TopicId, topic: &str, cluster: &str) -> Result<(), PreflightError> {
+    if id.is_none() || found.topic_id.as_bytes() == &id.0 {
+        return Ok(());
+    }
+    Err(PreflightError::TopicExists {
+        topic: topic.to_owned(),
+        cluster: cluster.to_owned(),
+        message: "its topic id differs from that of the topic that was mirrored; to keep both topics, \
+             create a mirror under another name"
+            .into(),
+    })
+}
+
+async fn logs(
+    client: &Client,
+    cluster: &str,
+    topic: &str,
+    metadata: &TopicMetadata,
+) -> Result<Vec<LogEnds>, PreflightError> {
+    let logs = partition_leaders::log_ends(client, topic, &metadata.partitions).await;
+    let logs = logs.map_err(|error| unreachable(cluster, &error))?;
+    let confirmed = partition_leaders::confirm(client, topic, metadata).await;
+    confirmed.map_err(|message| PreflightError::Unreachable { cluster: cluster.to_owned(), message })?;
+    Ok(logs.into_values().collect())
+}
+
+fn known_ends(logs: &[LogEnds], cluster: &str, topic: &str) -> Result<Vec<i64>, PreflightError> {
+    let known = |(index, log): (usize, &LogEnds)| {
+        let message = || format!("the followers of {topic}[{index}] have not replicated the whole log yet");
+        log.known_end()
+            .ok_or_else(|| PreflightError::Unreachable { cluster: cluster.to_owned(), message: message() })
+    };
+    logs.iter().enumerate().map(known).collect()
+}

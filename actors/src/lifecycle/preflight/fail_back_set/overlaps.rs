@@ -1,0 +1,86 @@
+//! Finds the part of each former source partition that the new source also has.
+
+use std::time::Duration;
+
+use catalog::Link;
+use settings::link_keys::START_OFFSET;
+use tokio::sync::Semaphore;
+
+use super::FailbackSet;
+use super::draft::Draft;
+use crate::clusters::log::topic_partition;
+use crate::lifecycle::preflight::PreflightError;
+use crate::lifecycle::preflight::divergence_point::{ComparedPartition, PartitionPair, copied_end};
+use crate::lifecycle::preflight::fail_back::Overlap;
+use crate::support::concurrency;
+
+/// The number of partitions of one topic that are compared concurrently. Each comparison holds a batch of
+/// both logs in memory, and dozens of topics are checked at a time.
+const COMPARED_AT_ONCE: usize = 16;
+/// The time limit of the comparison. It is below the API's limit for a topic, so that the user gets the error
+/// that suggests `--skip-comparison`.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) async fn read(
+    set: &FailbackSet<'_>,
+    topic: &Draft<'_>,
+    is_compacted: bool,
+    comparisons: &Semaphore,
+) -> Result<Vec<Overlap>, PreflightError> {
+    let _permit = comparisons.acquire().await;
+    let partitions =
+        (0..topic.old.logs.len()).map(|index| overlap(set, topic, index, is_compacted)).collect();
+    let found = concurrency::try_join_ordered(COMPARED_AT_ONCE, partitions);
+    let found = tokio::time::timeout(COMPARISON_TIMEOUT, found).await;
+    let found = found
+        .unwrap_or_else(|_| Err(format!("the two logs could not be compared within {COMPARISON_TIMEOUT:?}")));
+    found.map_err(|why| not_compared(set.back, &why))
+}
+
+async fn overlap(
+    set: &FailbackSet<'_>,
+    topic: &Draft<'_>,
+    index: usize,
+    is_compacted: bool,
+) -> Result<Overlap, String> {
+    let stopped = topic.route.stopped;
+    let log = topic.old.logs[index];
+    let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
+    let mut mirrored = ended.zip(topic.new.logs.get(index)).map_or(0..0, |(ended, new)| {
+        let end = copied_end(stopped, index, ended);
+        new.start_offset.max(stopped.start_offset(index))..end.min(new.high_watermark)
+    });
+    let shared = mirrored.start.max(log.start_offset)..mirrored.end.min(log.end_offset);
+    if set.compare_logs && !shared.is_empty() {
+        let side = |name, client, topic, at| ComparedPartition {
+            name,
+            client,
+            topic,
+            at: topic_partition(at, index as u32),
+        };
+        let pair = PartitionPair {
+            former: side("former source", &set.clients.destination, &topic.old.topic, &stopped.source_topic),
+            mirror: side("new source", &set.clients.source, &topic.new.topic, &stopped.name),
+            shared,
+            last_stable_offset: topic.last_stable_offsets[index],
+            is_compacted,
+        };
+        mirrored.end = Box::pin(pair.divergence_point()).await?;
+    }
+    // Kafka Streams purges the records that it has processed, so the earlier records that the new source lacks are no
+    // loss. That does not hold for records that a start offset has left out.
+    if stopped.is_repartition_topic() && !stopped.configs.contains_key(START_OFFSET.name) {
+        mirrored.start = mirrored.start.min(log.start_offset);
+    }
+    Ok(Overlap { log_start: log.start_offset, mirrored })
+}
+
+pub(super) fn not_compared(back: &Link, why: &str) -> PreflightError {
+    PreflightError::Unreachable {
+        cluster: format!("source or destination of link '{}'", back.name),
+        message: format!(
+            "{why}. If this persists, use --skip-comparison, which counts from where mirroring ended and \
+             misses records that the source wrote in place of records that it lost"
+        ),
+    }
+}

@@ -1,0 +1,208 @@
+//! Tests the protection and the failback of a whole link.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::lifecycle::link_operation::failback::{FailbackPlanner, PlannedTopic, submit_plans};
+use actors::lifecycle::preflight::{MirrorPlanner, MirrorRequest, SET_MAX};
+use broker::{ApiKey, Caller, Fault, TopicConfigs};
+use catalog::command::NewLink;
+use catalog::link_operation::{OperationRequest, ReverseLink};
+use catalog::{Action, Command, LinkId, MirrorStatus, MirrorTopic};
+use kafka_protocol::messages as m;
+use tokio::time::{Instant, sleep};
+
+use super::cost::Budget;
+use super::link::{LinkFleet, RECORDS, RETENTION_MS, Shape, new_link, topic};
+use crate::SECOND;
+use crate::clusters::mirror;
+use crate::fake_consensus::FakeCatalogPort;
+use crate::world::node;
+
+fn reverse_link() -> NewLink {
+    new_link(LinkId("back".into()), "west", "east")
+}
+
+/// Returns a fleet after a failover. Every second source topic has later records, and therefore needs a restore.
+async fn failed_over(shape: Shape) -> LinkFleet {
+    let world = LinkFleet::protected(Shape { delay_max: Duration::ZERO, ..shape }).await;
+    world.operate(OperationRequest::FailOver).await;
+    world.topics().step_by(2).for_each(|topic| world.append(&world.east, &topic));
+    world.topics().for_each(|topic| world.append(&world.west, &topic));
+    world.east_wire.set_delay_max(shape.delay_max);
+    world.west_wire.set_delay_max(shape.delay_max);
+    world
+}
+
+/// Plans and requests the failback as the API does.
+async fn request_failback(world: &LinkFleet) -> Vec<PlannedTopic> {
+    let mut catalog = world.consensus.catalog();
+    catalog.apply(Command { at_ms: 0, action: Action::CreateLink(reverse_link()) }).expect("accepted");
+    let link = world.link();
+    let back = &catalog.links[&reverse_link().id];
+    let planner = FailbackPlanner::new(world.counted_dial(), &catalog, &link, back).expect("valid");
+    let mirrors: Vec<&MirrorTopic> = link.mirrors.values().map(Arc::as_ref).collect();
+    let mut plans = Vec::new();
+    for set in mirrors.chunks(SET_MAX) {
+        let read_at = Instant::now();
+        let chosen = planner.choose(set).await;
+        plans.extend(chosen.into_iter().map(|plan| PlannedTopic::swap(plan.expect("a plan"), read_at)));
+    }
+    assert_eq!(plans.iter().filter(|plan| plan.method.lost() == RECORDS).count(), plans.len() / 2);
+    let topics = plans.iter().map(|plan| (plan.name.clone(), plan.method.clone())).collect();
+    world.request(OperationRequest::FailBack { back: ReverseLink::New(reverse_link()), topics });
+    plans
+}
+
+async fn submit(world: &LinkFleet, plans: Vec<PlannedTopic>) {
+    let port = FakeCatalogPort { group: world.consensus.clone(), node: node(1) };
+    submit_plans(&port, &world.link(), plans).await.expect("submitted");
+}
+
+async fn until_failed_back(world: &LinkFleet) {
+    world.wait_until("the failback has ended", || world.link().running_operation().is_none()).await;
+    let operation = world.link().operations.latest.clone().expect("an operation");
+    assert!(!operation.has_failed(), "{operation:?}");
+    let is_copied = |topic: String| {
+        let [east, west] = [&world.east, &world.west]
+            .map(|cluster| cluster.with(|state| Some(state.partition(&topic, 0)?.log.end())));
+        east == west
+    };
+    world.wait_until("records are copied", || world.topics().all(is_copied)).await;
+    world.wait_until("offsets are synced", || world.unequal_offset().is_none()).await;
+    assert_mirror_configs(world, &world.east);
+}
+
+fn assert_mirror_configs(world: &LinkFleet, cluster: &broker::Cluster) {
+    for topic in world.topics() {
+        cluster.with(|state| {
+            let configs = &state.topic(&topic).expect("a topic").configs;
+            assert_eq!(configs.get("retention.ms"), RETENTION_MS);
+            assert_eq!(configs.get("message.timestamp.after.max.ms"), i64::MAX.to_string());
+        });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn protecting_a_link_stays_within_its_budget() {
+    for topics in [60, 600] {
+        let world = LinkFleet::start(Shape::of(topics)).await;
+        let cost = world.measure(world.protect()).await;
+        cost.assert_within(Budget::PROTECT);
+        assert!(cost.requests_of(ApiKey::CreateTopics) <= 30, "{cost}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failback_stays_within_its_budget() {
+    for topics in [60, 600] {
+        let world = failed_over(Shape::of(topics)).await;
+        let failback = async {
+            submit(&world, request_failback(&world).await).await;
+            until_failed_back(&world).await;
+        };
+        let cost = world.measure(failback).await;
+        cost.assert_within(Budget::FAILBACK);
+        assert!(cost.requests_of(ApiKey::DeleteTopics) <= 12, "{cost}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failback_plans_again_only_if_the_plans_of_its_request_are_lost() {
+    for are_lost in [false, true] {
+        let world = failed_over(Shape { level: 19, delay_max: Duration::ZERO, ..Shape::of(10) }).await;
+        let plans = request_failback(&world).await;
+        let (sender, validations) = std::sync::mpsc::channel();
+        world.east.interceptors().add(move |_: &Caller, request: &m::IncrementalAlterConfigsRequest| {
+            let _ = sender.send(request.validate_only);
+            Fault::Pass
+        });
+        sleep(SECOND).await;
+        if !are_lost {
+            submit(&world, plans).await;
+        }
+        until_failed_back(&world).await;
+        assert_eq!(validations.try_iter().any(|is_validation| is_validation), are_lost);
+    }
+}
+
+const SET_UP_REQUESTS: [ApiKey; 6] = [
+    ApiKey::Metadata,
+    ApiKey::CreateTopics,
+    ApiKey::ListOffsets,
+    ApiKey::DescribeConfigs,
+    ApiKey::FindCoordinator,
+    ApiKey::InitProducerId,
+];
+
+#[tokio::test(start_paused = true)]
+async fn a_link_is_protected_after_a_stall_at_any_step() {
+    for api in SET_UP_REQUESTS {
+        for is_planned in [false, true] {
+            println!("{api:?}, after the plan: {is_planned}");
+            let world = LinkFleet::start(Shape { nodes: 1, ..Shape::of(4) }).await;
+            let stall = async {
+                while is_planned && world.link().mirrors.is_empty() {
+                    sleep(SECOND / 200).await;
+                }
+                world.west_wire.stall_from(api);
+            };
+            tokio::join!(biased; world.protect(), stall);
+            assert!(world.west_wire.has_stalled());
+            assert_mirror_configs(&world, &world.west);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failback_ends_after_a_stall_at_any_step() {
+    for api in SET_UP_REQUESTS.into_iter().chain([ApiKey::DeleteTopics, ApiKey::IncrementalAlterConfigs]) {
+        println!("{api:?}");
+        let world = failed_over(Shape { nodes: 1, ..Shape::of(4) }).await;
+        submit(&world, request_failback(&world).await).await;
+        world.east_wire.stall_from(api);
+        until_failed_back(&world).await;
+        assert!(world.east_wire.has_stalled());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_that_is_written_after_the_plan_is_not_deleted_with_its_set() {
+    let world = failed_over(Shape::of(10)).await;
+    let plans = request_failback(&world).await;
+    world.append(&world.east, &topic(0));
+    submit(&world, plans).await;
+    world.wait_until("the failback has ended", || world.link().running_operation().is_none()).await;
+    assert_eq!(Vec::from_iter(world.link().mirrors.keys().map(ToString::to_string)), [topic(0)]);
+    assert_eq!(world.east.with(|state| Some(state.partition(&topic(0), 0)?.log.end())), Some(3 * RECORDS));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_troubled_topic_and_a_long_adoption_check_delay_no_other_mirror() {
+    let world = LinkFleet::start(Shape { nodes: 1, delay_max: Duration::ZERO, ..Shape::of(20) }).await;
+    let link = NewLink { configs: Default::default(), ..new_link(mirror().link, "east", "west") };
+    world.consensus.apply(Action::CreateLink(link)).expect("accepted");
+    let fill = |name: &str| {
+        world.west.with(|state| state.create_topic(name, 1, 1, TopicConfigs::default()));
+        world.append(&world.west, name);
+    };
+    fill(&topic(0));
+    let requests: Vec<_> = world
+        .topics()
+        .map(|name| MirrorRequest { adopt: true, ..MirrorRequest::plain(&name, &name) })
+        .collect();
+    let planner = MirrorPlanner::new(world.dial());
+    let plans =
+        planner.plan_all(&world.consensus.catalog(), &world.link(), &requests, None).await.expect("valid");
+    fill(&topic(1));
+    world.east.with(|state| {
+        state.delete_topic(&topic(2));
+    });
+    world.west.interceptors().add(|_: &Caller, _: &m::FetchRequest| Fault::Delay(600 * SECOND));
+    let actions = plans.into_iter().map(|plan| plan.expect("a plan").into_action(&world.link())).collect();
+    world.consensus.apply(Action::Batch { actions }).expect("accepted");
+    sleep(2 * SECOND).await;
+    assert_eq!(world.count(MirrorStatus::Active), 17);
+    assert_eq!(world.link().mirrors[&*topic(1)].status, MirrorStatus::Failed);
+    assert!(world.first_wait().is_some_and(|wait| wait.starts_with("its records to be compared")));
+}
