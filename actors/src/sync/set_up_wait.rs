@@ -10,7 +10,7 @@ use kafka::{Error, ErrorCode};
 pub enum SetUpWait {
     StartOffsets(String),
     WriteBlock,
-    AclPattern(String),
+    WritePattern(String),
     Source(Arc<Error>),
     Destination(Arc<Error>),
     /// A restore deletes nothing while its new source is unavailable.
@@ -47,6 +47,9 @@ impl fmt::Display for SetUpWait {
         match self {
             Self::StartOffsets(why) => write!(f, "the start offsets to be resolved: {why}"),
             Self::WriteBlock => f.write_str("the topic's write block to be removed"),
+            Self::WritePattern(why) => {
+                write!(f, "an ACL pattern that allows writes to it to be withdrawn: {why}")
+            }
             Self::Source(error) => write!(f, "source: {error}"),
             Self::Destination(error) => f.write_str(&with_acl_hint(error)),
             Self::NewSource { topic } => write!(
@@ -72,7 +75,7 @@ impl fmt::Display for SetUpWait {
             Self::Comparison { done, all } => {
                 write!(f, "its records to be compared with the source's: {done} of {all} offsets")
             }
-            Self::AclPattern(why) | Self::Log(why) | Self::Catalog(why) => f.write_str(why),
+            Self::Log(why) | Self::Catalog(why) => f.write_str(why),
         }
     }
 }

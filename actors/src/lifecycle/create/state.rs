@@ -38,7 +38,6 @@ pub(super) enum Step {
     ResolveStarts,
     ReadSource,
     RecordStarts,
-    WithdrawPatterns,
     ReadContent,
     FindExisting,
     CheckKept,
@@ -47,6 +46,7 @@ pub(super) enum Step {
     CheckFormer,
     Delete,
     ChooseFactors,
+    WithdrawPatterns,
     Create,
     FindCreated,
     CheckEmpty,
@@ -65,21 +65,36 @@ impl Kind {
         }
     }
 
-    /// The source is read first, so that no topic is created for a source topic that is gone.
+    /// The source is read first, so that no topic is created for a source topic that is gone. Write patterns are
+    /// withdrawn after the checks, so that a topic that fails them keeps its producers.
     fn steps(self) -> impl Iterator<Item = Step> {
         use Step::*;
         let own: &[Step] = match self {
-            Self::New => &[ChooseFactors, Create, FindCreated, CheckEmpty],
-            Self::Reversal => &[FindExisting, CheckKept, CompareTails],
-            Self::Restore => {
-                &[ReadContent, FindExisting, CheckFormer, Delete, Create, FindCreated, CheckEmpty]
-            }
+            Self::New => &[ChooseFactors, WithdrawPatterns, Create, FindCreated, CheckEmpty],
+            Self::Reversal => &[FindExisting, CheckKept, CompareTails, WithdrawPatterns],
+            Self::Restore => &[
+                ReadContent,
+                FindExisting,
+                CheckFormer,
+                Delete,
+                WithdrawPatterns,
+                Create,
+                FindCreated,
+                CheckEmpty,
+            ],
             // The comparison can take hours, so everything is read again after it.
-            Self::Adoption => {
-                &[FindExisting, CheckKept, CompareRecords, ReadSource, FindExisting, CheckKept, CompareTails]
-            }
+            Self::Adoption => &[
+                FindExisting,
+                CheckKept,
+                CompareRecords,
+                ReadSource,
+                FindExisting,
+                CheckKept,
+                CompareTails,
+                WithdrawPatterns,
+            ],
         };
-        let first = [ResolveStarts, ReadSource, RecordStarts, WithdrawPatterns];
+        let first = [ResolveStarts, ReadSource, RecordStarts];
         first.into_iter().chain(own.iter().copied()).chain([AlterConfigs, ReadBack, InitProducer])
     }
 }

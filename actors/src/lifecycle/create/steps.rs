@@ -179,7 +179,7 @@ async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let destination = context.clusters.destination();
     let withdrawn =
         withdraw_before_mirroring(&*context.catalog, destination, &context.link, &topics, &gate).await;
-    withdrawn.map_err(SetUpWait::AclPattern)?;
+    withdrawn.map_err(SetUpWait::WritePattern)?;
     Ok(vec![Ok(()); set.len()])
 }
 

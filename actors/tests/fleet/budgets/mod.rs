@@ -4,6 +4,7 @@
 
 #![allow(dead_code, reason = "not every phase has a test yet")]
 
+mod acls;
 mod connections;
 mod cost;
 mod hold;

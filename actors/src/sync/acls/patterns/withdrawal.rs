@@ -47,9 +47,7 @@ pub async fn withdraw_before_mirroring(
             tracing::warn!("{TASK}: a pattern still allows writes to new mirrors: {why}")
         }
         Err(failure) => {
-            return Err(format!(
-                "an ACL pattern that allows writes to the topic is not withdrawn yet: {failure}"
-            ));
+            return Err(failure.to_string());
         }
         Ok(()) => {}
     }
