@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::clusters::broker_limits::{self, BrokerLimits};
 use crate::clusters::readers::SharedSurvey;
-use crate::clusters::source_reads::SourceReads;
+use crate::clusters::source_probe::SourceProbe;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
@@ -86,7 +86,7 @@ pub struct LinkClusters {
     group_destination: Client,
     /// The client with which held mirrors read their staging topics.
     staging: Client,
-    pub(crate) source_reads: SourceReads,
+    pub(crate) source_probe: SourceProbe,
     pub(crate) readers: SharedSurvey,
 }
 
@@ -118,7 +118,7 @@ impl LinkClusters {
             topics: watch::Sender::default(),
             refresh: Notify::new(),
             availability_checked: Notify::new(),
-            source_reads: SourceReads::default(),
+            source_probe: SourceProbe::default(),
             readers: SharedSurvey::default(),
         })
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use catalog::TopicId;
 use futures_util::future::join_all;
@@ -63,8 +64,18 @@ pub(crate) async fn read(
     topics: &BTreeMap<Arc<str>, TopicId>,
     kind: OffsetKind,
 ) -> Result<Readings, Error> {
+    read_within(client, topics, kind, Duration::MAX).await
+}
+
+/// Works like [`read`], but waits at most `limit` for the metadata, and then for each leader.
+pub(crate) async fn read_within(
+    client: &Client,
+    topics: &BTreeMap<Arc<str>, TopicId>,
+    kind: OffsetKind,
+    limit: Duration,
+) -> Result<Readings, Error> {
     let names: Vec<&str> = topics.keys().map(|name| &**name).collect();
-    let mut metadata = client.metadata(Some(&names)).await?;
+    let mut metadata = within(limit, "Metadata", client.metadata(Some(&names))).await?;
     let mut by_leader = ByLeader::new();
     let mut listed = Vec::new();
     for (name, id) in topics {
@@ -84,7 +95,7 @@ pub(crate) async fn read(
         listed.push((name, topic));
     }
     let requested_at = Instant::now();
-    let responses = ask_leaders(client, by_leader, kind).await;
+    let responses = ask_leaders(client, by_leader, kind, limit).await;
     let collect = |name: &Arc<str>, metadata: TopicMetadata| {
         let mut offsets = BTreeMap::new();
         let mut received_at = requested_at;
@@ -122,7 +133,7 @@ pub(crate) async fn list(
     }
     let mut offsets = BTreeMap::new();
     let mut errors = Vec::new();
-    for response in ask_leaders(client, by_leader, kind).await.into_values() {
+    for response in ask_leaders(client, by_leader, kind, Duration::MAX).await.into_values() {
         match response {
             Ok(response) => offsets.extend(response.offsets),
             Err(error) => errors.push(error),
@@ -135,14 +146,25 @@ async fn ask_leaders(
     client: &Client,
     by_leader: ByLeader,
     kind: OffsetKind,
+    limit: Duration,
 ) -> BTreeMap<i32, Result<LeaderResponse, Arc<Error>>> {
     let mut requests = Vec::new();
     for (leader, partitions) in by_leader {
         requests.push(async move {
-            (leader, ask_leader(client, leader, &partitions, kind).await.map_err(Arc::new))
+            let response = within(limit, "ListOffsets", ask_leader(client, leader, &partitions, kind)).await;
+            (leader, response.map_err(Arc::new))
         });
     }
     join_all(requests).await.into_iter().collect()
+}
+
+async fn within<T>(
+    limit: Duration,
+    what: &'static str,
+    request: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let response = tokio::time::timeout(limit, request).await;
+    response.unwrap_or_else(|_| Err(Error::Deadline { address: "the broker".into(), what, after: limit }))
 }
 
 async fn ask_leader(

@@ -12,7 +12,7 @@
 //! - `chained_source` handles a source topic that is itself a mirror.
 //! - `readers` finds the groups that subscribe to a topic.
 //! - `registry_topic` recognises the storage of a schema registry.
-//! - `source_reads` limits the reads of mirrors that stop at the same time.
+//! - `source_probe` lets stops wait for a lost source only once.
 //! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
 
 pub(crate) mod broker_limits;
@@ -28,7 +28,7 @@ pub(crate) mod preflight_error;
 pub(crate) mod readers;
 pub mod registry_topic;
 pub(crate) mod sequences;
-mod source_reads;
+mod source_probe;
 pub mod temporary_cleanup_policy;
 pub(crate) mod topic_configs;
 pub(crate) mod topic_id;

@@ -1,4 +1,4 @@
-//! Computes which partitions and jobs a link's supervisor must start and stop on this node. This module does
+//! Computes which partitions a link's supervisor must start and stop on this node. This module does
 //! no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use catalog::{Catalog, Link, MirrorKey, MirrorStatus, NodeId};
+use catalog::{Catalog, Link, MirrorKey, NodeId};
 
 /// The topic name and index of a mirror partition within one link.
 pub type LinkPartitionKey = (Arc<str>, u32);
@@ -24,17 +24,6 @@ pub struct LinkPlan {
     pub starts: Vec<AssignedPartition>,
     /// The partitions that must be handed over to other nodes and are not running here.
     pub releases: Vec<AssignedPartition>,
-    /// The jobs that must run for whole mirror topics.
-    pub jobs: BTreeSet<(Arc<str>, TopicJob)>,
-}
-
-/// A job for a whole mirror topic. The owner of partition 0 runs it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum TopicJob {
-    /// Completes the topic's part of a consistent cut in a failover.
-    Land,
-    /// Fences the topic and records its end offsets.
-    Fence,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,9 +80,7 @@ pub fn plan(link: &Link, node: NodeId, running: &RunningEpochs, leaving: &Leavin
     stops.extend(runs.map(|(key, _)| key.clone()));
     let releases = leaving.iter().filter(|key| !running.contains_key(*key));
     let releases = releases.filter_map(|key| owned(link, node, key)).collect();
-    let mut jobs = jobs(link, node);
-    jobs.retain(|(topic, _)| link.manager.assignment.is_some() || !leaving.contains(&(topic.clone(), 0)));
-    LinkPlan { stops, starts, releases, jobs }
+    LinkPlan { stops, starts, releases }
 }
 
 /// Returns the partition's assignment if `node` owns the partition.
@@ -118,17 +105,6 @@ fn desired(link: &Link, node: NodeId) -> impl Iterator<Item = AssignedPartition>
             unclean: assignment.unclean,
         })
     })
-}
-
-/// Returns the jobs of the topics whose partition 0 belongs to `node`.
-fn jobs(link: &Link, node: NodeId) -> BTreeSet<(Arc<str>, TopicJob)> {
-    let job = |m: &catalog::MirrorTopic| match m.status {
-        MirrorStatus::PendingStopped if m.is_fenced() => Some(TopicJob::Fence),
-        MirrorStatus::PendingStopped if m.is_landing() => m.cut.verdict.is_none().then_some(TopicJob::Land),
-        _ => None,
-    };
-    let owned_here = link.mirrors.values().filter(|m| m.is_managed_by(node));
-    owned_here.filter_map(|m| Some((m.name.clone(), job(m)?))).collect()
 }
 
 impl LinkPlan {
@@ -175,6 +151,7 @@ impl fmt::Display for LinkPlan {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use catalog::MirrorStatus;
     use catalog::stop::{Stop, StopKind};
     use catalog::{Assignment, Failure, LinkId, MirrorError, MirrorTopic, ProducerIdentity, TopicId};
 
@@ -279,13 +256,12 @@ mod tests {
             mirror.stop = Some(promotion(fenced_at_ms));
             let running = RunningEpochs::from([(("orders".into(), 0), 1)]);
             let plan = plan(&link, HERE, &running, &LeavingPartitions::new());
-            let jobs: Vec<TopicJob> = plan.jobs.iter().map(|(_, job)| *job).collect();
-            (plan.to_string(), jobs)
+            plan.to_string()
         };
         let stop = String::from("stop orders[0]");
-        assert_eq!(stopping(None, MirrorStatus::PendingStopped), (String::new(), vec![]));
-        assert_eq!(stopping(Some(5), MirrorStatus::PendingStopped), (stop.clone(), vec![TopicJob::Fence]));
-        assert_eq!(stopping(Some(5), MirrorStatus::Stopped), (stop, vec![]));
+        assert_eq!(stopping(None, MirrorStatus::PendingStopped), "");
+        assert_eq!(stopping(Some(5), MirrorStatus::PendingStopped), stop);
+        assert_eq!(stopping(Some(5), MirrorStatus::Stopped), stop);
     }
 
     #[test]
@@ -307,12 +283,12 @@ mod tests {
             let mirror = link.mirrors.get_mut("orders").map(Arc::make_mut).expect("orders");
             mirror.stop = (status == MirrorStatus::PendingStopped).then(|| promotion(fenced_at_ms));
             let plan = plan(&link, HERE, &running, &LeavingPartitions::new());
-            (plan.to_string(), plan.jobs.into_iter().map(|(_, job)| job).collect::<Vec<_>>())
+            plan.to_string()
         };
         let stops = "stop orders[0]".to_owned();
-        assert_eq!(paused(MirrorStatus::Active, true, None), (stops.clone(), vec![]));
-        assert_eq!(paused(MirrorStatus::PendingMirror, false, None), (stops.clone(), vec![]));
-        assert_eq!(paused(MirrorStatus::PendingStopped, true, Some(5)), (stops, vec![TopicJob::Fence]));
+        assert_eq!(paused(MirrorStatus::Active, true, None), stops);
+        assert_eq!(paused(MirrorStatus::PendingMirror, false, None), stops);
+        assert_eq!(paused(MirrorStatus::PendingStopped, true, Some(5)), stops);
     }
 
     fn released(plan: &LinkPlan) -> Vec<(u32, u64)> {
@@ -349,6 +325,6 @@ mod tests {
         let link = link(vec![on(HERE, 1, false)], MirrorStatus::PendingMirror, false);
         let leaving = LeavingPartitions::from([("orders".into(), 0)]);
         let plan = plan(&link, HERE, &RunningEpochs::new(), &leaving);
-        assert_eq!((plan.jobs.len(), released(&plan)), (0, vec![(0, 1)]));
+        assert_eq!(released(&plan), [(0, 1)]);
     }
 }

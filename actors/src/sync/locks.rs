@@ -11,8 +11,6 @@ use crate::sync::acls::access::facts::LinkRules;
 use crate::sync::acls::patterns::ReadyMirrors;
 use crate::sync::group_offsets::ledger::Ledger;
 
-/// The maximum number of stops in a step that has a time limit. The others wait before their time begins.
-const CONCURRENT_TIMED_STEPS: usize = 512;
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
 pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
@@ -27,7 +25,6 @@ pub struct SyncLocks {
     taken_over: Mutex<u64>,
     commit_ledger: Mutex<Ledger>,
     commits_in_doubt_until: Mutex<Option<Instant>>,
-    pub(crate) timed_steps: Semaphore,
     pub(crate) ready_for_acls: ReadyMirrors,
     pub(crate) authorizers: LinkRules,
     /// The remark about the share groups that the source last listed. A failover cannot ask the source.
@@ -44,7 +41,6 @@ impl SyncLocks {
             taken_over: Mutex::default(),
             commit_ledger: Mutex::default(),
             commits_in_doubt_until: Mutex::default(),
-            timed_steps: Semaphore::new(CONCURRENT_TIMED_STEPS),
             ready_for_acls: ReadyMirrors::default(),
             authorizers: LinkRules::default(),
             share_group_remark: Mutex::default(),

@@ -78,6 +78,18 @@ pub enum Wait {
     },
     UnconfirmedCoordinators(String),
     FreshReading,
+    /// A step is running and has met no obstacle.
+    Step(&'static str),
+    Fence(String),
+    Configs(String),
+    BehindCut {
+        partition: u32,
+        found: Option<i64>,
+        cut: i64,
+    },
+    OtherTopicBehindCut(Arc<str>),
+    CutRecords(String),
+    CutOffsets(String),
 }
 
 impl Wait {
@@ -153,6 +165,18 @@ impl fmt::Display for Wait {
             Self::UnconfirmedCoordinators(cause) => {
                 write!(f, "the source's group coordinators to be confirmed: {cause}. {NEXT_STEP}")
             }
+            Self::Step(phrase) => f.write_str(phrase),
+            Self::Fence(phrase) => f.write_str(phrase),
+            Self::Configs(cause) => write!(f, "its topic configs to be written: {cause}"),
+            Self::BehindCut { partition, found: None, .. } => {
+                write!(f, "partition {partition} to have a leader")
+            }
+            Self::BehindCut { partition, found: Some(found), cut } => {
+                write!(f, "partition {partition} to advance from offset {found} to the cut at {cut}")
+            }
+            Self::OtherTopicBehindCut(topic) => write!(f, "topic '{topic}' to get the cut's records"),
+            Self::CutRecords(cause) => write!(f, "the destination to respond ({cause})"),
+            Self::CutOffsets(cause) => write!(f, "the cut's offsets to be committed ({cause})"),
             Self::FreshReading => {
                 f.write_str("its log end offsets to be read again, because a broker was slow")
             }

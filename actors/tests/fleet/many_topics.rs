@@ -1,7 +1,6 @@
 //! Counts the requests with which a link creates, fails over and promotes many mirrors.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -243,7 +242,9 @@ async fn a_failover_shares_requests_and_waits_once_for_a_lost_node_and_a_frozen_
     until_all(&world, MirrorStatus::Stopped, 5 * SECOND).await;
     requests.assert_shared(TOPICS);
     assert_writable(&world);
-    assert_eq!(topics_with_remark(&world, "stay at the values held"), [FAULTY]);
+    let catalog = world.consensus.catalog();
+    let refused = catalog.unfinished_stops(&mirror().link).filter(|(_, stop)| stop.steps.configs.is_some());
+    assert_eq!(Vec::from_iter(refused.map(|(topic, _)| &**topic)), [FAULTY]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -271,46 +272,8 @@ async fn a_promotion_shares_its_polls_and_final_syncs() {
     assert_eq!(names().filter(|topic| synced(&world, topic).is_none()).collect::<Vec<_>>(), [FAULTY]);
 }
 
-/// Delays each response by up to 200 ms, which breaks up batches that form by accident.
-fn delay_at_random<Q: Request + 'static>(cluster: &Cluster) {
-    let calls = AtomicU64::new(0);
-    cluster.interceptors().add(move |_: &Caller, _: &Q| {
-        let random = calls.fetch_add(1, Ordering::Relaxed).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        Fault::Delay(Duration::from_millis(random % 200))
-    });
-}
-
 fn promote_link(world: &TestFleet, request: OperationRequest) {
     world.consensus.apply(Action::RequestOperation { link: mirror().link, request }).expect("accepted");
-}
-
-#[tokio::test(start_paused = true)]
-async fn slow_brokers_get_few_requests_until_a_promotion_is_final() {
-    let world = with_source_topics(3).await;
-    mirror_all(&world).await;
-    let requests = Requests::count(&world);
-    for cluster in [&world.east, &world.west] {
-        delay_at_random::<m::MetadataRequest>(cluster);
-        delay_at_random::<m::ListOffsetsRequest>(cluster);
-    }
-    let take_total = || std::mem::take(&mut *requests.0.lock().expect("no panic")).values().sum::<usize>();
-    sleep(10 * SECOND).await;
-    let idle_per_s = take_total() as f64 / 10.0;
-    let started = Instant::now();
-    promote_link(&world, OperationRequest::Promote { blocks_writes: false, back: None });
-    world
-        .until("the first fence", 60 * SECOND, || mirrors(&world).iter().any(|mirror| mirror.is_fenced()))
-        .await;
-    let added = take_total() as f64 - idle_per_s * started.elapsed().as_secs_f64();
-    world
-        .until("the last fence", 60 * SECOND, || mirrors(&world).iter().all(|mirror| mirror.is_fenced()))
-        .await;
-    println!("{added:.0} requests beside {idle_per_s} a second, final after {:?}", started.elapsed());
-    until_all(&world, MirrorStatus::Stopped, 60 * SECOND).await;
-    println!("{} further requests, stopped after {:?}", take_total(), started.elapsed());
-    // This is the budget of a whole promotion. The steps after the fence still run for single topics, and exceed it.
-    assert!(added <= (300 + TOPICS) as f64, "{added} requests");
-    assert_writable(&world);
 }
 
 #[tokio::test(start_paused = true)]

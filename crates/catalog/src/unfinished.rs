@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acls::AclBinding;
 use crate::positions::Fingerprint;
-use crate::{Catalog, LinkId, MirrorKey, TopicId};
+use crate::{Catalog, LinkId, MirrorKey, PersistentMap, TopicId};
 
 /// The limit for one topic, which keeps its command small enough for any node to forward.
 pub const TOPIC_BYTES_MAX: usize = 1024 * 1024;
@@ -108,10 +108,11 @@ impl Unfinished {
         crate::codec::encode(self).len()
     }
 
-    pub(crate) fn forget_refusals(&mut self) {
-        self.acls.iter_mut().for_each(|owed| owed.refusal = None);
-        self.configs.iter_mut().for_each(|owed| owed.refusal = None);
-        self.groups.values_mut().for_each(|owed| owed.refusal = None);
+    /// Gives every step this refusal. `None` makes them all pending.
+    pub fn set_refusals(&mut self, refusal: Option<Arc<str>>) {
+        self.acls.iter_mut().for_each(|owed| owed.refusal = refusal.clone());
+        self.configs.iter_mut().for_each(|owed| owed.refusal = refusal.clone());
+        self.groups.values_mut().for_each(|owed| owed.refusal = refusal.clone());
     }
 }
 
@@ -130,7 +131,7 @@ pub struct UnfinishedStop {
 /// The records of one link, by the topic's name at the destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnfinishedStops {
-    pub(crate) topics: BTreeMap<Arc<str>, Arc<UnfinishedStop>>,
+    pub(crate) topics: PersistentMap<Arc<str>, Arc<UnfinishedStop>>,
     pub(crate) bytes: usize,
     pub(crate) last_revision: u64,
 }

@@ -5,9 +5,12 @@
 use catalog::MirrorTopic;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets::{self, LogEnds};
+use kafka::api::shared_fetch;
+use kafka::record::batch::RawBatch;
 use kafka::{Client, Connection, Metadata};
 use uuid::Uuid;
 
+use super::batch_compare::compare_batches;
 use super::error::TailError;
 use super::tail_check::{self, WriterIdentity};
 use super::{invisible_tail, topic_partition};
@@ -18,6 +21,7 @@ pub const CONCURRENT_COMPARISONS_MAX: usize = 16;
 
 /// One partition at its leader.
 struct Log {
+    leader: i32,
     connection: Connection,
     at: TopicPartition,
     topic_id: Uuid,
@@ -32,7 +36,19 @@ impl Log {
         let connection = client.control(leader).await.ok()?;
         let ends =
             offsets::log_ends(&connection, &at.topic, at.partition, partition.leader_epoch).await.ok()?;
-        Some(Self { connection, at, topic_id: topic.topic_id, ends })
+        Some(Self { leader, connection, at, topic_id: topic.topic_id, ends })
+    }
+
+    /// Settles the usual case with a shared request. False means only that the full check must decide.
+    async fn has_same_records(&self, mirrored: &RawBatch) -> bool {
+        let last = mirrored.header.last_offset();
+        if !invisible_tail::has_records(mirrored)
+            || !(self.ends.start_offset..self.ends.high_watermark).contains(&last)
+        {
+            return false;
+        }
+        let found = shared_fetch::batch_at(&self.connection, &self.at, self.topic_id, last).await;
+        matches!(found, Ok(Some(batch)) if compare_batches(mirrored, &batch).is_ok())
     }
 }
 
@@ -45,46 +61,80 @@ pub async fn matches_source(
     index: u32,
     end: i64,
 ) -> Option<bool> {
-    let (partition, start_offset) =
-        (mirror.partitions.get(index as usize)?, mirror.start_offset(index as usize));
-    if end <= start_offset {
+    if end <= mirror.start_offset(index as usize) {
         return Some(true);
     }
-    let (own, source) = tokio::join!(
-        Log::open(clusters.destination(), &metadata.destination, topic_partition(&mirror.name, index)),
-        Log::open(clusters.source(), &metadata.source, topic_partition(&mirror.source_topic, index)),
-    );
-    let (own, source) = (own?, source?);
-    if end <= own.ends.start_offset {
-        return Some(true);
+    LogPair::open(clusters, metadata, mirror, index).await?.matches(clusters, mirror, index, end).await
+}
+
+/// A mirror partition and its source, with their offsets.
+pub struct LogPair {
+    own: Log,
+    source: Log,
+}
+
+impl LogPair {
+    pub async fn open(
+        clusters: &LinkClusters,
+        metadata: &LinkMetadata,
+        mirror: &MirrorTopic,
+        index: u32,
+    ) -> Option<Self> {
+        let (own, source) = tokio::join!(
+            Log::open(clusters.destination(), &metadata.destination, topic_partition(&mirror.name, index)),
+            Log::open(clusters.source(), &metadata.source, topic_partition(&mirror.source_topic, index)),
+        );
+        Some(Self { own: own?, source: source? })
     }
-    let tail = tail_check::read_at(&own.connection, &own.at, own.topic_id, end - 1).await.ok()?;
-    let writer = WriterIdentity {
-        producer: mirror.producer?,
-        fill: partition.fill.as_ref(),
-        adopted_end: mirror.adopted_end(index),
-    };
-    if tail_check::check_writer(tail.as_ref(), writer).is_err() {
-        return Some(false);
-    }
-    let mut records = None;
-    if !tail.as_ref().is_some_and(invisible_tail::has_records) {
-        let from = start_offset.max(own.ends.start_offset);
-        records = invisible_tail::read_records_below(&own.connection, &own.at, own.topic_id, from, end)
-            .await
-            .ok()?;
-    }
-    // Replicas of a compacted source differ in what they have removed, and its mirror leaves out keyless records.
-    let is_compacted = crate::config::topic::may_be_compacted(&mirror.configs);
-    let offsets = (source.ends, source.ends.start_offset.max(start_offset));
-    for batch in tail.iter().chain(&records) {
-        let leader = (clusters.source(), &source.connection);
-        match tail_check::verify(leader, &source.at, source.topic_id, offsets, Some(batch)).await {
-            Ok(()) => {}
-            Err(failure) if is_compacted && tail_check::lacks_a_record(batch, &failure) => {}
-            Err(TailError::Mismatch { .. }) => return Some(false),
-            Err(_) => return None,
+
+    /// Compares the logs as [`matches_source`] describes.
+    pub async fn matches(
+        self,
+        clusters: &LinkClusters,
+        mirror: &MirrorTopic,
+        index: u32,
+        end: i64,
+    ) -> Option<bool> {
+        let Self { own, source } = self;
+        let partition = mirror.partitions.get(index as usize)?;
+        let start_offset = mirror.start_offset(index as usize);
+        if end <= own.ends.start_offset {
+            return Some(true);
         }
+        let tail =
+            tail_check::read_with_others(clusters.destination(), own.leader, &own.at, own.topic_id, end - 1)
+                .await
+                .ok()?;
+        let writer = WriterIdentity {
+            producer: mirror.producer?,
+            fill: partition.fill.as_ref(),
+            adopted_end: mirror.adopted_end(index),
+        };
+        if tail_check::check_writer(tail.as_ref(), writer).is_err() {
+            return Some(false);
+        }
+        let mut records = None;
+        if !tail.as_ref().is_some_and(invisible_tail::has_records) {
+            let from = start_offset.max(own.ends.start_offset);
+            records = invisible_tail::read_records_below(&own.connection, &own.at, own.topic_id, from, end)
+                .await
+                .ok()?;
+        }
+        // Replicas of a compacted source differ in what they have removed, and its mirror leaves out keyless records.
+        let is_compacted = crate::config::topic::may_be_compacted(&mirror.configs);
+        let offsets = (source.ends, source.ends.start_offset.max(start_offset));
+        for batch in tail.iter().chain(&records) {
+            if source.has_same_records(batch).await {
+                continue;
+            }
+            let leader = (clusters.source(), &source.connection);
+            match tail_check::verify(leader, &source.at, source.topic_id, offsets, Some(batch)).await {
+                Ok(()) => {}
+                Err(failure) if is_compacted && tail_check::lacks_a_record(batch, &failure) => {}
+                Err(TailError::Mismatch { .. }) => return Some(false),
+                Err(_) => return None,
+            }
+        }
+        Some(true)
     }
-    Some(true)
 }

@@ -7,6 +7,7 @@ use catalog::{Fill, MirrorError, ProducerIdentity};
 use kafka::api::fetch::{self, FetchPosition, FetchedPartition, TopicPartition};
 use kafka::api::offsets::LogEnds;
 use kafka::api::producers::ProducerState;
+use kafka::api::shared_fetch;
 use kafka::client::Client;
 use kafka::record::batch::{self, BatchHeader, RawBatch};
 use kafka::record::reencode::RecordMismatch;
@@ -57,6 +58,22 @@ pub async fn read_at(
 ) -> Result<Option<RawBatch>, Error> {
     let records = read_first_batch(connection, partition, topic_id, offset).await?;
     Ok(batch::containing(&records, offset))
+}
+
+/// Works like [`read_at`] for a caller that reads many partitions at once. Small batches share their requests.
+pub(crate) async fn read_with_others(
+    client: &Client,
+    leader: i32,
+    partition: &TopicPartition,
+    topic_id: Uuid,
+    offset: i64,
+) -> Result<Option<RawBatch>, Error> {
+    let connection = client.control(leader).await?;
+    if let Some(batch) = shared_fetch::batch_at(&connection, partition, topic_id, offset).await? {
+        return Ok(Some(batch));
+    }
+    let _permit = client.request_permit(leader).await;
+    read_at(&connection, partition, topic_id, offset).await
 }
 
 pub(crate) async fn read_from(

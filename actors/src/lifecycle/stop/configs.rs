@@ -3,17 +3,36 @@
 //! While a topic is mirrored, these configs are held at the values that an exact copy needs. The catalog
 //! stores the source's values in case the source is unavailable at the stop.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::MirrorTopic;
+use catalog::unfinished::{Owed, OwedConfig, OwedConfigs};
+use futures_util::future::join_all;
 use kafka::api::topics::{self, ConfigSource, ConfigValue};
 use kafka::net::connection::Gate;
-use kafka::{Client, Error, ErrorCode};
+use kafka::{Client, ErrorCode};
 
+use super::loss::source_limit;
+use super::stopping::is_promotion;
+use crate::clusters::log_offsets::Unreadable;
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::config::topic::left_out::Reason;
-use crate::config::topic::{self, HELD, held_keys, held_values};
+use crate::config::topic::left_out::{Reason, UNSUPPORTED_VERSION};
+use crate::config::topic::{self, Changes, HELD, held_keys, held_values};
+use crate::status::problem::{Problem, ProblemKind};
+use crate::sync::group_offsets::read::Side;
+use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
+use crate::sync::topic_configs::TOPICS_PER_REQUEST;
+use crate::sync::topic_configs::at_stop::{self, CheckedTopic};
+use crate::sync::wait::Wait;
+
+/// A topic counts as deleted after this many attempts, which take about ten seconds. A stale broker may not know it.
+const GONE_AFTER_ATTEMPTS: usize = 6;
+
+const NOT_DESCRIBED: &str = "the configs that were held while mirroring were not restored: grant DESCRIBE_CONFIGS and \
+                             ALTER_CONFIGS on the topic";
+
+type Configs = BTreeMap<String, ConfigValue>;
 
 /// Returns the changes that give a topic with `destination_configs` the held configs of `source`.
 fn changes(
@@ -30,23 +49,23 @@ fn changes(
     held_keys().filter(|key| destination_configs.contains_key(*key)).filter_map(change).collect()
 }
 
+/// Gives each topic its configs as an ordinary topic. A promotion also copies the synced configs for the last time.
+pub(super) async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
+    let follows_source = set.mirrors.iter().any(|mirror| is_promotion(mirror));
+    let checked = at_stop::check(set, source_limit(set).await, follows_source).await;
+    // The changes start together, so they share their requests.
+    let mut releases = Vec::new();
+    for (name, checked) in checked {
+        releases.push(async move { (name, async { release_held(set, checked?).await }.await) });
+    }
+    join_all(releases).await.into_iter().collect()
+}
+
 /// Sets the held configs to the source's values, and undoes a temporary cleanup policy and the configs for
-/// removing fillers. `source` is `None` if the source did not respond.
-///
-/// Returns remarks about the configs that could not be restored. The topic becomes an ordinary topic
-/// regardless.
-///
-/// # Errors
-/// Returns what the stop waits for if the destination does not respond or returns a retriable error.
-pub async fn release_held(
-    destination: &Client,
-    mirror: &MirrorTopic,
-    source: Option<&BTreeMap<String, String>>,
-    gate: &Gate,
-) -> Result<Vec<String>, String> {
-    let topic = &*mirror.name;
-    let mut remarks = Vec::new();
-    if source.is_none() {
+/// removing fillers.
+async fn release_held(set: &StopSet<'_>, checked: CheckedTopic) -> Result<StepOutcome, Wait> {
+    let CheckedTopic { mirror, held_at_source, destination, unauthorized, mut remarks } = checked;
+    if held_at_source.is_none() {
         let have = match mirror.overridden_source_configs.is_empty() {
             true => "have the destination's defaults",
             false => "have the source's last known values",
@@ -55,33 +74,134 @@ pub async fn release_held(
             "the source's configs could not be read: the configs that were held while mirroring {have}"
         ));
     }
-    let destination_configs = match topics::topic_configs(destination, topic).await {
-        Ok(current) => current,
-        Err(Error::Broker { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, .. }) => return Ok(remarks),
-        Err(Error::Broker { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. }) => {
-            remarks.push(
-                "the configs that were held while mirroring were not restored: grant DESCRIBE_CONFIGS and \
-                 ALTER_CONFIGS on the topic, and set them manually"
-                    .into(),
-            );
-            return Ok(remarks);
-        }
-        Err(error) => return Err(error.to_string()),
+    let source = held_at_source.as_ref().unwrap_or(&mirror.overridden_source_configs);
+    let all_changes = |current: &Configs| {
+        let mut changes = changes(current, source);
+        changes.extend(temporary_cleanup_policy::original_configs(&mirror, current));
+        changes.extend(topic::cleaning::restore(&mirror.replaced_configs, current));
+        changes.extend(unauthorized.clone());
+        changes
     };
-    let mut changes = changes(&destination_configs, source.unwrap_or(&mirror.overridden_source_configs));
-    changes.extend(temporary_cleanup_policy::original_configs(mirror, &destination_configs));
-    changes.extend(topic::cleaning::restore(&mirror.replaced_configs, &destination_configs));
-    if changes.is_empty() {
-        return Ok(remarks);
+    let mut outcome = StepOutcome::default();
+    match destination {
+        Ok(current) => {
+            let client = set.context.clusters.destination();
+            let altered = apply(client, &mirror.name, &current, all_changes(&current), set.gate).await?;
+            // No repeated command could succeed at a destination that cannot change configs.
+            let is_unsupported =
+                |reason: &Reason| matches!(reason, Reason::Refused { code: UNSUPPORTED_VERSION, .. });
+            if altered.reasons.values().any(is_unsupported) {
+                remarks.extend(still_held(&altered));
+            } else {
+                outcome.unfinished.configs = refused(&altered, &current);
+            }
+        }
+        Err(Unreadable::Refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+            let assumed = as_created(&mirror);
+            outcome.unfinished.configs =
+                Some(Owed::refused(owed(all_changes(&assumed), &assumed), NOT_DESCRIBED));
+        }
+        Err(Unreadable::Recreated | Unreadable::Refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))
+            if set.attempt >= GONE_AFTER_ATTEMPTS =>
+        {
+            remarks.push("the topic was deleted or recreated at the destination during its stop".into());
+        }
+        Err(cause) => return Err(Wait::Topic { side: Side::Destination, name: mirror.name.clone(), cause }),
     }
-    let altered =
-        alter::apply(destination, topic, topic::values(&destination_configs), changes, Some(gate)).await;
-    let altered = altered.map_err(|error| error.to_string())?;
-    if let Some(reason) = altered.reasons.values().find(|reason| reason.is_retriable()) {
-        return Err(reason.to_string());
+    for remark in remarks {
+        outcome.problems.push(Problem::of_topic(ProblemKind::StopRemark, &mirror.name, remark));
     }
-    remarks.extend(still_held(&altered));
-    Ok(remarks)
+    Ok(outcome)
+}
+
+/// Writes the pending configs of stopped topics. A value that has changed since the stop stays.
+pub(super) async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
+    let client = set.context.clusters.destination();
+    let gate = set.gate;
+    let mut pending = Vec::new();
+    let mut keys = BTreeSet::new();
+    for (name, steps) in &set.topics {
+        let Some(owed) = steps.configs.as_ref().filter(|owed| owed.is_pending()) else { continue };
+        keys.extend(owed.value.keys().cloned());
+        pending.push((name.clone(), owed.value.clone()));
+    }
+    // The retention decides whether a part of the changes is safe alone.
+    keys.extend(temporary_cleanup_policy::CONFIGS.map(|(key, _)| key.to_owned()));
+    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+    let mut result = Ok(());
+    for chunk in pending.chunks(TOPICS_PER_REQUEST) {
+        let names: Vec<&str> = chunk.iter().map(|(name, _)| &**name).collect();
+        let described = topics::topics_configs(client, &names, &keys).await;
+        let described = &described.map_err(|error| Wait::for_cluster(Side::Destination, error))?;
+        let mut writes = Vec::new();
+        for (name, owed) in chunk {
+            writes.push(async move {
+                let cause = match described.get(&**name) {
+                    Some(Ok(current)) => {
+                        let altered = apply(client, name, current, untouched(owed, current), gate).await?;
+                        return Ok(refused(&altered, current));
+                    }
+                    Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+                        return Ok(Some(Owed::refused(owed.clone(), NOT_DESCRIBED)));
+                    }
+                    Some(Err(code)) => Unreadable::Refused(*code),
+                    None => Unreadable::Unlisted,
+                };
+                Err(Wait::Topic { side: Side::Destination, name: name.clone(), cause })
+            });
+        }
+        for ((name, _), written) in chunk.iter().zip(join_all(writes).await) {
+            match written {
+                Ok(left) => set.topics.entry(name.clone()).or_default().configs = left,
+                Err(wait) => result = Err(wait),
+            }
+        }
+    }
+    result
+}
+
+async fn apply(
+    client: &Client,
+    topic: &str,
+    current: &Configs,
+    changes: Changes,
+    gate: &Gate,
+) -> Result<Altered, Wait> {
+    let altered = alter::apply(client, topic, topic::values(current), changes, Some(gate)).await;
+    let altered = altered.map_err(|error| Wait::for_cluster(Side::Destination, error))?;
+    match altered.reasons.values().find(|reason| reason.is_retriable()) {
+        Some(reason) => Err(Wait::Configs(reason.to_string())),
+        None => Ok(altered),
+    }
+}
+
+/// Returns the configs that stand in for those of a topic that cannot be described.
+fn as_created(mirror: &MirrorTopic) -> Configs {
+    let own = |value: &String| ConfigValue { value: value.clone(), source: ConfigSource::Topic };
+    mirror.configs.iter().map(|(key, value)| (key.clone(), own(value))).collect()
+}
+
+fn own_value(configs: &Configs, key: &str) -> Option<String> {
+    configs.get(key).filter(|found| found.source == ConfigSource::Topic).map(|found| found.value.clone())
+}
+
+fn owed(changes: Changes, current: &Configs) -> OwedConfigs {
+    let each = changes.into_iter();
+    each.map(|(key, wanted)| (key.clone(), OwedConfig { wanted, replaces: own_value(current, &key) }))
+        .collect()
+}
+
+/// Returns the owed changes of the keys that still have their value from the stop.
+fn untouched(owed: &OwedConfigs, current: &Configs) -> Changes {
+    let unchanged = owed.iter().filter(|(key, config)| own_value(current, key) == config.replaces);
+    unchanged.map(|(key, config)| (key.clone(), config.wanted.clone())).collect()
+}
+
+fn refused(altered: &Altered, current: &Configs) -> Option<Owed<OwedConfigs>> {
+    let refusals = still_held(altered);
+    let mut left = altered.changes.clone();
+    left.retain(|key, _| altered.reasons.contains_key(key));
+    (!refusals.is_empty()).then(|| Owed::refused(owed(left, current), refusals.join(" ")))
 }
 
 /// Returns a remark for each refusal that leaves the topic with other values than its source has.
@@ -102,8 +222,7 @@ fn still_held(altered: &Altered) -> Vec<String> {
     }
     let remark = |(reason, keys): (&Reason, Vec<&str>)| {
         format!(
-            "{} stay at the values held while mirroring: {reason}. Set the source's values on the topic \
-             manually.",
+            "{} stay at the values held while mirroring: {reason}. Allow the change, or set other values on the topic.",
             keys.join(", ")
         )
     };

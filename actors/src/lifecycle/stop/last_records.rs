@@ -1,59 +1,103 @@
 //! Compares the last records of a mirror that is failed over with its source. A source that lost records and then
 //! accepted others has log ends that hide the difference.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::MirrorTopic;
-use catalog::stop::StoppedPartition;
+use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
+use tokio::time::timeout;
 
+use super::stopping::Stopping;
 use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
-use crate::clusters::log::idle_tail::{CONCURRENT_COMPARISONS_MAX, matches_source};
-use crate::support::concurrency;
+use crate::clusters::log::idle_tail::LogPair;
 
-/// The time limit of the comparison. The source has just responded.
-const LIMIT: Duration = Duration::from_secs(5);
+/// The comparisons end if none completes for this long. The source has just responded.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// The longest time by which a slow source can delay the failover.
+const TOTAL_MAX: Duration = Duration::from_secs(30);
+/// Each comparison holds a batch of both logs.
+const CONCURRENT_MAX: usize = 64;
 
-/// Returns a remark if the last records of a partition differ from the source's, or if that could not be checked.
-pub(super) async fn difference(
+/// Whether each compared partition matches its source, by topic and index.
+type Matches = BTreeMap<(Arc<str>, u32), bool>;
+
+/// Returns a remark for each topic whose last records differ from the source's, or could not be checked.
+pub(super) async fn differences(
     clusters: &LinkClusters,
-    mirror: &MirrorTopic,
-    ends: &[StoppedPartition],
-) -> Option<String> {
-    // The stop's result reports the other partitions already.
-    let in_question = (0..).zip(ends.iter().zip(&mirror.partitions)).filter(|(_, (end, partition))| {
-        end.records_end > 0
-            && !end.is_ahead()
-            && partition.failure.is_none()
-            && partition.divergence.is_none()
-    });
-    let in_question: Vec<(u32, i64)> =
-        in_question.map(|(index, (end, _))| (index, end.records_end)).collect();
-    if in_question.is_empty() {
-        return None;
+    topics: &[&Stopping],
+) -> Vec<(Arc<str>, Option<String>)> {
+    let mut matches = Matches::new();
+    if topics.iter().any(|topic| !in_question(topic).is_empty()) {
+        // The remarks name the topics that were not reached.
+        let _ = timeout(TOTAL_MAX, compare(clusters, topics, &mut matches)).await;
     }
-    let Some(mut differing) = clusters.source_reads.run(LIMIT, compare(clusters, mirror, in_question)).await
-    else {
-        return Some("the last records of the topic and its source could not be compared".into());
+    topics.iter().map(|topic| (topic.mirror.name.clone(), remark(topic, &matches))).collect()
+}
+
+/// Returns the partitions to compare, with their ends. The stop's result reports the others already.
+fn in_question(topic: &Stopping) -> Vec<(u32, i64)> {
+    let mut found = Vec::new();
+    for (index, (end, partition)) in topic.fenced.ends.iter().zip(&topic.mirror.partitions).enumerate() {
+        let has_records = end.records_end > topic.mirror.start_offset(index);
+        if has_records && !end.is_ahead() && partition.failure.is_none() && partition.divergence.is_none() {
+            found.push((index as u32, end.records_end));
+        }
+    }
+    found
+}
+
+async fn compare(clusters: &LinkClusters, topics: &[&Stopping], matches: &mut Matches) -> Option<()> {
+    let sources: Vec<&str> = topics.iter().map(|topic| &*topic.mirror.source_topic).collect();
+    let mirrors: Vec<&str> = topics.iter().map(|topic| &*topic.mirror.name).collect();
+    let (source, destination) = tokio::join!(
+        timeout(SILENCE_MAX, clusters.source().metadata(Some(&sources))),
+        clusters.destination().metadata(Some(&mirrors)),
+    );
+    let metadata = &LinkMetadata {
+        source: Arc::new(source.ok()?.ok()?),
+        destination: Arc::new(destination.ok()?),
+        ..LinkMetadata::default()
     };
-    differing.sort_unstable();
+    // All logs are opened together, so that they share the requests for their offsets.
+    let mut opening = Vec::new();
+    for topic in topics {
+        let mirror = &*topic.mirror;
+        for (index, end) in in_question(topic) {
+            opening.push(async move {
+                let logs =
+                    timeout(SILENCE_MAX, LogPair::open(clusters, metadata, mirror, index)).await.ok()??;
+                Some((logs, mirror, index, end))
+            });
+        }
+    }
+    let mut comparisons = Vec::new();
+    for (logs, mirror, index, end) in join_all(opening).await.into_iter().flatten() {
+        comparisons.push(async move {
+            let is_match = Box::pin(logs.matches(clusters, mirror, index, end)).await?;
+            Some(((mirror.name.clone(), index), is_match))
+        });
+    }
+    let mut compared = stream::iter(comparisons).buffer_unordered(CONCURRENT_MAX);
+    while let Some(result) = timeout(SILENCE_MAX, compared.next()).await.ok()? {
+        matches.extend(result);
+    }
+    Some(())
+}
+
+fn remark(topic: &Stopping, matches: &Matches) -> Option<String> {
+    let mut differing = Vec::new();
+    for (index, _) in in_question(topic) {
+        match matches.get(&(topic.mirror.name.clone(), index)) {
+            None => return Some("the last records of the topic and its source could not be compared".into()),
+            Some(false) => differing.push(index),
+            Some(true) => {}
+        }
+    }
     let (first, others) = differing.split_first()?;
     let more = if others.is_empty() { String::new() } else { format!(" and of {} more", others.len()) };
     Some(format!(
         "the last records of partition {first}{more} differ from the source's, so more offsets are missing"
     ))
-}
-
-/// Returns the partitions that differ, or `None` if any could not be compared.
-async fn compare(clusters: &LinkClusters, mirror: &MirrorTopic, ends: Vec<(u32, i64)>) -> Option<Vec<u32>> {
-    let metadata = &LinkMetadata {
-        source: Arc::new(clusters.source().metadata(Some(&[&mirror.source_topic])).await.ok()?),
-        destination: Arc::new(clusters.destination().metadata(Some(&[&mirror.name])).await.ok()?),
-        ..LinkMetadata::default()
-    };
-    let each = ends.into_iter().map(|(index, end)| async move {
-        matches_source(clusters, metadata, mirror, index, end).await.map(|matches| (index, matches)).ok_or(())
-    });
-    let compared = concurrency::try_join_ordered(CONCURRENT_COMPARISONS_MAX, each.collect()).await.ok()?;
-    Some(compared.into_iter().filter(|(_, matches)| !matches).map(|(index, _)| index).collect())
 }

@@ -8,7 +8,6 @@ use kafka::TopicMetadata;
 use tokio::time::Instant;
 
 use super::catch_up::LogEndPair;
-use super::{StopJob, confirm};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
 use crate::sync::group_offsets::read::Side;
@@ -86,17 +85,5 @@ impl LogEnds {
             source: source.metadata.clone(),
             destination: destination.metadata.clone(),
         })
-    }
-}
-
-impl StopJob {
-    /// Returns the source's log end offsets for the partitions whose leaders respond and are confirmed.
-    pub(super) async fn source_ends(&self, mirror: &MirrorTopic) -> Option<BTreeMap<u32, i64>> {
-        let source = self.clusters.source();
-        let name = &mirror.source_topic;
-        let topics = [(name.clone(), mirror.source_topic_id)].into();
-        let found = log_offsets::read(source, &topics, OffsetKind::LogEnd).await.ok()?.remove(name)?.ok()?;
-        // The confirmation also checks that the name still belongs to this topic id.
-        Some(confirm::keep_confirmed(source, name, &found.metadata, found.offsets).await)
     }
 }

@@ -3,57 +3,33 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::MirrorTopic;
-use kafka::Client;
-use kafka::api::offsets;
 
-use crate::clusters::link_clusters::LinkClusters;
-use crate::clusters::log::topic_partition;
-use crate::clusters::partition_leaders;
-
-/// The time limit of the comparison. The source has just responded, and the comparison takes two requests to
-/// each cluster.
-const LIMIT: Duration = Duration::from_secs(5);
+/// The time limit of a request for the source's log starts. The source has just responded.
+pub(super) const LIMIT: Duration = Duration::from_secs(5);
 
 /// The maximum number of partitions that the remark names.
 const NAMED_MAX: usize = 8;
 
 /// Returns a remark if the source holds offsets below the mirror's log start, or if that could not be checked.
-pub(super) async fn missing_offsets(clusters: &LinkClusters, mirror: &MirrorTopic) -> Option<String> {
-    let read = async {
-        // The mirror is read first. If both delete a segment meanwhile, the source's start is the later one.
-        let at_mirror = log_starts(clusters.destination(), &mirror.name).await?;
-        Some((at_mirror, log_starts(clusters.source(), &mirror.source_topic).await?))
+///
+/// The mirror must be read first. If both delete a segment meanwhile, the source's start is then the later one.
+pub(super) fn missing_offsets(
+    mirror: &MirrorTopic,
+    at_mirror: &[i64],
+    at_source: Option<&BTreeMap<u32, i64>>,
+) -> Option<String> {
+    let range = |partition: usize| {
+        // The offsets before a chosen start offset were never meant to be mirrored.
+        let from = mirror.start_offset(partition).max(*at_source?.get(&(partition as u32))?);
+        Some(from..*at_mirror.get(partition)?)
     };
-    let ranges = tokio::time::timeout(LIMIT, read).await.ok().flatten().and_then(|(at_mirror, at_source)| {
-        let range = |partition: u32| {
-            // The offsets before a chosen start offset were never meant to be mirrored.
-            let from = mirror.start_offset(partition as usize).max(*at_source.get(&partition)?);
-            Some(from..*at_mirror.get(&partition)?)
-        };
-        (0..mirror.partitions.len() as u32).map(range).collect::<Option<Vec<_>>>()
-    });
-    match ranges {
+    match (0..mirror.partitions.len()).map(range).collect::<Option<Vec<_>>>() {
         Some(ranges) => remark(&ranges),
         None => Some("the log starts of the topic and its source could not be compared".into()),
     }
-}
-
-async fn log_starts(client: &Client, topic: &Arc<str>) -> Option<BTreeMap<u32, i64>> {
-    let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
-    for (index, partition) in partition_leaders::topic(client, topic).await.ok()?.partitions {
-        let entry = (topic_partition(topic, index as u32), partition.leader_epoch);
-        by_leader.entry(partition.leader?).or_default().push(entry);
-    }
-    let mut starts = BTreeMap::new();
-    for (leader, partitions) in by_leader {
-        let found = offsets::start_offsets(&client.control(leader).await.ok()?, &partitions).await.ok()?;
-        starts.extend(found.into_iter().map(|(at, start)| (at.partition as u32, start)));
-    }
-    Some(starts)
 }
 
 /// Returns a remark that lists the missing offsets, if there are any. `missing` is indexed by partition.

@@ -27,6 +27,8 @@ pub(super) struct Promotion {
     pub is_held: bool,
     pub catch_up: CatchUp,
     pub schema_pass: Option<WantedPass>,
+    /// The number of attempts at the last syncs that did not complete.
+    pub failed_syncs: usize,
     pub source_producers: SourceProducers,
     /// The latest reading, if it shows that the mirror has caught up with a quiet source.
     pub reading: Option<LogEndReading>,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, LinkId, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
@@ -20,12 +20,9 @@ use super::log_ends::LogEnds;
 use super::promotion::{PASS_INTERVAL, Promotion};
 use super::schema_pass::{self, WantedPass};
 use super::source_producers::ProducerReads;
-use super::{confirm, is_stopped_by};
-use crate::clusters::link_clusters::LinkClusters;
+use super::{before_fence, confirm, is_stopped_by};
 use crate::lifecycle::link_operation::runs_operations;
-use crate::status::registry::StatusRegistry;
-use crate::support::catalog_port::CatalogPort;
-use crate::sync::locks::SyncLocks;
+use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 
 /// An older reading decides nothing, because a producer may have written meanwhile.
@@ -38,11 +35,7 @@ pub(crate) fn is_catching_up(mirror: &MirrorTopic, node: NodeId) -> bool {
 
 #[derive(Clone)]
 pub(crate) struct PromotionLoop {
-    pub link: LinkId,
-    pub clusters: Arc<LinkClusters>,
-    pub locks: Arc<SyncLocks>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub node_status: Arc<StatusRegistry>,
+    pub context: LinkContext,
 }
 
 impl PromotionLoop {
@@ -52,17 +45,17 @@ impl PromotionLoop {
         let mut producer_reads = ProducerReads::default();
         let mut hold = None;
         loop {
-            let applied = self.catalog.applied();
-            let Some(link) = applied.catalog.links.get(&self.link) else { return };
-            if hold::is_held(link) && runs_operations(&*self.catalog, &applied.catalog, link) {
-                hold.get_or_insert_with(|| Hold::new(link, &self.node_status));
+            let applied = self.context.catalog.applied();
+            let Some(link) = applied.catalog.links.get(&self.context.link) else { return };
+            if hold::is_held(link) && runs_operations(&*self.context.catalog, &applied.catalog, link) {
+                hold.get_or_insert_with(|| Hold::new(link, &self.context.registry));
             } else {
                 hold = None;
             }
             promotions = self.begin_pass(link, promotions, hold.is_some());
             Box::pin(self.pass(&applied.catalog, link, &mut promotions, hold.as_mut())).await;
             self.show_waits(link, &promotions);
-            producer_reads.refresh(&self.clusters, &mut promotions);
+            producer_reads.refresh(&self.context.clusters, &mut promotions);
             self.pause(&applied.catalog, link, &promotions).await;
         }
     }
@@ -72,7 +65,7 @@ impl PromotionLoop {
             earlier.into_iter().map(|known| (known.mirror.name.clone(), known)).collect();
         let is_read = |mirror: &&Arc<MirrorTopic>| {
             let is_held = link.holds_promotion(&mirror.name) && !mirror.is_fenced() && !mirror.is_landing();
-            is_catching_up(mirror, self.catalog.node()) || (may_release && is_held)
+            is_catching_up(mirror, self.context.node) || (may_release && is_held)
         };
         let mirrors = link.mirrors.values().filter(is_read);
         mirrors.map(|mirror| Promotion::begin_pass(earlier.remove(&mirror.name), link, mirror)).collect()
@@ -95,19 +88,21 @@ impl PromotionLoop {
         self.read_log_ends(promotions).await;
         self.check_schemas(catalog, link, promotions).await;
         for promotion in promotions.iter_mut() {
-            promotion.check_catalog(link, self.clusters.now_ms());
+            promotion.check_catalog(link, self.context.clusters.now_ms());
         }
         if let Some(hold) = &mut hold {
-            hold.check_groups(self.clusters.group_source(), link, promotions).await;
+            hold.check_groups(self.context.clusters.group_source(), link, promotions).await;
         }
         keep_together(promotions, may_release);
         self.confirm_brokers(link, promotions).await;
         self.check_group_sync(promotions);
         keep_together(promotions, may_release);
+        self.sync_before_fence(promotions).await;
+        keep_together(promotions, may_release);
         self.renew_readings(promotions).await;
         // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
         if let Some(hold) = hold
-            && hold.release(&*self.catalog, link, promotions).await
+            && hold.release(&*self.context.catalog, link, promotions).await
         {
             self.renew_readings(promotions).await;
         }
@@ -117,6 +112,20 @@ impl PromotionLoop {
             promotion.waits.push(Wait::FreshReading);
         }
         self.submit_fences(promotions).await;
+    }
+
+    async fn sync_before_fence(&self, promotions: &mut [Promotion]) {
+        let is_own = |promotion: &&mut Promotion| is_catching_up(&promotion.mirror, self.context.node);
+        let due: Vec<_> = ready(promotions).filter(is_own).collect();
+        let Some(attempt) = due.iter().map(|promotion| promotion.failed_syncs).max() else { return };
+        let mirrors: Vec<_> = due.iter().map(|promotion| promotion.mirror.clone()).collect();
+        let mut results = before_fence::read_source(&self.context, &mirrors, attempt).await;
+        for promotion in due {
+            if let Some(Err(wait)) = results.remove(&promotion.mirror.name) {
+                promotion.failed_syncs += 1;
+                promotion.waits.push(wait);
+            }
+        }
     }
 
     async fn renew_readings(&self, promotions: &mut [Promotion]) {
@@ -131,7 +140,7 @@ impl PromotionLoop {
         if mirrors.is_empty() {
             return;
         }
-        let ends = LogEnds::read(&self.clusters, &mirrors).await;
+        let ends = LogEnds::read(&self.context.clusters, &mirrors).await;
         for promotion in ready(promotions) {
             promotion.observe(ends.as_ref().map_err(Wait::clone).and_then(|ends| ends.of(&promotion.mirror)));
         }
@@ -145,7 +154,7 @@ impl PromotionLoop {
         }
         let needs_pass = ready(promotions).any(|promotion| promotion.schema_pass_of(provider).is_none());
         let requested =
-            if needs_pass { schema_pass::request(&*self.catalog, &provider.id).await } else { None };
+            if needs_pass { schema_pass::request(&*self.context.catalog, &provider.id).await } else { None };
         for promotion in ready(promotions) {
             match promotion.schema_pass_of(provider) {
                 Some(number) if provider.schemas.finished_pass >= number => continue,
@@ -172,7 +181,7 @@ impl PromotionLoop {
             .iter()
             .filter_map(|promotion| Some((&*promotion.mirror, promotion.reading.as_ref()?)))
             .collect();
-        let waits = confirm::brokers(&self.clusters, link, &readings).await;
+        let waits = confirm::brokers(&self.context.clusters, link, &readings).await;
         for (promotion, wait) in due.iter_mut().zip(waits) {
             promotion.waits.extend(wait);
         }
@@ -180,7 +189,7 @@ impl PromotionLoop {
 
     /// After the fence, a stop cannot be undone. It therefore waits beforehand for anything that would fail its final sync.
     fn check_group_sync(&self, promotions: &mut [Promotion]) {
-        let Some(error) = self.locks.group_sync_error().borrow().clone() else { return };
+        let Some(error) = self.context.locks.group_sync_error().borrow().clone() else { return };
         for promotion in promotions.iter_mut().filter(|promotion| promotion.reading.is_some()) {
             promotion.waits.push(Wait::GroupSync(error.clone()));
         }
@@ -189,13 +198,14 @@ impl PromotionLoop {
     /// Submits each fence only once, because its reading would be stale at a retry.
     /// The commands are submitted concurrently, so that they share Raft log entries.
     async fn submit_fences(&self, promotions: &mut [Promotion]) {
-        let applied = self.catalog.applied();
+        let applied = self.context.catalog.applied();
         // The pass may have waited for a broker, and a pause since then would make the stop skip its final syncs.
-        let Some(link) = applied.catalog.links.get(&self.link).filter(|link| !link.is_paused()) else {
+        let Some(link) = applied.catalog.links.get(&self.context.link).filter(|link| !link.is_paused())
+        else {
             return;
         };
         for promotion in ready(promotions) {
-            promotion.check_catalog(link, self.clusters.now_ms());
+            promotion.check_catalog(link, self.context.clusters.now_ms());
         }
         let mut submissions = Vec::new();
         for promotion in promotions {
@@ -208,7 +218,7 @@ impl PromotionLoop {
             tracing::trace!(mark = "promotion-caught-up", reverses);
             tracing::info!(%topic, reverses, "promotion: the mirror has caught up with a quiet source");
             submissions.push(async move {
-                if let Err(error) = self.catalog.submit(action).await {
+                if let Err(error) = self.context.catalog.submit(action).await {
                     tracing::info!(%topic, %error, "the promotion's fence is not recorded in the catalog yet");
                     promotion.catch_up = CatchUp::default();
                 }
@@ -221,16 +231,16 @@ impl PromotionLoop {
     fn is_due(&self, catalog: &Catalog, link: &Link, promotion: &Promotion) -> bool {
         catalog
             .mirror(&link.key(&promotion.mirror.name))
-            .is_some_and(|mirror| is_catching_up(mirror, self.catalog.node()))
+            .is_some_and(|mirror| is_catching_up(mirror, self.context.node))
     }
 
     fn show_waits(&self, link: &Link, promotions: &[Promotion]) {
-        let applied = self.catalog.applied();
+        let applied = self.context.catalog.applied();
         for promotion in promotions.iter().filter(|promotion| self.is_due(&applied.catalog, link, promotion))
         {
             let waits: Vec<String> = promotion.waits.iter().map(Wait::to_string).collect();
             let text = (!waits.is_empty()).then(|| waits.join("; and for "));
-            self.node_status.set_waiting(&link.key(&promotion.mirror.name), text);
+            self.context.registry.set_waiting(&link.key(&promotion.mirror.name), text);
         }
     }
 
@@ -238,12 +248,12 @@ impl PromotionLoop {
     async fn pause(&self, catalog: &Catalog, link: &Link, promotions: &[Promotion]) {
         let now = Instant::now();
         let next_pass = promotions.iter().map(|promotion| promotion.next_pass(now)).min();
-        let before = Triggers::of(catalog, link, self.catalog.node());
+        let before = Triggers::of(catalog, link, self.context.node);
         let has_changed = |now: &Arc<Applied>| {
             let link = now.catalog.links.get(&link.id);
-            link.is_some_and(|link| Triggers::of(&now.catalog, link, self.catalog.node()) != before)
+            link.is_some_and(|link| Triggers::of(&now.catalog, link, self.context.node) != before)
         };
-        let mut watch = self.catalog.watch();
+        let mut watch = self.context.catalog.watch();
         tokio::select! {
             biased;
             true = async { watch.wait_for(has_changed).await.is_ok() } => {}

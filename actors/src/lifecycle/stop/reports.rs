@@ -1,4 +1,4 @@
-//! Lets a stop's report to the catalog finish even if the stop job is cancelled. A link restarts its jobs
+//! Lets a stop's report to the catalog finish even if the loop is cancelled. A link restarts its loops
 //! when its configs change.
 
 use std::sync::Arc;

@@ -2,16 +2,17 @@
 //! and it runs exactly the partitions that the catalog assigns to this node.
 
 mod acknowledge;
+mod added_partitions;
 pub(crate) mod availability;
 mod availability_check;
 pub(crate) mod idle_check;
-mod jobs;
 mod large_link;
 mod partitions;
 pub mod paused_lag;
 mod periodic_checks;
 mod set_ups;
 mod state_report;
+mod stops;
 mod syncs;
 #[cfg(test)]
 mod tests;
@@ -46,9 +47,7 @@ use crate::status::registry::{PartitionStats, StatusRegistry};
 use crate::supervisor::in_doubt::InDoubtPartitions;
 use crate::supervisor::link::availability::LinkAvailability;
 use crate::supervisor::link::idle_check::CheckRound;
-use crate::supervisor::plan::{
-    self, AssignedPartition, LeavingPartitions, LinkPartitionKey, RunningEpochs, TopicJob,
-};
+use crate::supervisor::plan::{self, AssignedPartition, LeavingPartitions, LinkPartitionKey, RunningEpochs};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{Backoff, Tasks, named};
 use crate::sync::context::LinkContext;
@@ -140,9 +139,8 @@ pub struct LinkSupervisorState {
     leaving: LeavingPartitions,
     /// The partitions whose actors have failed recently.
     backoffs: BTreeMap<LinkPartitionKey, Backoff>,
-    jobs: Tasks<(Arc<str>, TopicJob)>,
-    /// The mirrors whose promotions this node takes to their fence.
-    catching_up: BTreeSet<Arc<str>>,
+    /// The mirrors that this node is stopping.
+    stopping: BTreeSet<Arc<str>>,
     /// Topics to which partitions are being added.
     add_partition_tasks: Tasks<Arc<str>>,
     in_doubt: InDoubtPartitions,
@@ -158,7 +156,7 @@ pub struct LinkSupervisorState {
     pending_mirrors: watch::Sender<Arc<PendingMirrors>>,
     idle_check: Option<CheckRound>,
     lag_check: Option<CheckRound>,
-    /// The link's long-running tasks. Like `jobs` and `add_partition_tasks`, they are cancelled when this
+    /// The link's long-running tasks. Like `add_partition_tasks`, they are cancelled when this
     /// state is dropped, even after a panic. A pipeline that kept running beside the next supervisor's
     /// pipeline would be a second writer.
     tasks: Tasks<&'static str>,
@@ -245,8 +243,7 @@ impl Actor for LinkSupervisor {
             worklist,
             leaving,
             backoffs: BTreeMap::new(),
-            jobs: Tasks::new(myself.get_cell()),
-            catching_up: BTreeSet::new(),
+            stopping: BTreeSet::new(),
             add_partition_tasks: Tasks::new(myself.get_cell()),
             in_doubt,
             availability,
@@ -323,9 +320,7 @@ impl Actor for LinkSupervisor {
         event: SupervisionEvent,
         state: &mut LinkSupervisorState,
     ) -> Result<(), ActorProcessingErr> {
-        if state.jobs.handle(&event) {
-            state.schedule_reconcile(&myself);
-        } else if !state.tasks.handle(&event)
+        if !state.tasks.handle(&event)
             && !state.add_partition_tasks.handle(&event)
             && let SupervisionEvent::ActorFailed(cell, error) = event
         {
@@ -336,6 +331,10 @@ impl Actor for LinkSupervisor {
 }
 
 impl LinkSupervisorState {
+    fn link_context(&self) -> LinkContext {
+        LinkContext::new(&self.link, &self.clusters, &self.locks, &self.node_context)
+    }
+
     /// Schedules one reconciliation for all events so far, because thousands of partitions may stop at the
     /// same time.
     fn schedule_reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
@@ -396,16 +395,11 @@ impl LinkSupervisorState {
         if self.link.has_schema_task() && !self.tasks.contains(&schemas::TASK) {
             self.tasks.start(schemas::TASK, context().schemas());
         }
-        self.reconcile_promotions();
-        self.jobs.retain(|job| plan.jobs.contains(job));
-        for (topic, job) in plan.jobs {
-            self.start_job(topic, job);
-        }
+        self.reconcile_stops();
     }
 
     fn stop_all(&mut self, myself: &ActorRef<LinkMessage>) {
-        self.jobs.cancel_all();
-        self.cancel_promotions();
+        self.cancel_stops();
         let keys: Vec<LinkPartitionKey> = self.partitions.keys().cloned().collect();
         for key in &keys {
             self.stop_partition(myself, key);

@@ -9,6 +9,7 @@ use crate::clusters::link_clusters::LinkClusters;
 use crate::cuts::{self, CutTask};
 use crate::lifecycle::auto_create::AutoCreate;
 use crate::lifecycle::link_operation::{self, OperationRunner, registry_mirrors, source_activity};
+use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::pipeline::Pipeline;
 use crate::schemas::{self, SchemaTask};
@@ -54,6 +55,7 @@ impl LinkContext {
             self.rounds(AutoCreate::new),
             self.rounds(|_| OffsetRestore::default()),
             self.rounds(|_| LogStartSync::default()),
+            self.rounds(|_| StopFinisher::default()),
             self.rounds(|_| MissedTombstoneWatch),
             self.rounds(TransactionalIdRefresher::new),
             self.rounds(|_| EarlyDeletionWatch::default()),

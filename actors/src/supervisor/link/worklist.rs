@@ -57,8 +57,6 @@ impl Worklist {
     }
 
     pub fn take(&mut self, link: &Link) -> Work {
-        // The plan lists all jobs that must go on.
-        self.due.extend(self.pending.keys().cloned());
         let topics = std::mem::take(&mut self.due);
         let mirrors =
             topics.iter().filter_map(|topic| Some((topic.clone(), link.mirrors.get(topic)?.clone())));

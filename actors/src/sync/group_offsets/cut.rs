@@ -17,11 +17,9 @@ use super::plan::{self, Limits, Rules};
 use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, Side, cluster_error, group_error};
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, coordinators, format_error, with_group};
-use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
-use crate::support::catalog_port::CatalogPort;
 use crate::sync::SyncWriter;
-use crate::sync::locks::SyncLocks;
+use crate::sync::context::LinkContext;
 
 const PENDING_RETRY: Duration = Duration::from_millis(30);
 const PENDING_MAX: Duration = Duration::from_secs(10);
@@ -81,41 +79,38 @@ async fn read_until_stable(
     }
 }
 
-/// Commits a mirror's offsets of the cut. Returns the reason why a group keeps other offsets.
+/// Commits the mirrors' offsets of the cut. Returns the reason why a group keeps other offsets.
 ///
 /// # Errors
 /// Returns a cause that a retry may overcome.
 pub async fn commit_sealed(
-    (clusters, locks, catalog): (&Arc<LinkClusters>, &Arc<SyncLocks>, &Arc<dyn CatalogPort>),
-    (link, mirror): (&Link, &Arc<MirrorTopic>),
+    context: &LinkContext,
+    link: &Link,
+    mirrors: &[Arc<MirrorTopic>],
     gate: Gate,
 ) -> Result<Option<String>, String> {
-    let Some((settings, sealed)) = OffsetSettings::of(&link.configs).zip(mirror.cut.sealed.as_ref()) else {
-        return Ok(None);
-    };
+    let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(None) };
+    let mut targets: BTreeMap<String, GroupOffsets> = BTreeMap::new();
+    for mirror in mirrors {
+        let Some(sealed) = &mirror.cut.sealed else { continue };
+        for (group, offsets) in sealed.offsets.iter().filter(|(group, _)| settings.filters.includes(group)) {
+            let of_group = targets.entry(settings.at_destination(group)).or_default();
+            for (&index, committed) in offsets {
+                let Some(cut) = sealed.partitions.get(index as usize) else { continue };
+                let at_source = GroupOffset::new(committed.offset, &committed.metadata);
+                let target = plan::target(&at_source, mirror.start_offset(index as usize), cut.end);
+                of_group.insert(topic_partition(&mirror.name, index), target);
+            }
+        }
+    }
     let rules = Rules { policy: settings.policy, renews: false, keeps_marks: false };
     let mut jobs = Vec::new();
-    for (group, offsets) in sealed.offsets.iter().filter(|(group, _)| settings.filters.includes(group)) {
-        let targets = offsets.iter().filter_map(|(&index, committed)| {
-            let (start, end) =
-                (mirror.start_offset(index as usize), sealed.partitions.get(index as usize)?.end);
-            let target = plan::target(&GroupOffset::new(committed.offset, &committed.metadata), start, end);
-            Some((topic_partition(&mirror.name, index), target))
-        });
-        jobs.push(GroupJob {
-            group: settings.at_destination(group),
-            work: GroupWork::Follow(targets.collect(), rules, Limits::new()),
-        });
+    for (group, targets) in targets {
+        jobs.push(GroupJob { group, work: GroupWork::Follow(targets, rules, Limits::new()) });
     }
-    locks.commit_ledger().open(std::slice::from_ref(mirror));
-    let context = OffsetSyncContext {
-        clusters: clusters.clone(),
-        locks: locks.clone(),
-        writer: SyncWriter::Stop(gate),
-        catalog: catalog.clone(),
-        link: link.id.clone(),
-        applied: catalog.applied(),
-    };
+    context.locks.commit_ledger().open(mirrors);
+    let context =
+        OffsetSyncContext { writer: SyncWriter::Stop(gate), ..OffsetSyncContext::of_round(context) };
     let (results, errors) =
         commit::run_all(&context, context.gate(&settings), jobs, &mut BTreeMap::new()).await;
     errors.into_iter().next().map(format_error).map_or(Ok(()), Err)?;

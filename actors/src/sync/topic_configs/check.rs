@@ -9,13 +9,12 @@ use catalog::topic_checks::TopicCheck;
 use catalog::{Action, Catalog, Feature, Link, LinkId, MirrorTopic};
 
 use super::findings::{self, NextStep, Reading};
-use super::read::{self, TopicState};
+use super::read::TopicState;
 use crate::clusters::chained_source;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
 use crate::clusters::log_offsets::{self, OffsetKind};
-use crate::clusters::topic_configs::source::assumed;
-use crate::config::topic::{self, Values, explicit_held_values, overrides};
+use crate::config::topic::{self, explicit_held_values, overrides};
 use crate::support::catalog_port::CatalogPort;
 
 /// The time limit for reading log starts. A failover can wait for it, and a later check tries again.
@@ -166,41 +165,5 @@ impl TopicChecker<'_> {
             }
         }
         intact
-    }
-
-    /// Checks a mirror for the last time. Returns the source's values of the held configs, or `None` if the source
-    /// topic was not read within `source_limit`.
-    ///
-    /// # Errors
-    /// Returns what the stop waits for if the destination or the catalog does not respond.
-    pub async fn check_at_stop(
-        &self,
-        mirror: &Arc<MirrorTopic>,
-        source_limit: Duration,
-    ) -> Result<Option<Values>, String> {
-        const UNRECORDED: &str = "the last check of the topic to be recorded";
-        let link = self.catalog.applied().catalog.links.get(self.link).cloned().ok_or(UNRECORDED)?;
-        let include = settings::topic::synced_topic_configs(&link.configs);
-        let (mirrors, keys) = (self.current(&[mirror]), read::keys(&include));
-        let mirror = mirrors.first().ok_or(UNRECORDED)?;
-        // The upstream mirror is checked first, because it may stop while the source's configs are read.
-        let upstream = chained_source::held_configs_after_stop(
-            &self.catalog.applied().catalog,
-            &link,
-            &mirror.source_topic,
-        );
-        let source = async { self.read_sources(&mirrors, &keys).await.ok()?.pop()?.ok() };
-        let source = self.clusters.read_source_at_stop(mirror, source_limit, source).await;
-        let source = source.filter(|_| !mirror.may_have_recreated_source());
-        // The release of the held configs reports a topic that cannot be described.
-        if let Some(Ok(destination)) = self.read_mirrors(&mirrors, &keys).await?.first() {
-            let read = ReadTopics { mirror, source: source.as_ref(), destination };
-            if !self.record(&[read], &include, NextStep::Stop).await.is_empty() {
-                return Err(UNRECORDED.into());
-            }
-        }
-        // The configs that stand in for those of a source without DescribeConfigs say nothing about the held configs.
-        let source = source.filter(|(configs, _)| *configs != assumed());
-        Ok(source.map(|(configs, _)| upstream.unwrap_or_else(|| explicit_held_values(&configs))))
     }
 }

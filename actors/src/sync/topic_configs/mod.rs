@@ -7,6 +7,7 @@
 //!
 //! The task also checks each topic for risks. `check` records the findings before any value is set back.
 
+pub(crate) mod at_stop;
 mod between_rounds;
 pub(crate) mod check;
 mod cleaning;
@@ -20,13 +21,11 @@ pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use futures_util::future::join_all;
 use kafka::Error;
 use kafka::api::topics::ConfigValue;
-use kafka::net::connection::Gate;
 use settings::link_keys;
 use settings::topic::ALWAYS;
 
@@ -47,9 +46,6 @@ use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see.
 pub const TASK: &str = TOPIC_CONFIGS_TASK;
-
-/// The minimum interval between two rounds when a round is requested early.
-const REQUESTED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The number of topics in one DescribeConfigs request. With the requested keys, the response stays far below
 /// the frame size limit.
@@ -137,27 +133,6 @@ impl ConfigSync {
     }
 }
 
-/// Runs the final sync for a mirror that is being stopped, and returns its error messages. The caller limits the time.
-pub async fn final_sync(
-    clusters: &LinkClusters,
-    locks: &SyncLocks,
-    catalog: &dyn CatalogPort,
-    link: &LinkId,
-    mirror: &Arc<MirrorTopic>,
-    include: &BTreeSet<String>,
-    gate: &Gate,
-) -> Vec<String> {
-    let round =
-        ConfigSyncRound { clusters, locks, catalog, link, include, writer: &SyncWriter::Stop(gate.clone()) };
-    loop {
-        let outcome = round.run(&[mirror]).await;
-        if outcome.postponed.is_empty() {
-            return outcome.errors.into_values().map(|error| error.message).collect();
-        }
-        tokio::time::sleep(REQUESTED_ROUND_INTERVAL_MIN).await;
-    }
-}
-
 /// One round of the sync: it reads the configs of some mirrors and applies the differences.
 struct ConfigSyncRound<'a> {
     clusters: &'a LinkClusters,
@@ -173,7 +148,7 @@ impl ConfigSyncRound<'_> {
         let mut outcome = ConfigSyncOutcome::default();
         let checker = TopicChecker { clusters: self.clusters, catalog: self.catalog, link: self.link };
         let mut mirrors = checker.current(mirrors);
-        mirrors.retain(|mirror| mirror.is_fenced() == matches!(self.writer, SyncWriter::Stop(_)));
+        mirrors.retain(|mirror| !mirror.is_fenced());
         if mirrors.is_empty() {
             return outcome;
         }
@@ -208,7 +183,7 @@ impl ConfigSyncRound<'_> {
                     }
                 }
             }
-            Err(message) => drop(errors.insert("".into(), TaskError::internal(message))),
+            Err(message) => outcome.interrupt(message),
         }
         self.read_back(&altered, by_default, &mut outcome).await;
         outcome

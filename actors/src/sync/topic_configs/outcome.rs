@@ -21,6 +21,15 @@ pub(super) struct ConfigSyncOutcome {
     pub left_out: BTreeMap<Arc<str>, Vec<LeftOut>>,
     /// The mirror topics that were not synced, because the catalog does not have their check yet.
     pub postponed: BTreeSet<Arc<str>>,
+    /// The reason why a cluster could not be read at all.
+    pub interruption: Option<String>,
+}
+
+impl ConfigSyncOutcome {
+    pub fn interrupt(&mut self, cause: String) {
+        self.errors.insert("".into(), TaskError::internal(cause.clone()));
+        self.interruption = Some(cause);
+    }
 }
 
 impl ConfigSyncRound<'_> {
@@ -36,7 +45,7 @@ impl ConfigSyncRound<'_> {
             Ok(actual) => actual,
             Err(error) => {
                 let message = format!("the destination's topic configs could not be read back: {error}");
-                outcome.errors.insert("".into(), TaskError::internal(message));
+                outcome.interrupt(message);
                 return;
             }
         };

@@ -11,6 +11,7 @@ use settings::topic::ALWAYS;
 
 use super::Configs;
 use super::check::{ReadTopics, TopicChecker};
+use crate::clusters::log_offsets::Unreadable;
 use crate::clusters::topic_configs::source;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::topic::{durability, held_keys, portable, values};
@@ -109,27 +110,28 @@ pub(super) async fn describe_topics(
     Ok(DescribedTopics { configs, metadata: client.metadata(Some(topics)).await? })
 }
 
-/// Returns a topic's configs and layout. Configs are read by name, so the function fails if the
-/// topic does not have the expected `id`.
-pub(super) fn configs_of_topic(all: &DescribedTopics, topic: &str, id: TopicId, side: &str) -> TopicResult {
-    let internal = |message| Err(TaskError::internal(message));
-    let found = match all.metadata.topics.get(topic) {
-        Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => found,
-        Some(Ok(_)) => {
-            return internal(format!(
-                "topic '{topic}' at the {side} was recreated: its topic id has changed"
-            ));
+impl DescribedTopics {
+    /// Returns a topic's configs and layout. Configs are read by name, so the topic must have the expected `id`.
+    pub fn topic(&self, name: &str, id: TopicId) -> Result<TopicState, Unreadable> {
+        let refused = |code: &ErrorCode| Unreadable::Refused(*code);
+        let found = self.metadata.topics.get(name).ok_or(Unreadable::Unlisted)?.as_ref().map_err(refused)?;
+        if !id.is_none() && *found.topic_id.as_bytes() != id.0 {
+            return Err(Unreadable::Recreated);
         }
-        Some(Err(code)) => return internal(format!("topic '{topic}' at the {side}: {code}")),
-        None => return internal(format!("topic '{topic}': the {side} returned no metadata for it")),
-    };
-    match all.configs.get(topic) {
-        Some(Ok(configs)) => Ok((configs.clone(), durability::layout(found, &values(configs)))),
-        Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
-            let message = format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it");
-            Err(TaskError::authorization(message))
-        }
-        Some(Err(code)) => internal(format!("topic '{topic}' at the {side}: {code}")),
-        None => internal(format!("topic '{topic}': the {side} returned no configs for it")),
+        let configs = self.configs.get(name).ok_or(Unreadable::Unlisted)?.as_ref().map_err(refused)?;
+        Ok((configs.clone(), durability::layout(found, &values(configs))))
     }
+}
+
+pub(super) fn configs_of_topic(all: &DescribedTopics, topic: &str, id: TopicId, side: &str) -> TopicResult {
+    let is_visible = all.metadata.topics.get(topic).is_some_and(Result::is_ok);
+    all.topic(topic, id).map_err(|cause| match cause {
+        Unreadable::Refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED) if is_visible => {
+            TaskError::authorization(format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it"))
+        }
+        Unreadable::Recreated => TaskError::internal(format!(
+            "topic '{topic}' at the {side} was recreated: its topic id has changed"
+        )),
+        cause => TaskError::internal(format!("topic '{topic}' at the {side}: {cause}")),
+    })
 }

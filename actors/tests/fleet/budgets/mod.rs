@@ -12,4 +12,5 @@ mod link;
 mod manager;
 mod offsets;
 mod set_up;
+mod stops;
 mod wire;

@@ -55,7 +55,7 @@ impl Catalog {
             let Some(known) = self.unfinished_stop(&key) else { continue };
             if known.has_stopped && known.steps.refusals().next().is_some() {
                 let mut stop = UnfinishedStop::clone(known);
-                stop.steps.forget_refusals();
+                stop.steps.set_refusals(None);
                 self.store_unfinished(&key, stop);
                 outcome = Outcome::Done;
             }

@@ -308,3 +308,52 @@ fn a_failover_ends_a_promotion_whose_reversal_waits_for_the_source() {
     case.ok(step(2, END));
     assert_eq!(case.states(), [TopicState::Done, TopicState::Done]);
 }
+
+mod unfinished_steps {
+    use catalog::unfinished::{Owed, TOPIC_BYTES_MAX, Unfinished};
+
+    use super::*;
+
+    fn record(case: &Case, refusal: &str) -> Action {
+        let steps = Unfinished { configs: Some(Owed::refused([].into(), refusal)), ..Unfinished::default() };
+        Action::RecordUnfinished {
+            mirror: key("a"),
+            producer: PRODUCER,
+            assignment_epoch: case.epoch("a"),
+            steps,
+        }
+    }
+
+    fn promoting() -> Case {
+        let mut case = Case::new();
+        case.refused(record(&case, "refused"));
+        case.ok(Action::PromoteMirror { mirror: key("a") });
+        case.refused(record(&case, &"x".repeat(TOPIC_BYTES_MAX)));
+        case.ok(record(&case, "refused"));
+        assert_eq!(case.0.unfinished_stops(&new_link().id).count(), 0);
+        case
+    }
+
+    #[test]
+    fn a_cancelled_promotion_owes_nothing() {
+        let mut case = promoting();
+        case.ok(Action::CancelPromotion { mirror: key("a") });
+        assert_eq!(case.0.unfinished_stop(&key("a")), None);
+    }
+
+    #[test]
+    fn a_retry_makes_refused_steps_pending_and_outdates_earlier_attempts() {
+        let mut case = promoting();
+        case.ok(fence("a"));
+        case.stop("a");
+        let stored = |case: &Case| case.0.unfinished_stop(&key("a")).expect("a record").clone();
+        let finish =
+            |revision| Action::AdvanceUnfinished { mirror: key("a"), revision, steps: Unfinished::default() };
+        let before = stored(&case);
+        case.ok(Action::RetryUnfinished { link: new_link().id, topic: None });
+        assert!(stored(&case).steps.has_pending());
+        case.refused(finish(before.revision));
+        case.ok(finish(stored(&case).revision));
+        assert_eq!(case.0.unfinished_stop(&key("a")), None);
+    }
+}

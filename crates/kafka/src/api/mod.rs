@@ -13,6 +13,7 @@ pub mod log_dirs;
 pub mod offsets;
 pub mod produce;
 pub mod producers;
+pub mod shared_fetch;
 pub mod subscriptions;
 pub mod topics;
 pub mod transactions;

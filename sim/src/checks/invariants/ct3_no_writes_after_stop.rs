@@ -3,7 +3,8 @@
 //! - No batch of the mirror's producer follows the fence marker. After the end offset recorded with STOPPED,
 //!   the log has no marker of that producer or of the gap producers, and only records that the topic's
 //!   clients sent.
-//! - Configs, ACLs and committed offsets do not change once in-flight requests must have arrived (ADR 8).
+//! - Configs, ACLs and committed offsets do not change once in-flight requests must have arrived (ADR 8). That time
+//!   counts from the end of the last step that the catalog lists as pending (ADR 28).
 //! - If a mirror was deleted without its topic, none of its batches follows the fence marker, if there is
 //!   one.
 //! - A stop that skipped its fence follows the same rules, starting at the log end that it recorded.
@@ -45,7 +46,8 @@ struct FencedTopic {
     /// The ends recorded with STOPPED. The flag marks a partition that had failed, or was resumed and not yet found
     /// repaired. Its records may end below batches that Lockstep wrote.
     ends: Option<Vec<(StoppedPartition, bool)>>,
-    /// The time at which STOPPED was first seen.
+    has_pending_steps: bool,
+    /// The time since which the mirror has been STOPPED without a pending step.
     since: Option<Duration>,
     scans: BTreeMap<i32, FenceScan>,
     /// The state that must no longer change.
@@ -133,7 +135,7 @@ impl NoWritesAfterStop {
         // A mirror counts as deleted unless the loop finds it again.
         let mut deleted = std::mem::take(&mut self.unfenced);
         let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
-        for mirror in links.flat_map(|link| link.mirrors.values()) {
+        for mirror in links.clone().flat_map(|link| link.mirrors.values()) {
             let (name, new) = (mirror.name.to_string(), FencedTopic::from_mirror(mirror));
             deleted.remove(&name);
             let Some(new) = new else { continue };
@@ -149,6 +151,11 @@ impl NoWritesAfterStop {
             }
         }
         self.fenced.extend(deleted);
+        for (name, fenced) in &mut self.fenced {
+            let mut owed = links.clone().flat_map(|link| applied.catalog.unfinished_stops(&link.id));
+            fenced.has_pending_steps =
+                owed.any(|(topic, stop)| **topic == **name && stop.steps.has_pending());
+        }
     }
 }
 
@@ -172,6 +179,7 @@ impl FencedTopic {
             producer_id: mirror.producer?.producer_id,
             fills: mirror.partitions.iter().map(|partition| partition.fill.clone()).collect(),
             ends: None,
+            has_pending_steps: false,
             since: None,
             scans: BTreeMap::new(),
             frozen: None,
@@ -190,7 +198,9 @@ impl FencedTopic {
             let scanned = self.scan_log(scanned, &(topic.to_owned(), index), logs);
             self.scans.insert(index, scanned.map_err(|why| format!("{topic}[{index}]: {why}"))?);
         }
-        if self.ends.is_none() {
+        if self.ends.is_none() || self.has_pending_steps {
+            self.since = None;
+            self.frozen = None;
             return Ok(());
         }
         let since = *self.since.get_or_insert(logs.at);
@@ -309,6 +319,7 @@ mod tests {
     fn fenced(ends_at: Option<i64>) -> FencedTopic {
         let end = |end| StoppedPartition { records_end: end, log_end: end + 1, source_end: None };
         FencedTopic {
+            has_pending_steps: false,
             producer_id: MIRROR_PRODUCER,
             fills: vec![Some(Fill { producer_id: GAP_PRODUCER, next_epoch: 1, earlier: Vec::new() })],
             ends: ends_at.map(|at| vec![(end(at), false)]),

@@ -14,7 +14,7 @@ use kafka::{Client, Connection, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
 use super::{FenceAttempt, FenceTarget, POLL, STEP_LIMIT};
-use crate::clusters::log::tail_check::{self, WriterIdentity, read_at};
+use crate::clusters::log::tail_check::{self, WriterIdentity, read_with_others};
 use crate::clusters::log::topic_partition;
 use crate::config::topic;
 
@@ -22,19 +22,26 @@ use crate::config::topic;
 /// Each earlier attempt may have left a marker, and a coordinator may have written several.
 const READ_BACK_MAX: usize = 256;
 
+pub(super) struct EndedPartition {
+    pub start: i64,
+    pub end: StoppedPartition,
+    /// The reason why the partition's fillers could not be trimmed.
+    pub trim_remark: Option<String>,
+}
+
 impl FenceAttempt<'_> {
-    /// Returns where the mirror ended in this partition, and a remark if its fillers could not be trimmed.
+    /// Returns where the mirror ended in this partition.
     pub(super) async fn partition_end(
         &self,
         topic: &TopicMetadata,
         mirror: &MirrorTopic,
         target: &FenceTarget,
-    ) -> Result<(StoppedPartition, Option<String>), String> {
-        let (mut end, trim_remark) = self.walk_back(topic, mirror, target).await?;
+    ) -> Result<EndedPartition, String> {
+        let mut found = self.walk_back(topic, mirror, target).await?;
         if let Some(partition) = mirror.partitions.get(target.partition as usize) {
-            end.records_end = partition.mirrored_end(end.records_end);
+            found.end.records_end = partition.mirrored_end(found.end.records_end);
         }
-        Ok((end, trim_remark))
+        Ok(found)
     }
 
     async fn walk_back(
@@ -42,7 +49,7 @@ impl FenceAttempt<'_> {
         topic: &TopicMetadata,
         mirror: &MirrorTopic,
         target: &FenceTarget,
-    ) -> Result<(StoppedPartition, Option<String>), String> {
+    ) -> Result<EndedPartition, String> {
         let connection = self.destination.control(target.leader).await.map_err(|e| e.to_string())?;
         let at = topic_partition(&self.key.topic, target.partition);
         let ends = replicated_log_ends(self.destination, &at, target).await?;
@@ -63,13 +70,13 @@ impl FenceAttempt<'_> {
         for _ in 0..READ_BACK_MAX {
             let read = match offset >= lowest_offset {
                 true => {
-                    let _permit = self.destination.request_permit(target.leader).await;
-                    read_at(&connection, &at, topic.topic_id, offset).await.map_err(|e| e.to_string())?
+                    let read = read_with_others(self.destination, target.leader, &at, topic.topic_id, offset);
+                    read.await.map_err(|e| e.to_string())?
                 }
                 false => None,
             };
             let Some(batch) = read.filter(|batch| scan.step_back(&batch.header)) else {
-                return Ok((scan.end(ends.end_offset), trim_remark));
+                return Ok(EndedPartition { start, end: scan.end(ends.end_offset), trim_remark });
             };
             offset = batch.header.base_offset - 1;
         }
@@ -81,7 +88,7 @@ impl FenceAttempt<'_> {
             scan.records_end =
                 tail_check::first_foreign(&connection, &at, author, topic.topic_id, among).await;
         }
-        Ok((scan.end(ends.end_offset), trim_remark))
+        Ok(EndedPartition { start, end: scan.end(ends.end_offset), trim_remark })
     }
 
     /// Trims the log up to the mirror's start offset. Returns a remark if the trim fails for a reason that

@@ -45,14 +45,15 @@ struct FenceTarget {
 }
 
 /// The result of a completed fence.
+#[derive(Default)]
 pub struct FenceResult {
     /// The end offsets of the mirror, indexed by partition.
     pub ends: Vec<StoppedPartition>,
     pub remarks: Vec<String>,
     /// True if the topic was deleted or recreated, so that there is nothing to fence or reconfigure.
     pub is_gone: bool,
-    /// The first remark that says that more may be missing than `ends` shows. The stop sets it.
-    pub uncounted_loss: Option<String>,
+    /// The log start offsets, indexed by partition.
+    pub starts: Vec<i64>,
 }
 
 /// The state that is kept between attempts to fence a topic.
@@ -88,7 +89,7 @@ impl FenceRetryState {
 
 /// The time for which a topic must be missing before it counts as deleted. A broker that was offline may not
 /// know the topic yet.
-const GONE_AFTER: Duration = Duration::from_secs(10);
+pub(super) const GONE_AFTER: Duration = Duration::from_secs(10);
 
 /// The inputs of one attempt to fence a topic.
 struct FenceAttempt<'a> {
@@ -138,13 +139,14 @@ pub async fn end_mirror(
         let remark = "the topic was deleted or recreated at the destination, so nothing was fenced";
         let ends =
             vec![StoppedPartition { records_end: 0, log_end: 0, source_end: None }; mirror.partitions.len()];
-        return Ok(FenceResult { ends, remarks: vec![remark.into()], is_gone: true, uncounted_loss: None });
+        return Ok(FenceResult { ends, remarks: vec![remark.into()], is_gone: true, starts: Vec::new() });
     };
     let ends = attempt.targets.iter().map(|target| attempt.partition_end(&topic, mirror, target));
-    let (ends, trim_remarks): (Vec<_>, Vec<_>) =
-        concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, ends.collect()).await?.into_iter().unzip();
-    remarks.extend(trim_remarks.into_iter().flatten());
-    Ok(FenceResult { ends, remarks, is_gone: false, uncounted_loss: None })
+    let found = concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, ends.collect()).await?;
+    let ends = found.iter().map(|partition| partition.end).collect();
+    let starts = found.iter().map(|partition| partition.start).collect();
+    remarks.extend(found.into_iter().filter_map(|partition| partition.trim_remark));
+    Ok(FenceResult { ends, remarks, is_gone: false, starts })
 }
 
 /// Makes one attempt to fence the mirror's producer. Requests are sent only while `gate` is open. Returns

@@ -1,0 +1,118 @@
+//! The loop that takes the final stops of one link to STOPPED. Its sets run side by side, so that no topic waits for
+//! another topic's retry.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Catalog, Feature, Link, MirrorTopic, NodeId};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use super::reports::StopReports;
+use super::stopping::{self, Step, Stopping};
+use super::{is_same_stop, is_stopped_by, is_stopped_here, steps};
+use crate::sync::context::LinkContext;
+use crate::sync::wait::Wait;
+
+/// The loop collects results and catalog changes for this long before it looks at all topics again.
+const PASS_PAUSE: Duration = Duration::from_millis(10);
+
+/// Returns true if the mirror's stop is final and `node` must complete it.
+pub(crate) fn is_due(mirror: &MirrorTopic, node: NodeId) -> bool {
+    is_stopped_by(mirror, node) && mirror.is_fenced()
+}
+
+struct FinalStops<'a> {
+    context: &'a LinkContext,
+    idle: BTreeMap<Arc<str>, Stopping>,
+    /// The topics that are in a running set, each with its result of [`Stopping::will_soon_be_fenced`].
+    busy: BTreeMap<Arc<str>, bool>,
+}
+
+/// Runs until the link is deleted, consensus stops or the caller drops the future.
+pub(crate) async fn run(context: LinkContext, reports: StopReports) {
+    reports.wait_until_idle().await;
+    let mut changes = context.catalog.watch();
+    let mut stops = FinalStops { context: &context, idle: BTreeMap::new(), busy: BTreeMap::new() };
+    let mut running = FuturesUnordered::new();
+    loop {
+        let applied = changes.borrow_and_update().clone();
+        let Some(link) = applied.catalog.links.get(&context.link) else { return };
+        let now = Instant::now();
+        stops.observe(&applied.catalog, link, now);
+        let plan = stopping::plan(stops.idle.values(), stops.expects_more(), now);
+        for names in &plan.sets {
+            running.push(steps::attempt(&context, &reports, stops.take(names)));
+        }
+        tokio::select! {
+            biased;
+            Some(set) = running.next() => stops.put_back(set),
+            () = sleep_until(plan.next_due_at.unwrap_or(now)), if plan.next_due_at.is_some() => {}
+            changed = changes.changed() => if changed.is_err() { return },
+        }
+        let deadline = Instant::now() + PASS_PAUSE;
+        while let Ok(Some(set)) = timeout_at(deadline, running.next()).await {
+            stops.put_back(set);
+        }
+    }
+}
+
+impl FinalStops<'_> {
+    /// Follows the catalog. A stop starts again from its first step if it has a new assignment.
+    fn observe(&mut self, catalog: &Catalog, link: &Link, now: Instant) {
+        let tracks_writers = catalog.supports(Feature::Writers);
+        let mut earlier = std::mem::take(&mut self.idle);
+        for mirror in link.mirrors.values().filter(|mirror| mirror.is_fenced()) {
+            if !is_stopped_here(catalog, link, mirror, self.context.node)
+                || self.busy.contains_key(&mirror.name)
+            {
+                continue;
+            }
+            let known = earlier.remove(&mirror.name).filter(|known| is_same_stop(&known.mirror, mirror));
+            let mut topic = known.unwrap_or_else(|| {
+                // The wait for a silent source overlaps with the fence.
+                self.context.clusters.probe_source();
+                self.show(mirror, &Wait::Step(Step::Acknowledgements.phrase()));
+                Stopping::new(mirror.clone(), now)
+            });
+            topic.observe(mirror, tracks_writers, now);
+            self.idle.insert(mirror.name.clone(), topic);
+        }
+    }
+
+    fn expects_more(&self) -> bool {
+        self.busy.values().any(|is_expected| *is_expected)
+            || self.idle.values().any(Stopping::will_soon_be_fenced)
+    }
+
+    fn take(&mut self, names: &[Arc<str>]) -> Vec<Stopping> {
+        let set: Vec<Stopping> = names.iter().filter_map(|name| self.idle.remove(name)).collect();
+        for topic in &set {
+            self.busy.insert(topic.mirror.name.clone(), topic.will_soon_be_fenced());
+            if topic.wait.is_none() {
+                self.show(&topic.mirror, &Wait::Step(topic.step.phrase()));
+            }
+        }
+        set
+    }
+
+    fn put_back(&mut self, set: Vec<Stopping>) {
+        for topic in set {
+            if let Some(wait) = &topic.wait {
+                self.show(&topic.mirror, wait);
+            }
+            self.busy.remove(&topic.mirror.name);
+            self.idle.insert(topic.mirror.name.clone(), topic);
+        }
+    }
+
+    fn show(&self, mirror: &MirrorTopic, wait: &Wait) {
+        let key = self.context.key(&mirror.name);
+        let applied = self.context.catalog.applied();
+        if applied.catalog.mirror(&key).is_some_and(|current| is_due(current, self.context.node)) {
+            self.context.registry.set_waiting(&key, Some(wait.to_string()));
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Starts the tasks that add a source's new partitions to its mirror topic.
+
+use std::sync::Arc;
+
+use super::{LinkSupervisorState, NodeContext};
+use crate::lifecycle::add_partitions;
+use crate::status::registry::TaskError;
+use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
+
+impl LinkSupervisorState {
+    /// Starts the task that adds the source's new partitions to a mirror topic, unless that task runs already.
+    pub(super) fn start_adding_partitions(&mut self, topic: Arc<str>) {
+        if self.add_partition_tasks.contains(&topic) {
+            return;
+        }
+        let (clusters, locks, key) = (self.clusters.clone(), self.locks.clone(), self.link.key(&topic));
+        let NodeContext { catalog, status_registry, .. } = self.node_context.clone();
+        let (health_registry, health_key) = (status_registry.clone(), key.clone());
+        let start = move || {
+            let (clusters, catalog, node_status) =
+                (clusters.clone(), catalog.clone(), status_registry.clone());
+            let (locks, key) = (locks.clone(), key.clone());
+            async move {
+                // Each run counts the partitions again: the mirror may have been replaced before a restart.
+                let mirror = catalog.applied().catalog.mirror(&key).cloned();
+                if let Some(partitions) = mirror
+                    .and_then(|m| add_partitions::target_partition_count(&m, &clusters.metadata().source))
+                {
+                    add_partitions::add_partitions(clusters, locks, catalog, node_status, key, partitions)
+                        .await;
+                }
+            }
+        };
+        let label = TaskLabel::for_topic("PartitionGrowth", &self.link.name, &topic);
+        let spec = TaskSpec::new(label, start).on_health(move |health| {
+            if let TaskHealth::Failed(failure) = health {
+                health_registry.set_add_partition_error(&health_key, TaskError::internal(failure));
+            }
+        });
+        self.add_partition_tasks.start(topic, spec);
+    }
+}
