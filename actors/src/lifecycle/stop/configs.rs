@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::MirrorTopic;
 use catalog::unfinished::{Owed, OwedConfig, OwedConfigs};
-use futures_util::future::join_all;
 use kafka::api::topics::{self, ConfigSource, ConfigValue};
 use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
@@ -20,6 +19,7 @@ use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::config::topic::left_out::{Reason, UNSUPPORTED_VERSION};
 use crate::config::topic::{self, Changes, HELD, held_keys, held_values};
 use crate::status::problem::{Problem, ProblemKind};
+use crate::support::concurrency::together;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
@@ -58,7 +58,7 @@ pub(super) async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     for (name, checked) in checked {
         releases.push(async move { (name, async { release_held(set, checked?).await }.await) });
     }
-    join_all(releases).await.into_iter().collect()
+    together(releases).await.into_iter().collect()
 }
 
 /// Sets the held configs to the source's values, and undoes a temporary cleanup policy and the configs for
@@ -150,7 +150,7 @@ pub(super) async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
                 Err(Wait::Topic { side: Side::Destination, name: name.clone(), cause })
             });
         }
-        for ((name, _), written) in chunk.iter().zip(join_all(writes).await) {
+        for ((name, _), written) in chunk.iter().zip(together(writes).await) {
             match written {
                 Ok(left) => set.topics.entry(name.clone()).or_default().configs = left,
                 Err(wait) => result = Err(wait),

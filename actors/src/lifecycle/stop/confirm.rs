@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, MirrorTopic};
-use futures_util::future::join_all;
 use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Client, TopicMetadata};
 
 use super::log_ends::LogEndReading;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::support::concurrency::together;
 use crate::sync::group_offsets::coordinators;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::group_offsets::settings::OffsetSettings;
@@ -60,7 +60,7 @@ async fn leaders(client: &Client, side: Side, topics: Vec<(&str, &TopicMetadata)
     for (name, topic) in topics {
         confirmations.push(confirm::leaders(client, name, topic, |_| true, ConfirmTimeouts::FULL));
     }
-    let results = join_all(confirmations).await.into_iter();
+    let results = together(confirmations).await.into_iter();
     results.map(|result| Some(Wait::UnconfirmedLeaders { side, cause: result.err()?.to_string() })).collect()
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use catalog::{Catalog, Feature, Link, MirrorTopic, NodeId};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::reports::StopReports;
@@ -48,12 +49,13 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
         }
         tokio::select! {
             biased;
-            Some(set) = running.next() => stops.put_back(set),
+            // Tokio's budget would split the requests of the fences into small batches.
+            Some(set) = unconstrained(running.next()) => stops.put_back(set),
             () = sleep_until(plan.next_due_at.unwrap_or(now)), if plan.next_due_at.is_some() => {}
             changed = changes.changed() => if changed.is_err() { return },
         }
         let deadline = Instant::now() + PASS_PAUSE;
-        while let Ok(Some(set)) = timeout_at(deadline, running.next()).await {
+        while let Ok(Some(set)) = timeout_at(deadline, unconstrained(running.next())).await {
             stops.put_back(set);
         }
     }

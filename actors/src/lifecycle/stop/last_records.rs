@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
 
 use super::stopping::Stopping;
 use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::clusters::log::idle_tail::LogPair;
+use crate::support::concurrency::together;
 
 /// The comparisons end if none completes for this long. The source has just responded.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -73,7 +73,7 @@ async fn compare(clusters: &LinkClusters, topics: &[&Stopping], matches: &mut Ma
         }
     }
     let mut comparisons = Vec::new();
-    for (logs, mirror, index, end) in join_all(opening).await.into_iter().flatten() {
+    for (logs, mirror, index, end) in together(opening).await.into_iter().flatten() {
         comparisons.push(async move {
             let is_match = Box::pin(logs.matches(clusters, mirror, index, end)).await?;
             Some(((mirror.name.clone(), index), is_match))

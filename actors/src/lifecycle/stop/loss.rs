@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use catalog::stop::total_lost;
 use catalog::{MirrorTopic, TopicId};
-use futures_util::future::join_all;
 
 use super::stopping::{Step, Stopping, is_promotion};
 use super::{confirm, last_records, log_starts};
 use crate::clusters::log_offsets::{self, OffsetKind, Readings, TopicOffsets};
 use crate::status::problem::{Problem, ProblemKind};
+use crate::support::concurrency::together;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
@@ -56,7 +56,7 @@ pub(super) async fn measure(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTop
         let limit = full_limit.max(log_starts::LIMIT);
         log_offsets::read_within(source, &responding, OffsetKind::LogStart, limit).await.unwrap_or_default()
     };
-    let (confirmed, starts) = tokio::join!(join_all(confirmations), read_starts);
+    let (confirmed, starts) = tokio::join!(together(confirmations), read_starts);
 
     let mut remarks = Vec::new();
     let mut to_compare = Vec::new();

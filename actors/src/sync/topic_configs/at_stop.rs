@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::MirrorTopic;
-use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::check::{ReadTopics, TopicChecker};
@@ -20,6 +19,7 @@ use crate::clusters::log_offsets::Unreadable;
 use crate::clusters::topic_configs::source::assumed;
 use crate::config::topic::left_out::Reason;
 use crate::config::topic::{Changes, Values, explicit_held_values};
+use crate::support::concurrency::together;
 use crate::sync::SyncWriter;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StopSet};
@@ -219,7 +219,7 @@ async fn sync(set: &StopSet<'_>, include: &BTreeSet<String>, topics: &mut [Topic
         changes.push(async move { (round.apply_differences(&topic.mirror, Ok(pair)).await, topic) });
     }
     let mut to_read_back = BTreeMap::new();
-    for (result, topic) in join_all(changes).await {
+    for (result, topic) in together(changes).await {
         match result {
             Err(error) => topic.wait = Some(Wait::Configs(error.message)),
             Ok(None) => topic.wait = Some(Wait::Gate),
