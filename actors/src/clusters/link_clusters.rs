@@ -9,10 +9,11 @@ use kafka::{Client, Error};
 use parking_lot::Mutex;
 use runtime::clock::WallClock;
 use tokio::sync::{Notify, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::clusters::broker_limits::{self, BrokerLimits};
 use crate::clusters::readers::SharedSurvey;
+use crate::clusters::shared_metadata::SharedMetadata;
 use crate::clusters::source_probe::SourceProbe;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::fleet::lease::NodeLease;
@@ -21,9 +22,9 @@ use crate::status::link_metrics::LinkMetrics;
 /// The minimum interval between metadata requests, however many partitions ask for a refresh.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The further pause for each topic while mirrors are being added, because every refresh reads all topics.
-const GROWTH_PAUSE_PER_TOPIC: Duration = Duration::from_micros(250);
-const GROWTH_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The longest time for which a starting partition waits for its topics' first reading. It then reports the wait, and retries.
+const FIRST_READING_WAIT: Duration = Duration::from_secs(1);
+
 /// How often the broker limits are read again. Broker configs can change at runtime.
 const LIMITS_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -36,9 +37,16 @@ pub struct LinkMetadata {
     /// from an earlier request.
     pub source_error: Option<Error>,
     pub destination_error: Option<Error>,
+    /// The number of refreshes of each cluster that have ended.
+    pub source_refreshes: u64,
+    pub destination_refreshes: u64,
 }
 
 impl LinkMetadata {
+    pub fn has_both_results(&self) -> bool {
+        self.source_refreshes > 0 && self.destination_refreshes > 0
+    }
+
     /// Returns true if a cluster reported a different cluster id than the link was created with. An operator
     /// must fix this.
     pub fn is_wrong_cluster(&self) -> bool {
@@ -52,12 +60,6 @@ impl LinkMetadata {
 pub struct LinkTopics {
     pub source: BTreeSet<Arc<str>>,
     pub destination: BTreeSet<Arc<str>>,
-}
-
-impl LinkTopics {
-    fn count(&self) -> usize {
-        self.source.len() + self.destination.len()
-    }
 }
 
 /// The timeout of a request to a group coordinator. A stop has to wait for commits in flight.
@@ -76,8 +78,8 @@ pub struct LinkClusters {
     /// The lease that permits this node to write to the destination.
     lease: Arc<NodeLease>,
     metadata: watch::Sender<LinkMetadata>,
-    topics: watch::Sender<LinkTopics>,
-    refresh: Notify,
+    pub(crate) source_metadata: SharedMetadata,
+    pub(crate) destination_metadata: SharedMetadata,
     /// Signals each availability check. A task that is off counts it as a skipped round.
     pub(crate) availability_checked: Notify,
     limits: Mutex<BrokerLimits>,
@@ -115,8 +117,8 @@ impl LinkClusters {
             clock,
             lease,
             metadata: watch::Sender::default(),
-            topics: watch::Sender::default(),
-            refresh: Notify::new(),
+            source_metadata: SharedMetadata::default(),
+            destination_metadata: SharedMetadata::default(),
             availability_checked: Notify::new(),
             source_probe: SourceProbe::default(),
             readers: SharedSurvey::default(),
@@ -178,15 +180,19 @@ impl LinkClusters {
         *self.limits.lock()
     }
 
-    /// Waits until the first metadata request to each cluster has succeeded or failed. A supervisor that has
-    /// just started has no metadata.
-    pub async fn first_metadata(&self) {
-        let has_result = |m: &LinkMetadata| {
-            let one = |side: &Metadata, error: &Option<Error>| !side.brokers.is_empty() || error.is_some();
-            one(&m.source, &m.source_error) && one(&m.destination, &m.destination_error)
-        };
+    /// Waits until the first metadata request for each topic has succeeded or failed. A node has no metadata of a topic
+    /// whose partition it has just received.
+    pub async fn first_metadata(&self, source_topic: Option<&str>, mirror_topic: &str) {
+        let mut metadata = self.watch_metadata();
         // An error is impossible while `self` holds the sender.
-        let _ = self.watch_metadata().wait_for(has_result).await;
+        let _ = metadata.wait_for(LinkMetadata::has_both_results).await;
+        let has_results = |known: &LinkMetadata| {
+            let lacks_source = source_topic.is_some_and(|topic| self.source_metadata.is_pending(topic));
+            let lacks_mirror = self.destination_metadata.is_pending(mirror_topic);
+            (!lacks_source || known.source_error.is_some())
+                && (!lacks_mirror || known.destination_error.is_some())
+        };
+        let _ = timeout(FIRST_READING_WAIT, metadata.wait_for(has_results)).await;
     }
 
     /// Returns the interval at which metadata is refreshed when no task requests it sooner.
@@ -214,46 +220,45 @@ impl LinkClusters {
 
     /// Requests a metadata refresh.
     pub fn request_refresh(&self) {
-        self.refresh.notify_one();
+        self.source_metadata.request_refresh();
+        self.destination_metadata.request_refresh();
     }
 
     pub fn set_topics(&self, topics: LinkTopics) {
-        let changed = self.topics.send_if_modified(|current| {
-            let changed = *current != topics;
-            *current = topics;
-            changed
-        });
-        if changed {
-            self.request_refresh();
-        }
+        self.source_metadata.set_topics(topics.source);
+        self.destination_metadata.set_topics(topics.destination);
     }
 
-    /// Works like [`Self::set_topics`], but leaves the metadata of removed topics in the cache until the next refresh.
-    /// When thousands of mirrors stop, each would otherwise cause a refresh of all the others.
-    pub fn set_topics_while_stopping(&self, topics: LinkTopics) {
-        let before = self.topics.send_replace(topics);
-        let now = self.topics.borrow();
-        if !(now.source.is_subset(&before.source) && now.destination.is_subset(&before.destination)) {
-            self.request_refresh();
-        }
-    }
-
-    /// Refreshes the metadata within every `metadata.max.age.ms`, and on request.
+    /// Refreshes the metadata within every `metadata.max.age.ms`, and on request. A silent source must not delay the
+    /// destination's metadata, which a failover needs.
     pub async fn refresh_metadata_loop(self: Arc<Self>) {
+        tokio::join!(self.refresh_source(), self.refresh_destination());
+    }
+
+    async fn refresh_source(&self) {
+        loop {
+            let began = Instant::now();
+            let found = self.read_due_topics(&self.source, &self.source_metadata).await;
+            let has_failed = found.is_err();
+            self.metadata.send_modify(|current| {
+                let found = found.map(|found| self.source_metadata.complete(began, found));
+                store_metadata(found, &mut current.source, &mut current.source_error);
+                current.source_refreshes += 1;
+            });
+            self.wait_for_refresh(&self.source_metadata, has_failed).await;
+        }
+    }
+
+    async fn refresh_destination(&self) {
         let mut limits_at: Option<Instant> = None;
         // Keep each broker's last configs. A broker that does not respond now may have the shortest producer
         // expiration.
         let mut broker_configs = BTreeMap::new();
         loop {
-            let topics = self.topics.borrow().clone();
-            let names = |set: &BTreeSet<Arc<str>>| set.iter().cloned().collect::<Vec<_>>();
-            let (source_topics, destination_topics) = (names(&topics.source), names(&topics.destination));
-            let (source, destination) = tokio::join!(
-                fetch_metadata(&self.source, &source_topics),
-                fetch_metadata(&self.destination, &destination_topics)
-            );
-            let brokers: Vec<i32> =
-                destination.iter().flat_map(|found| found.brokers.keys()).copied().collect();
+            let began = Instant::now();
+            let found = self.read_due_topics(&self.destination, &self.destination_metadata).await;
+            let has_failed = found.is_err();
+            let brokers: Vec<i32> = found.iter().flat_map(|found| found.brokers.keys()).copied().collect();
             // Read the limits before the first metadata is published, so that no run starts without them.
             // Later reads follow the publication.
             if limits_at.is_none() && !brokers.is_empty() {
@@ -261,22 +266,33 @@ impl LinkClusters {
                 self.refresh_limits(&brokers, &mut broker_configs).await;
             }
             self.metadata.send_modify(|current| {
-                store_metadata(source, &mut current.source, &mut current.source_error);
-                store_metadata(destination, &mut current.destination, &mut current.destination_error);
+                let found = found.map(|found| self.destination_metadata.complete(began, found));
+                store_metadata(found, &mut current.destination, &mut current.destination_error);
+                current.destination_refreshes += 1;
             });
             if limits_at.is_some_and(|at| at.elapsed() >= LIMITS_REFRESH_INTERVAL) && !brokers.is_empty() {
                 limits_at = Some(Instant::now());
                 self.refresh_limits(&brokers, &mut broker_configs).await;
             }
-            tokio::time::sleep(REFRESH_INTERVAL_MIN).await;
-            if self.topics.borrow().count() > topics.count() {
-                tokio::time::sleep(GROWTH_PAUSE_MAX.min(GROWTH_PAUSE_PER_TOPIC * topics.source.len() as u32))
-                    .await;
-            }
-            // Refresh early, so that anything new is already being mirrored when the maximum age is reached.
-            let age = (self.settings.metadata_max_age * 3 / 4).saturating_sub(REFRESH_INTERVAL_MIN);
-            let _ = tokio::time::timeout(age, self.refresh.notified()).await;
+            self.wait_for_refresh(&self.destination_metadata, has_failed).await;
         }
+    }
+
+    /// The request is sent even if no topic is due, because it also lists the brokers.
+    async fn read_due_topics(&self, client: &Client, shared: &SharedMetadata) -> Result<Metadata, Error> {
+        let topics = shared.not_read_after(Instant::now().checked_sub(self.settings.metadata_max_age / 2));
+        let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+        client.metadata(Some(&names)).await
+    }
+
+    async fn wait_for_refresh(&self, shared: &SharedMetadata, has_failed: bool) {
+        let max_age = self.settings.metadata_max_age;
+        let now = Instant::now();
+        let oldest = if has_failed { now } else { shared.oldest_reading().unwrap_or(now) };
+        // Refresh early, so that anything new is already being mirrored when the maximum age is reached.
+        let due = (oldest + max_age * 3 / 4).max(now + max_age / 4);
+        sleep(REFRESH_INTERVAL_MIN).await;
+        let _ = timeout_at(due, shared.wanted.notified()).await;
     }
 
     async fn refresh_limits(&self, brokers: &[i32], broker_configs: &mut broker_limits::ConfigsByBroker) {
@@ -289,15 +305,10 @@ impl LinkClusters {
     }
 }
 
-async fn fetch_metadata(client: &Client, topics: &[Arc<str>]) -> Result<Metadata, Error> {
-    let names: Vec<&str> = topics.iter().map(|t| &**t).collect();
-    client.metadata(Some(&names)).await
-}
-
-fn store_metadata(found: Result<Metadata, Error>, slot: &mut Arc<Metadata>, error: &mut Option<Error>) {
+fn store_metadata(found: Result<Arc<Metadata>, Error>, slot: &mut Arc<Metadata>, error: &mut Option<Error>) {
     match found {
         Ok(metadata) => {
-            *slot = Arc::new(metadata);
+            *slot = metadata;
             *error = None;
         }
         Err(cause) => {

@@ -1,7 +1,7 @@
 //! Reads and changes the two Kafka clusters of a link. The link supervisor creates one `LinkClusters` for each
 //! link. `lifecycle`, `partition`, `sync` and `pipeline` reach the brokers through it.
 //!
-//! - `link_clusters` holds the clients, the cached metadata and the `broker_limits`.
+//! - `link_clusters` holds the clients, the `shared_metadata` and the `broker_limits`.
 //! - `capabilities` finds out what a cluster can do.
 //! - `partition_leaders` queries the leaders of a topic's partitions, and `topic_id` detects a recreated topic.
 //! - `gap_sample` estimates the gaps of a source topic.
@@ -28,6 +28,7 @@ pub(crate) mod preflight_error;
 pub(crate) mod readers;
 pub mod registry_topic;
 pub(crate) mod sequences;
+pub(crate) mod shared_metadata;
 mod source_probe;
 pub mod temporary_cleanup_policy;
 pub(crate) mod topic_configs;

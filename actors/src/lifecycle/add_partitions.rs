@@ -25,7 +25,7 @@ pub struct PartitionIncrease {
     pub partitions: u32,
 }
 
-/// Returns the mirrors to which `node` must add partitions. The owner of a mirror's partition 0 adds them.
+/// Returns the mirrors to which `node` must add partitions. The link's manager adds them.
 pub fn pending_increases(link: &Link, node: NodeId, source: &Metadata) -> Vec<PartitionIncrease> {
     let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && m.is_managed_by(node));
     mirrors

@@ -10,7 +10,7 @@
 //! - a former source that has kept its log start at a reversal;
 //! - a partition whose offsets could not be read.
 //!
-//! The owner of a mirror's partition 0 runs the task, as it runs the topic config sync.
+//! The link's manager runs the task, as it runs the topic config sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

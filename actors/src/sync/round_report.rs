@@ -1,4 +1,4 @@
-//! Collects the errors and remarks of one sync round, and limits their number.
+//! Collects the errors and remarks of one sync round.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,19 +45,6 @@ impl RoundReport {
             .map(|(name, remark)| Problem::new(ProblemKind::Remark, subject(name), remark));
         errors.chain(remarks).collect()
     }
-
-    /// Keeps the first `max_entries` errors and remarks, and adds a count of the rest. Tens of thousands of
-    /// objects may have the same error.
-    pub fn bounded(mut self, max_entries: usize) -> Self {
-        if let Some(more) = truncate(&mut self.errors, max_entries) {
-            self.add_general_error(TaskError::internal(format!("and {more} more errors")));
-        }
-        if let Some(more) = truncate(&mut self.remarks, max_entries) {
-            // The API of released nodes matches this suffix.
-            self.add_general_remark(format!("and {more} remarks more"));
-        }
-        self
-    }
 }
 
 /// Adds an error that concerns no single object. Its message is appended to any earlier such error, unless it
@@ -69,33 +56,5 @@ pub fn add_general_error(errors: &mut Errors, error: TaskError) {
         }
         Some(_) => {}
         None => drop(errors.insert("".into(), error)),
-    }
-}
-
-/// Keeps the first `max_entries` entries. Returns the number of removed entries, if there are any.
-fn truncate<T>(entries: &mut BTreeMap<Arc<str>, T>, max_entries: usize) -> Option<usize> {
-    let first_left_out = entries.keys().nth(max_entries)?.clone();
-    Some(entries.split_off(&first_left_out).len())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn entries_beyond_the_limit_are_counted() {
-        const MAX: usize = 50;
-        let error = |number: usize| (format!("name-{number:04}").into(), TaskError::internal("no".into()));
-        let of =
-            |count: usize| RoundReport { errors: (0..count).map(error).collect(), ..RoundReport::default() };
-        let errors = of(MAX + 37).bounded(MAX).errors;
-        assert_eq!(errors.len(), MAX + 1);
-        assert_eq!(errors[""].message, "and 37 more errors");
-        assert!(!of(MAX).bounded(MAX).errors.contains_key(""));
-        let remarks = (0..MAX + 2).map(|number| (format!("{number:04}").into(), "no".into())).collect();
-        let mut found = RoundReport { remarks, ..RoundReport::default() };
-        found.add_general_remark("general".into());
-        let remarks = found.bounded(MAX).remarks;
-        assert_eq!((remarks.len(), remarks[""].as_str()), (MAX, "general; and 3 remarks more"));
     }
 }

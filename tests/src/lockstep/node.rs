@@ -299,6 +299,12 @@ impl Node {
         self.get_json(&format!("/kafka/v3/clusters/{destination}/links/{link}/mirrors/{topic}"))
     }
 
+    /// Returns the name of the node that manages the link.
+    pub fn manager(&self, destination: &str, link: &str) -> Result<String> {
+        let row = self.get_json(&format!("/kafka/v3/clusters/{destination}/links/{link}"))?;
+        row["manager"].as_str().map(str::to_owned).with_context(|| format!("no manager in {row:#}"))
+    }
+
     pub fn get_json(&self, path: &str) -> Result<serde_json::Value> {
         let text = self.get_text(path)?;
         serde_json::from_str(&text).with_context(|| format!("GET {path}: not JSON: {text}"))

@@ -49,9 +49,6 @@ pub const TASK: &str = "AutoCreateMirror";
 
 /// The interval at which the task checks whether this node has become the Raft leader, and repeats the removal of its risk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The target rate for listing partitions, about 100 KB of metadata per second. A source with more partitions
-/// is listed less often.
-const LISTED_PARTITIONS_PER_SECOND: f64 = 2_000.0;
 /// The time for which an empty topic waits for the records that would show it to be a copy, if nothing else suggests that.
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(5);
 /// The time limit for one request to either cluster.
@@ -142,7 +139,11 @@ impl AutoCreate {
             ));
             return report;
         }
-        let source = match self.source_topics.read(&self.source, filters).await {
+        let source = match self
+            .source_topics
+            .read(&self.source, filters, &context.clusters.source_metadata)
+            .await
+        {
             Ok(source) => source,
             Err(error) => {
                 let message = format!("the source's topics cannot be listed: {error}");
@@ -152,7 +153,6 @@ impl AutoCreate {
                 return report;
             }
         };
-        self.interval = period(context.clusters.metadata_max_age(), self.source_topics.partitions);
         let AutoCreatePlan { topics, remarks } =
             select_topics(&context.catalog.applied().catalog, link, filters, &source);
         report.remarks = remarks;
@@ -323,12 +323,6 @@ pub(super) fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<Nod
     })
 }
 
-/// Returns the interval between two listings of a source with this many partitions. The rest of
-/// `metadata.max.age.ms` is left for creating the mirrors.
-fn period(max_age: Duration, partitions: usize) -> Duration {
-    Duration::from_secs_f64(partitions as f64 / LISTED_PARTITIONS_PER_SECOND).clamp(max_age / 5, max_age / 2)
-}
-
 async fn submit(context: &LinkContext, link: &Link, plan: MirrorPlan) -> Result<(), TaskError> {
     let topic = plan.source_topic.clone();
     let partitions = plan.partitions;
@@ -389,12 +383,5 @@ mod tests {
         assert_eq!(task_owner(&catalog, &owned, raft_leader), Some(NodeId(2)));
         catalog.nodes.get_mut(&NodeId(3)).expect("a member").state = NodeState::Draining;
         assert_eq!(task_owner(&catalog, &new, raft_leader), Some(NodeId(1)), "a draining node runs no link");
-    }
-
-    #[test]
-    fn a_source_with_fewer_partitions_is_listed_more_often() {
-        let periods =
-            [0, 3_000, 1_000_000].map(|partitions| period(Duration::from_secs(5), partitions).as_millis());
-        assert_eq!(periods, [1_000, 1_500, 2_500]);
     }
 }

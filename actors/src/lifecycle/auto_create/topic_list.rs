@@ -8,6 +8,7 @@ use settings::filters::Filters;
 use tokio::time::Instant;
 
 use super::origin::splits;
+use crate::clusters::shared_metadata::SharedMetadata;
 
 /// A source with more partitions than this is not listed in every round.
 const MANY_PARTITIONS: usize = 25_000;
@@ -20,8 +21,6 @@ const NAMES_PER_REQUEST: usize = 1_000;
 
 #[derive(Default)]
 pub struct TopicList {
-    /// The number of partitions in the latest list.
-    pub partitions: usize,
     /// The latest result for a large source, and the time until which it is reused.
     large: Option<(Result<Metadata, Error>, Instant)>,
 }
@@ -34,19 +33,26 @@ impl TopicList {
     }
 
     /// Returns at least the topics that match the filters. Their partitions may be left out.
-    pub async fn read(&mut self, source: &Client, filters: &Filters) -> Result<Metadata, Error> {
+    pub async fn read(
+        &mut self,
+        source: &Client,
+        filters: &Filters,
+        shared: &SharedMetadata,
+    ) -> Result<Metadata, Error> {
         match &self.large {
             Some(_) if filters.has_only_literal_names() => return Self::read_once(source, filters).await,
             Some((listed, until)) if Instant::now() < *until => return listed.clone(),
             _ => {}
         }
+        let began = Instant::now();
         let mut listed = source.metadata(None).await;
         let lifetime = match &mut listed {
             Ok(metadata) => {
+                shared.share(began, metadata);
                 let topics = metadata.topics.values_mut().flatten();
-                self.partitions = topics.map(|topic| std::mem::take(&mut topic.partitions).len()).sum();
-                let seconds = (self.partitions / PARTITIONS_PER_SECOND) as u64;
-                (self.partitions > MANY_PARTITIONS).then(|| Duration::from_secs(seconds))
+                let partitions: usize = topics.map(|topic| std::mem::take(&mut topic.partitions).len()).sum();
+                let seconds = (partitions / PARTITIONS_PER_SECOND) as u64;
+                (partitions > MANY_PARTITIONS).then(|| Duration::from_secs(seconds))
             }
             Err(Error::ListTooLarge { .. }) => Some(TOO_LARGE_WAIT),
             Err(_) => None,

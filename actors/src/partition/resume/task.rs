@@ -103,7 +103,9 @@ pub(crate) fn start(
                 let message = "this node no longer owns the partition under this assignment epoch".into();
                 return Err(ResumeError::Action(ErrorAction::Retry { message }));
             }
-            clusters.first_metadata().await;
+            // A held partition reads its staging topic, also after the loss of the source.
+            let source_topic = context.staging_topic.is_none().then_some(&*context.source.topic);
+            clusters.first_metadata(source_topic, &context.mirror.topic).await;
             let owned = OwnedPartition { mirror, partition: *partition, assignment_epoch: *assignment_epoch };
             let mut resumed = resume_and_connect(
                 &pipeline,

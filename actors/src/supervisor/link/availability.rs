@@ -68,9 +68,12 @@ impl LinkAvailability {
     }
 
     /// Records the result of a metadata refresh of both clusters.
-    pub fn record_metadata_refresh(&mut self, source: Option<Error>, destination: Option<Error>) {
-        self.source.record(source, RequestOrigin::Metadata, self.failures_max);
-        self.destination.record(destination, RequestOrigin::Metadata, self.failures_max);
+    pub fn record_source_refresh(&mut self, error: Option<Error>) {
+        self.source.record(error, RequestOrigin::Metadata, self.failures_max);
+    }
+
+    pub fn record_destination_refresh(&mut self, error: Option<Error>) {
+        self.destination.record(error, RequestOrigin::Metadata, self.failures_max);
     }
 
     pub fn view(&self) -> LinkView {
@@ -195,6 +198,13 @@ mod tests {
             "login refused" => availability.record_check(Some(login()), None),
             "another cluster" => availability.record_check(Some(cluster()), None),
             other => panic!("unknown event '{other}'"),
+        }
+    }
+
+    impl LinkAvailability {
+        fn record_metadata_refresh(&mut self, source: Option<Error>, destination: Option<Error>) {
+            self.record_source_refresh(source);
+            self.record_destination_refresh(destination);
         }
     }
 

@@ -6,7 +6,7 @@ mod added_partitions;
 pub(crate) mod availability;
 mod availability_check;
 pub(crate) mod idle_check;
-mod large_link;
+mod metadata;
 mod partitions;
 pub mod paused_lag;
 mod periodic_checks;
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, MirrorStatus, NodeId};
+use catalog::{Link, NodeId};
 use kafka::ClientConfig;
 use kafka::client::{Client, Dial};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -30,7 +30,7 @@ use runtime::clock::WallClock;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::config::link::LinkSettings;
 use crate::cuts;
 use crate::fleet::lease::NodeLease;
@@ -56,7 +56,7 @@ use crate::throttle::governor::Governors;
 use crate::throttle::pacer::LinkPacer;
 
 use acknowledge::Acknowledgements;
-use large_link::topics;
+use metadata::topics;
 use state_report::LinkStateReporter;
 use worklist::Worklist;
 
@@ -126,6 +126,8 @@ struct RunningPartition {
     assignment_epoch: u64,
     staging_topic: Option<Arc<str>>,
     stopping: bool,
+    /// True if the metadata has changed since the partition last looked at it during a run.
+    has_old_metadata: bool,
 }
 
 pub struct LinkSupervisorState {
@@ -144,6 +146,8 @@ pub struct LinkSupervisorState {
     /// Topics to which partitions are being added.
     add_partition_tasks: Tasks<Arc<str>>,
     in_doubt: InDoubtPartitions,
+    /// The metadata at the last refresh that this supervisor has handled.
+    metadata: LinkMetadata,
     availability: LinkAvailability,
     state_reporter: LinkStateReporter,
     acknowledgements: Acknowledgements,
@@ -246,6 +250,7 @@ impl Actor for LinkSupervisor {
             stopping: BTreeSet::new(),
             add_partition_tasks: Tasks::new(myself.get_cell()),
             in_doubt,
+            metadata: LinkMetadata::default(),
             availability,
             state_reporter: LinkStateReporter::default(),
             acknowledgements: Acknowledgements::default(),
@@ -275,9 +280,6 @@ impl Actor for LinkSupervisor {
             }
             LinkMessage::MetadataChanged => {
                 state.metadata_changed();
-                state.add_new_partitions();
-                state.start_idle_check();
-                state.start_lag_check();
                 return Ok(());
             }
             LinkMessage::AvailabilityChecked { source, destination } => {
@@ -357,11 +359,7 @@ impl LinkSupervisorState {
         self.leaving.iter().for_each(|(topic, _)| self.worklist.add(topic));
         let work = self.worklist.take(&self.link);
         if work.has_metadata_change {
-            if self.worklist.pending().any(|m| m.status == MirrorStatus::PendingStopped && m.is_fenced()) {
-                self.clusters.set_topics_while_stopping(topics(&self.link, self.node_context.node));
-            } else {
-                self.clusters.set_topics(topics(&self.link, self.node_context.node));
-            }
+            self.clusters.set_topics(topics(&self.link, self.node_context.node));
         }
         let running: RunningEpochs =
             self.running_of(&work.topics).map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
@@ -428,15 +426,6 @@ impl LinkSupervisorState {
         for PartitionIncrease { topic, .. } in wanted {
             self.start_adding_partitions(topic);
         }
-    }
-
-    fn metadata_changed(&mut self) {
-        for partition in self.partitions.values() {
-            let _ = partition.actor.cast(PartitionMessage::MetadataChanged);
-        }
-        let metadata = self.clusters.metadata();
-        self.availability.record_metadata_refresh(metadata.source_error, metadata.destination_error);
-        self.publish_status();
     }
 
     fn publish_status(&self) {

@@ -102,8 +102,14 @@ impl LinkSupervisorState {
                     self.locks.doubt_commits(TAKEOVER_WAIT);
                 }
                 let staging_topic = mirror.cut.staging_topic.clone();
-                let running =
-                    RunningPartition { actor, stats, assignment_epoch, staging_topic, stopping: false };
+                let running = RunningPartition {
+                    actor,
+                    stats,
+                    assignment_epoch,
+                    staging_topic,
+                    stopping: false,
+                    has_old_metadata: false,
+                };
                 self.partitions.insert(key, running);
             }
             Err(error) => {

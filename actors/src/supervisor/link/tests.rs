@@ -89,7 +89,7 @@ async fn a_killed_supervisor_leaves_nothing_that_could_append() {
     tokio::time::timeout(STOP_LIMIT, gone).await.expect("the clients are dropped with the supervisor");
 }
 
-/// Returns, for each topic, whether the next owner of partition 0 must wait for earlier requests.
+/// Returns, for each topic, whether the next link's manager must wait for earlier requests.
 fn in_doubt(mut left: InDoubtPartitions, topics: &[&str], unclean: bool) -> Vec<bool> {
     let start = |topic: &&str| AssignedPartition { key: ((*topic).into(), 0), assignment_epoch: 1, unclean };
     topics.iter().map(|topic| left.take(&start(topic))).collect()

@@ -68,7 +68,9 @@ impl LinkTask for Maintenance {
         if is_urgent || self.saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
             // A stopped topic that is owed offsets still needs the commits that got no response.
             let is_owned = |topic: &str| {
-                link.mirrors.get(topic).is_some_and(|mirror| mirror.is_managed_by(context.node))
+                // The assignment outlasts a handover, which saves the ledger.
+                let manager = link.mirrors.get(topic).and_then(|mirror| mirror.first_assignment());
+                manager.is_some_and(|manager| manager.node == context.node)
                     || applied.catalog.unfinished_stop(&link.key(&topic.into())).is_some()
             };
             context.locks.commit_ledger().prune(is_owned, Instant::now());

@@ -21,6 +21,8 @@ use super::{REPORTED_MAX, format_error, kept, obsolete, opposite, share_groups};
 use crate::clusters::preflight_error::PreflightError;
 use crate::config::client::client_configs;
 use crate::status::group_states::GroupStates;
+use crate::status::problem::Subject;
+use crate::status::registry::TaskView;
 use crate::sync::round_report::RoundReport;
 
 /// The maximum number of out-of-sync partitions that a report lists.
@@ -180,7 +182,11 @@ pub async fn compare(
         more,
         in_sync: differences.in_sync,
         more_in_sync: differences.more_in_sync,
-        errors: found.bounded(REPORTED_MAX).errors.into_iter().map(format_error).collect(),
+        errors: TaskView::of(super::TASK, found.into_problems(Subject::Group), REPORTED_MAX)
+            .errors
+            .into_iter()
+            .map(format_error)
+            .collect(),
         remarks: remarks.into_iter().flatten().collect(),
     })
 }

@@ -1,7 +1,7 @@
 //! The task `TopicConfigsSync`, which copies the synced topic configs from the source and resets the held
 //! configs if a user has changed them.
 //!
-//! The owner of a mirror's partition 0 runs the sync. A change is sent only while that node holds its lease
+//! The link's manager runs the sync. A change is sent only while that node holds its lease
 //! and the topic is still mirrored. The gate checks both when the request is sent. Nothing is changed if the
 //! source could not be read, except for the configs that `cleaning` sets while a mirror holds fillers.
 //!

@@ -8,6 +8,7 @@ use catalog::{Catalog, LinkId, MirrorTopic, TopicId};
 use kafka::api::topics;
 use kafka::{Client, Error, ErrorCode, Metadata};
 use settings::topic::ALWAYS;
+use tokio::time::Instant;
 
 use super::Configs;
 use super::check::{ReadTopics, TopicChecker};
@@ -39,6 +40,7 @@ impl TopicChecker<'_> {
         let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
         let all = describe_topics(self.clusters.source(), &names, keys).await;
         let all = all.map_err(|error| format!("the source: {error}"))?;
+        self.clusters.source_metadata.share(all.metadata_began, &all.metadata);
         let applied = self.catalog.applied();
         Ok(mirrors.iter().map(|mirror| source_topic(&all, &applied.catalog, self.link, mirror)).collect())
     }
@@ -52,6 +54,7 @@ impl TopicChecker<'_> {
         let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
         let all = describe_topics(self.clusters.destination(), &names, keys).await;
         let all = all.map_err(|error| format!("the destination: {error}"))?;
+        self.clusters.destination_metadata.share(all.metadata_began, &all.metadata);
         let one = |mirror: &Arc<MirrorTopic>| {
             configs_of_topic(&all, &mirror.name, mirror.destination_topic_id, "destination")
         };
@@ -91,6 +94,7 @@ pub(super) fn pair<'a>(
 /// The metadata and configs of some topics of one cluster.
 pub(super) struct DescribedTopics {
     metadata: Metadata,
+    metadata_began: Instant,
     configs: BTreeMap<String, Result<Configs, ErrorCode>>,
 }
 
@@ -107,7 +111,11 @@ pub(super) async fn describe_topics(
         }
         configs => configs?,
     };
-    Ok(DescribedTopics { configs, metadata: client.metadata(Some(topics)).await? })
+    Ok(DescribedTopics {
+        configs,
+        metadata_began: Instant::now(),
+        metadata: client.metadata(Some(topics)).await?,
+    })
 }
 
 impl DescribedTopics {

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, SizeUnit};
-use super::watch_list::{MANY_PARTITIONS, WatchList, Watched};
+use super::watch_list::{WatchList, Watched};
 use super::{GovernorShared, capacity};
 use crate::status::flow::{Budget, ClientActivity};
 
@@ -27,6 +27,8 @@ const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// many partitions.
 const PARTITIONS_PER_INTERVAL: usize = 5_000;
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The poll interval of an idle node that manages no link to the cluster.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A node that has sent less than this since its last poll counts as idle.
 const IDLE_BYTES_MAX: u64 = 1024 * 1024;
@@ -87,6 +89,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
                 (state.clients, state.pending_activity) = (clients, Some(clients));
             }
         }
+        let configured = capacity::configured(&applied.catalog, &shared.cluster_id);
         let shares = node_share(links(), shared.catalog.node());
         {
             let mut state = shared.state.lock();
@@ -94,27 +97,38 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             let sent = std::mem::take(&mut state.sent_since_poll);
             let share = shares.of_capacity(sent, mirrored);
             state.share = share.max(shares.even);
-            let spare = capacity::spare_budget(
-                capacity::configured(&applied.catalog, &shared.cluster_id),
-                state.clients,
-                share,
-            );
+            let spare = capacity::spare_budget(configured, state.clients, share);
             state.set_spare_capacity(shared.now(), spare);
         }
         let is_unlimited = shared.state.lock().controller.budget() == Budget::Unlimited;
         let every = if is_unlimited { POLL_INTERVAL } else { POLL_INTERVAL_LIMITED };
         let every = every * ((partitions / PARTITIONS_PER_INTERVAL) as u32 + 1);
         let pause = if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) };
+        drop(applied);
         let polled_at = Instant::now();
         tokio::time::sleep(pause.max(pause_min)).await;
-        // The budget limits nothing while this node sends next to nothing, so a large poll can wait.
-        while count > 1
-            && partitions > MANY_PARTITIONS
-            && polled_at.elapsed() < POLL_INTERVAL_MAX
-            && is_idle(shared)
-        {
-            tokio::time::sleep(FIRST_POLL_INTERVAL).await;
+        // The first measurement lifts the limit of a new governor.
+        if count > 1 {
+            wait_for_backlog(shared, polled_at, configured).await;
         }
+    }
+}
+
+/// Waits while this node sends next to nothing, because the budget limits nothing then. The node still polls
+/// now and then, for the metric of the clients' writes.
+async fn wait_for_backlog(shared: &GovernorShared, polled_at: Instant, configured: Option<u64>) {
+    while is_idle(shared) {
+        let applied = shared.catalog.applied();
+        if capacity::configured(&applied.catalog, &shared.cluster_id) != configured {
+            return;
+        }
+        let manages = |link: &Link| link.manager.named().is_none_or(|node| node == shared.catalog.node());
+        let is_manager = links_to(&applied.catalog, &shared.cluster_id).any(manages);
+        let interval = if is_manager { POLL_INTERVAL_MAX } else { IDLE_POLL_INTERVAL };
+        if polled_at.elapsed() >= interval {
+            return;
+        }
+        tokio::time::sleep(FIRST_POLL_INTERVAL).await;
     }
 }
 

@@ -12,7 +12,7 @@ use kafka::api::fetch::TopicPartition;
 use super::log_growth::{PartitionSizes, SizeUnit};
 
 /// Every poll of a cluster with up to this many partitions is a full poll.
-pub const MANY_PARTITIONS: usize = 1_000;
+const MANY_PARTITIONS: usize = 1_000;
 /// The time between two full polls grows by a second for every this many partitions.
 const PARTITIONS_PER_SECOND: usize = 5_000;
 const FULL_INTERVAL_MIN: Duration = Duration::from_secs(2);

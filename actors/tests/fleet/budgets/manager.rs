@@ -109,6 +109,24 @@ async fn a_promotion_continues_when_the_fleet_gets_managers() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_new_interval_applies_while_a_task_waits() {
+    let world = LinkFleet::protected(Shape { nodes: 1, ..Shape::of(2) }).await;
+    let set_interval = |ms: &str| {
+        let link = world.link();
+        let mut configs = link.configs.clone();
+        configs.insert("acl.sync.ms".into(), ms.into());
+        let action =
+            Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs };
+        world.consensus.apply(action).expect("accepted");
+    };
+    set_interval("3600000");
+    sleep(5 * SECOND).await;
+    assert_eq!(world.measure(sleep(20 * SECOND)).await.requests_of(ApiKey::DescribeAcls), 0);
+    set_interval("10000");
+    assert!(world.measure(sleep(SECOND)).await.requests_of(ApiKey::DescribeAcls) > 0);
+}
+
 async fn idle_minute(shape: Shape) -> Cost {
     let world = LinkFleet::protected(shape).await;
     sleep(30 * SECOND).await;
@@ -118,4 +136,19 @@ async fn idle_minute(shape: Shape) -> Cost {
 #[tokio::test(start_paused = true)]
 async fn an_idle_link_stays_within_its_budget() {
     idle_minute(Shape::of(60)).await.assert_within(Budget::IDLE);
+}
+
+/// Each node checks both clusters, refreshes its own topics and reads its own log ends, every four to five seconds.
+const REQUESTS_PER_NODE: usize = 85;
+
+#[tokio::test(start_paused = true)]
+async fn a_further_node_asks_only_about_its_own_partitions() {
+    let three = idle_minute(Shape::of(24)).await;
+    let six = idle_minute(Shape { nodes: 6, ..Shape::of(24) }).await;
+    println!("{three}{six}");
+    for api in [ApiKey::ListGroups, ApiKey::OffsetFetch, ApiKey::DescribeAcls] {
+        assert!(six.requests_of(api) <= three.requests_of(api) * 11 / 10, "{api:?}");
+    }
+    assert!(six.rows() <= three.rows() * 11 / 10);
+    assert!(six.requests() <= three.requests() + 3 * REQUESTS_PER_NODE);
 }

@@ -9,7 +9,8 @@ use catalog::{Catalog, MirrorKey, NodeId};
 use super::Invariant;
 use crate::checks::checker::Observation;
 
-type Assignments = BTreeMap<(MirrorKey, usize), (u64, NodeId)>;
+/// The key has a partition, or `None` for the mirror's manager.
+type Assignments = BTreeMap<(MirrorKey, Option<usize>), (u64, NodeId)>;
 
 /// The assignments at the highest index seen. A restarted node replays older indexes.
 #[derive(Default)]
@@ -22,11 +23,13 @@ fn assignments(catalog: &Catalog) -> Assignments {
     let mirrors =
         catalog.links.values().flat_map(|link| link.mirrors.values().map(move |m| (link.key(&m.name), m)));
     let partitions = mirrors.flat_map(|(key, mirror)| {
+        let manager = ((key.clone(), None), mirror.first_assignment());
         mirror
             .partitions
             .iter()
             .enumerate()
-            .map(move |(index, p)| ((key.clone(), index), p.assignment.as_ref()))
+            .map(move |(index, p)| ((key.clone(), Some(index)), p.assignment.as_ref()))
+            .chain([manager])
     });
     partitions.filter_map(|(key, found)| Some((key, found.map(|a| (a.epoch, a.node))?))).collect()
 }
@@ -48,6 +51,7 @@ impl Invariant for EpochsRise {
             let Some(now) = found.get(key) else { continue };
             if now.0 < before.0 || (now.0 == before.0 && now.1 != before.1) {
                 let ((mirror, partition), index) = (key, applied.index);
+                let partition = partition.map_or("manager".to_owned(), |partition| partition.to_string());
                 return Err(format!(
                     "{}[{partition}] went from epoch {} on {} to epoch {} on {} at index {index}",
                     mirror.topic, before.0, before.1, now.0, now.1

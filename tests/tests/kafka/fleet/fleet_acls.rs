@@ -90,7 +90,7 @@ impl Fixture {
     }
 
     fn new_owner_deletes_acls_of_a_lost_node(&mut self) -> Result<()> {
-        let lost = self.owner("a")?;
+        let lost = self.manager()?;
         self.fleet.kill(&lost)?;
         for gone in ["ALLOW User:bob READ TOPIC LITERAL a *", "ALLOW User:bob READ GROUP LITERAL * *"] {
             delete(&self.east, &[gone])?;
@@ -104,7 +104,7 @@ impl Fixture {
     }
 
     fn frozen_node_writes_nothing_after_the_stop(&mut self) -> Result<()> {
-        let zombie = self.owner("b")?;
+        let zombie = self.manager()?;
         let other = self.fleet.other_than(&zombie)?;
         self.fleet.pause(&zombie)?;
         let fail_over = ["mirror", "failover", "b", "--link", LINK, "--yes", "--wait=60s"];
@@ -123,12 +123,8 @@ impl Fixture {
         self.wait_destination_acls()
     }
 
-    fn owner(&self, topic: &str) -> Result<String> {
-        let owner = poll_until(LIMIT, POLL, || {
-            let mirror = self.fleet.any().ok()?.mirror_json(WEST, LINK, topic).ok()?;
-            mirror["mirror_lags"][0]["node"].as_str().map(str::to_owned)
-        });
-        owner.with_context(|| format!("nobody owns {topic}"))
+    fn manager(&self) -> Result<String> {
+        self.fleet.any()?.manager(WEST, LINK)
     }
 
     /// Waits until the destination has exactly the expected ACLs.

@@ -238,15 +238,12 @@ impl Fixture {
         topic: &str,
         load: Load,
     ) -> Result<(String, LoadReport)> {
-        let owner = self.mirror_status(direction, topic)?["mirror_lags"][0]["node"]
-            .as_str()
-            .context("no owner")?
-            .to_owned();
+        let manager = self.fleet.any()?.manager(self.clusters[direction.to].name(), direction.link)?;
         let victim =
-            if self.rng.random_ratio(3, 4) { owner.clone() } else { self.fleet.other_than(&owner)? };
+            if self.rng.random_ratio(3, 4) { manager.clone() } else { self.fleet.other_than(&manager)? };
         self.fleet.any()?.cli(&["mirror", order, topic, "--link", direction.link, "--yes"])?;
         if stop == Stop::FailOver {
-            self.kill_during_fence(direction, topic, &victim, &owner)?;
+            self.kill_during_fence(direction, topic, &victim, &manager)?;
             // A failover does not wait for the source, whose producers keep writing.
             self.wait_stopped(direction, topic)?;
             load.wait_acknowledged(load.acknowledged() + 1, WRITES_ON)
@@ -270,7 +267,7 @@ impl Fixture {
         let has_caught_up =
             || self.fleet.any().ok()?.get_text(&events).ok()?.contains("CAUGHT_UP").then_some(());
         poll_until(STOP_LIMIT, FENCE_POLL, has_caught_up).context("it doesn't catch up")?;
-        self.kill_during_fence(direction, topic, &victim, &owner)?;
+        self.kill_during_fence(direction, topic, &victim, &manager)?;
         Ok((victim, report))
     }
 
@@ -279,12 +276,12 @@ impl Fixture {
         direction: Direction,
         topic: &str,
         victim: &str,
-        owner: &str,
+        manager: &str,
     ) -> Result<()> {
         std::thread::sleep(Duration::from_millis(self.rng.random_range(FENCES_MS)));
         self.fleet.kill(victim)?;
         let is_left =
-            victim == owner && self.mirror_status(direction, topic)?["mirror_status"] == "PENDING_STOPPED";
+            victim == manager && self.mirror_status(direction, topic)?["mirror_status"] == "PENDING_STOPPED";
         self.kills_during_fence += usize::from(is_left);
         Ok(())
     }

@@ -1,0 +1,61 @@
+//! Chooses the topics whose metadata this node keeps, and passes a refresh on to the partitions that it concerns.
+
+use std::sync::Arc;
+
+use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
+use kafka::Metadata;
+
+use super::LinkSupervisorState;
+use crate::clusters::link_clusters::LinkTopics;
+use crate::partition::PartitionMessage;
+use crate::status::registry::PartitionState;
+
+/// The manager needs all topics, and another node only those of which it owns a partition.
+pub(super) fn topics(link: &Link, node: NodeId) -> LinkTopics {
+    let is_manager = link.manager.named() == Some(node);
+    let is_needed = |mirror: &MirrorTopic| {
+        is_manager || mirror.partitions.iter().any(|p| p.assignment.as_ref().is_some_and(|a| a.node == node))
+    };
+    let mirrors =
+        Vec::from_iter(link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped && is_needed(m)));
+    LinkTopics {
+        source: mirrors.iter().map(|m| m.source_topic.clone()).collect(),
+        destination: mirrors.iter().filter(|m| m.producer.is_some()).map(|m| m.name.clone()).collect(),
+    }
+}
+
+fn has_changed(before: &Arc<Metadata>, now: &Arc<Metadata>, topic: &str) -> bool {
+    !Arc::ptr_eq(before, now) && before.topics.get(topic) != now.topics.get(topic)
+}
+
+impl LinkSupervisorState {
+    pub(super) fn metadata_changed(&mut self) {
+        let now = self.clusters.metadata();
+        if !now.has_both_results() {
+            return;
+        }
+        let before = std::mem::replace(&mut self.metadata, now.clone());
+        for ((topic, _), partition) in &mut self.partitions {
+            let Some(mirror) = self.link.mirrors.get(topic) else { continue };
+            if partition.has_old_metadata
+                || now.is_wrong_cluster()
+                || has_changed(&before.source, &now.source, &mirror.source_topic)
+                || has_changed(&before.destination, &now.destination, topic)
+            {
+                // A partition ignores the message while it starts a run, so it gets another one later.
+                partition.has_old_metadata = partition.stats.state() != PartitionState::Running;
+                let _ = partition.actor.cast(PartitionMessage::MetadataChanged);
+            }
+        }
+        if now.source_refreshes != before.source_refreshes {
+            self.availability.record_source_refresh(now.source_error);
+            self.add_new_partitions();
+        }
+        if now.destination_refreshes != before.destination_refreshes {
+            self.availability.record_destination_refresh(now.destination_error);
+            self.start_idle_check();
+        }
+        self.publish_status();
+        self.start_lag_check();
+    }
+}
