@@ -27,6 +27,7 @@ use crate::sync::wait::Wait;
 
 /// An older reading decides nothing, because a producer may have written meanwhile.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);
+const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// Returns true if `node` must find out when the mirror's promotion may become final.
 pub(crate) fn is_catching_up(mirror: &MirrorTopic, node: NodeId) -> bool {
@@ -97,7 +98,13 @@ impl PromotionLoop {
         self.confirm_brokers(link, promotions).await;
         self.check_group_sync(promotions);
         keep_together(promotions, may_release);
+        let confirmed_at = Instant::now();
         self.sync_before_fence(promotions).await;
+        // A leader may have lost its controller during a long sync.
+        if confirmed_at.elapsed() > CONFIRMATION_AGE_MAX {
+            self.read_log_ends(promotions).await;
+            self.confirm_brokers(link, promotions).await;
+        }
         keep_together(promotions, may_release);
         self.renew_readings(promotions).await;
         // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
