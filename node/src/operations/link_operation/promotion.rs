@@ -150,7 +150,7 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
     let Facts { catalog, link, .. } = facts;
     let running = || link.mirrors.values().filter(|mirror| !is_stop_final(mirror));
     let topics: BTreeSet<_> = running().map(|mirror| mirror.source_topic.clone()).collect();
-    let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
+    let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
     let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
     let checked = tokio::time::timeout(BLOCK_CHECK_TIMEOUT, write_block::check(&source, &topics)).await;
     let without_acl = checked.unwrap_or_else(|_| Err("it does not respond".into())).map_err(|why| {
@@ -175,6 +175,9 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
         };
         plan.topics.set(&mirror.name, TopicOutcome::Failed, why);
     }
-    plan.warnings.extend(Box::pin(obstacles::warnings(&source, facts, api.clock.now_ms())).await);
+    let destination =
+        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    plan.warnings
+        .extend(Box::pin(obstacles::warnings(&source, &destination, facts, api.clock.now_ms())).await);
     Ok(())
 }
