@@ -18,15 +18,17 @@ use super::state::{Next, SetUp, Step};
 use super::{SetupError, adoption_check, configs, new_topic, take_over, transactional_id};
 use crate::clusters::chained_source;
 use crate::lifecycle::start_offset;
-use crate::support::concurrency::in_groups;
+use crate::support::concurrency::{Patience, in_groups};
 use crate::sync::acls::patterns::withdraw_before_mirroring;
 use crate::sync::context::LinkContext;
 use crate::sync::set_up_wait::SetUpWait;
 
-/// The longest time for which a topic that has completed a step waits for the rest of its set.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// A set leaves stuck topics behind soon. It waits longer while a slow broker works through it, because each part of
+/// a set costs its own requests and Raft entries.
+const PATIENCE: Patience = Patience { silence: Duration::from_secs(2), total: Duration::from_secs(15) };
 /// A record that is written between the check of a topic and its deletion is lost, so the deletion hardly waits.
-const PATIENCE_BEFORE_DELETION: Duration = Duration::from_millis(100);
+const PATIENCE_BEFORE_DELETION: Patience =
+    Patience { silence: Duration::from_millis(100), total: Duration::from_millis(100) };
 /// An unavailable source must not delay the report of what the mirrors wait for.
 const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const COORDINATOR_STARTING: [ErrorCode; 2] =

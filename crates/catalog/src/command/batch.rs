@@ -16,6 +16,7 @@ impl Action {
                 | Self::AutoCreateMirror(_)
                 | Self::FailBack(_)
                 | Self::RestoreWithOffsets { .. }
+                | Self::OffsetsRestored { .. }
                 | Self::AdoptTopic { .. }
                 | Self::AdoptionVerified { .. }
                 | Self::MirrorReady { .. }
