@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use catalog::unfinished::{Unfinished, UnfinishedStop};
 use catalog::{Action, Catalog, Link};
+use consensus::Applied;
 use kafka::ErrorCode;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
@@ -60,13 +61,19 @@ impl LinkTask for StopFinisher {
             limit: request_limit(attempt),
             attempt,
         };
-        let results = [
+        let mut results = vec![
             self.find_topics(&pending, &mut set).await,
             Box::pin(configs::finish(&mut set)).await,
             Box::pin(acls::at_stop::finish(&mut set)).await,
-            // The offsets come last, so that a lost coordinator keeps no topic closed.
-            Box::pin(group_offsets::at_stop::finish(&mut set)).await,
         ];
+        // A lost coordinator must keep no topic closed, so the offsets give way to the other steps and to a new command.
+        if set.topics.iter().all(|(topic, steps)| *steps == pending[topic].steps) {
+            tokio::select! {
+                biased;
+                result = Box::pin(group_offsets::at_stop::finish(&mut set)) => results.push(result),
+                true = records_change(context, &applied.catalog) => {}
+            }
+        }
         let mut actions = Vec::new();
         for (topic, before) in &pending {
             let Some(steps) = set.topics.remove(topic).filter(|steps| *steps != before.steps) else {
@@ -132,4 +139,11 @@ fn gate(context: &LinkContext, pending: Pending) -> Gate {
         link_task_owner(catalog, link) == Some(node)
             && pending.iter().all(|(topic, stop)| revision(topic) == Some(stop.revision))
     })
+}
+
+/// Waits until the link's records differ from those in `before`. Returns false if consensus stops.
+async fn records_change(context: &LinkContext, before: &Catalog) -> bool {
+    let link = &context.link;
+    let has_changed = |now: &Arc<Applied>| now.catalog.unfinished.get(link) != before.unfinished.get(link);
+    context.catalog.watch().wait_for(has_changed).await.is_ok()
 }

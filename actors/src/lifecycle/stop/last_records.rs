@@ -16,7 +16,7 @@ use crate::support::concurrency::together;
 /// The comparisons end if none completes for this long. The source has just responded.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// The longest time by which a slow source can delay the failover.
-const TOTAL_MAX: Duration = Duration::from_secs(30);
+const TOTAL_MAX: Duration = Duration::from_secs(10);
 /// Each comparison holds a batch of both logs.
 const CONCURRENT_MAX: usize = 64;
 

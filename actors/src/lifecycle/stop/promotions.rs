@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
-use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::catch_up::CatchUp;
@@ -203,7 +202,6 @@ impl PromotionLoop {
     }
 
     /// Submits each fence only once, because its reading would be stale at a retry.
-    /// The commands are submitted concurrently, so that they share Raft log entries.
     async fn submit_fences(&self, promotions: &mut [Promotion]) {
         let applied = self.context.catalog.applied();
         // The pass may have waited for a broker, and a pause since then would make the stop skip its final syncs.
@@ -214,7 +212,8 @@ impl PromotionLoop {
         for promotion in ready(promotions) {
             promotion.check_catalog(link, self.context.clusters.now_ms());
         }
-        let mut submissions = Vec::new();
+        let mut actions = Vec::new();
+        let mut submitted = Vec::new();
         for promotion in promotions {
             let Some(action) = promotion.fence(link) else { continue };
             if !self.is_due(&applied.catalog, link, promotion) {
@@ -224,14 +223,18 @@ impl PromotionLoop {
             let reverses = promotion.mirror.stop.as_ref().is_some_and(|stop| stop.reversal.is_some());
             tracing::trace!(mark = "promotion-caught-up", reverses);
             tracing::info!(%topic, reverses, "promotion: the mirror has caught up with a quiet source");
-            submissions.push(async move {
-                if let Err(error) = self.context.catalog.submit(action).await {
-                    tracing::info!(%topic, %error, "the promotion's fence is not recorded in the catalog yet");
-                    promotion.catch_up = CatchUp::default();
-                }
-            });
+            actions.push(action);
+            submitted.push(promotion);
         }
-        join_all(submissions).await;
+        for (promotion, result) in
+            submitted.into_iter().zip(self.context.catalog.submit_together(actions).await)
+        {
+            if let Err(error) = result {
+                let topic = &promotion.mirror.name;
+                tracing::info!(%topic, %error, "the promotion's fence is not recorded in the catalog yet");
+                promotion.catch_up = CatchUp::default();
+            }
+        }
     }
 
     /// Returns false if the mirror has left this loop during the pass.

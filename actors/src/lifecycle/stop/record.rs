@@ -93,6 +93,7 @@ pub(super) async fn store_unfinished(
 fn go_on_without_record(topic: &mut Stopping) -> Wait {
     if unfinished(topic).has_pending() {
         topic.step = Step::Offsets;
+        return Wait::Step(topic.step.phrase());
     }
     for outcome in topic.outcomes.values_mut() {
         for refusal in std::mem::take(&mut outcome.unfinished).refusals() {

@@ -135,6 +135,11 @@ impl Stopping {
     }
 
     fn advance(&mut self, now: Instant) {
+        // Offsets that the catalog could not store were retried. The topic is open, so its other steps stay done.
+        if self.step == Step::Offsets && self.outcomes.contains_key(&Step::Acls) {
+            self.step = Step::Record;
+            return;
+        }
         self.step = self.step.next();
         // Nothing is written for a topic that was deleted or recreated.
         if self.fenced.is_gone && self.step > Step::Loss {
@@ -222,6 +227,18 @@ mod tests {
         );
         assert_eq!(sets(&topics, true, now + GATHER_MAX), ["a b"]);
         assert_eq!(sets(&topics, false, now + GATHER_MAX / 2), ["a b"]);
+    }
+
+    #[test]
+    fn a_retry_of_offsets_rewrites_no_configs_or_acls_of_an_open_topic() {
+        let now = Instant::now();
+        let mut topic = at(Step::Acls, "a", now);
+        topic.conclude(Ok(StepOutcome::default()), now);
+        topic.step = Step::Offsets;
+        topic.conclude(Err(Wait::Gate), now);
+        topic.conclude(Ok(StepOutcome::default()), now);
+        assert_eq!(topic.step, Step::Record);
+        assert_eq!(topic.attempt, 1, "the time limit must keep growing");
     }
 
     #[test]

@@ -91,7 +91,13 @@ impl Catalog {
         }
         mirror.cut.verdict = Some(problem.map_or(Verdict::Consistent { as_of_ms }, Verdict::Inconsistent));
         let link = self.link_mut(&key.link)?;
-        if link.held_mirrors().all(|mirror| mirror.cut.verdict.is_some()) {
+        // The results mostly arrive in the order of the names, so a search that starts here ends at the next mirror.
+        let has_all_results = link
+            .mirrors
+            .range(key.topic.clone()..)
+            .chain(link.mirrors.range(..key.topic.clone()))
+            .all(|(_, mirror)| mirror.cut.staging_topic.is_none() || mirror.cut.verdict.is_some());
+        if has_all_results {
             let reported = link.held_mirrors().find_map(|mirror| match &mirror.cut.verdict {
                 Some(Verdict::Inconsistent(reason)) => Some(reason.clone()),
                 _ => None,
