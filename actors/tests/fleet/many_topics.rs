@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use actors::lifecycle::preflight::{MirrorPlanner, MirrorRequest, PreflightError};
 use broker::{Acl, ApiKey, Caller, Cluster, Fault, Profile, Quirk, TopicConfigs};
-use catalog::link_operation::OperationRequest;
 use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic};
 use futures_util::future::join_all;
 use kafka::api::create_topics;
@@ -270,10 +269,6 @@ async fn a_promotion_shares_its_polls_and_final_syncs() {
     assert_writable(&world);
     assert_eq!(topics_with_remark(&world, ""), [FAULTY]);
     assert_eq!(names().filter(|topic| synced(&world, topic).is_none()).collect::<Vec<_>>(), [FAULTY]);
-}
-
-fn promote_link(world: &TestFleet, request: OperationRequest) {
-    world.consensus.apply(Action::RequestOperation { link: mirror().link, request }).expect("accepted");
 }
 
 #[tokio::test(start_paused = true)]
