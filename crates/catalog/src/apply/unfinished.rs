@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::risks::RiskKind;
 use crate::unfinished::{LINK_BYTES_MAX, TOPIC_BYTES_MAX, Unfinished, UnfinishedStop};
-use crate::{Catalog, CommandError, LinkId, MirrorKey, MirrorStatus, Outcome, ProducerIdentity};
+use crate::{Catalog, CommandError, LinkId, MirrorKey, MirrorStatus, MirrorTopic, Outcome, ProducerIdentity};
 
 impl Catalog {
     pub(super) fn record_unfinished(
@@ -40,8 +41,18 @@ impl Catalog {
     ) -> ApplyResult {
         let known = self.unfinished_stop(key).filter(|stop| stop.has_stopped && stop.revision == revision);
         let known = known.ok_or_else(|| stale(key))?;
+        let completes_offsets = steps.groups.is_empty() && !known.steps.groups.is_empty();
         self.store_unfinished(key, UnfinishedStop { steps, ..**known });
+        if completes_offsets && let Some(promoted) = self.reversed_mirror_mut(key) {
+            promoted.risks.remove(&RiskKind::GroupWithoutOffset);
+        }
         Ok(Outcome::Done)
+    }
+
+    /// Returns the copy of a promoted mirror that the link's operation keeps after a reversal. No task updates its risks.
+    fn reversed_mirror_mut(&mut self, key: &MirrorKey) -> Option<&mut MirrorTopic> {
+        let operation = Arc::make_mut(self.link_mut(&key.link).ok()?.operations.latest.as_mut()?);
+        operation.topics.get_mut(&key.topic)?.promoted.as_mut().map(Arc::make_mut)
     }
 
     pub(super) fn retry_unfinished(&mut self, link: &LinkId, topic: Option<Arc<str>>) -> Outcome {

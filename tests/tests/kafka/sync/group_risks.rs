@@ -184,7 +184,12 @@ impl Fixture {
         let text = output.stdout + &output.stderr;
         ensure!(["stranded", "lingering", "excluded"].iter().all(|group| text.contains(group)), "{text}");
         self.wait_risk(LINK, "GROUP_ACTIVE_AT_SOURCE", &[])?;
-        self.node.cli(&["mirror", "promote", TOPIC, "--link", LINK, "--yes", "--wait"])?;
+        let output =
+            self.node.cli_output(&["mirror", "promote", TOPIC, "--link", LINK, "--yes", "--wait"])?;
+        ensure!(
+            output.status.code() == Some(1) && output.stderr.contains("group 'stranded' has members"),
+            "{output:?}"
+        );
         let mirror = self.node.mirror_json("west", LINK, TOPIC)?;
         ensure!(named(&mirror, "GROUP_WITHOUT_OFFSET") == ["stranded"], "{mirror:#}");
         ensure!(named(&mirror, "GROUP_ACTIVE_AT_SOURCE") == ["lingering"], "{mirror:#}");

@@ -59,6 +59,8 @@ fn a_repeated_command_finishes_a_refused_stop_and_undoes_nothing() {
             ensure!(found.get(&0) == Some(&offset), "{group} is at {found:?}");
         }
         fixture.cli(&PROMOTE)?;
+        let row = fixture.operation(FORWARD)?;
+        ensure!(!row.to_string().contains(STRANDED), "the result still names the repaired group: {row:#}");
         check_acls(&fixture.west, "User:alice WRITE", &Acls::new())
     });
 }
