@@ -35,9 +35,13 @@ impl World<'_> {
                     };
                     self.insert(ScheduledFault { at, kind: FaultKind::Fleet(cut) });
                 }
-                Effect::CrashLeader { crash, down_for } => {
-                    // During an election, the first node crashes instead.
-                    let which = self.fleet.leader_slot().unwrap_or_default();
+                Effect::CrashManager { crash, down_for } => {
+                    let applied = self.fleet.applied.clone();
+                    let mut links = applied.iter().flat_map(|applied| applied.catalog.links.values());
+                    let operating = links.find(|link| link.running_operation().is_some());
+                    let manager = operating.and_then(|link| self.fleet.slot_of(link.manager.named()?));
+                    // During an election, the first node crashes instead of the Raft leader.
+                    let which = manager.or(self.fleet.leader_slot()).unwrap_or_default();
                     let kind = FaultKind::Node { which, crash, changes: None, down_for };
                     self.insert(ScheduledFault { at, kind });
                 }

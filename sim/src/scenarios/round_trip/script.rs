@@ -185,10 +185,10 @@ impl Script<'_> {
         self.applications.check(HOME, true)
     }
 
-    /// Schedules a crash of the Raft leader, which drives the operations, and some other faults.
+    /// Schedules a crash of the node that drives the operation, and some other faults.
     fn schedule_faults(&mut self, within_ms: RangeInclusive<u64>) {
         let crash = *self.rng.pick(&[Crash::Kill, Crash::PowerCut]);
-        let mut effects = vec![Effect::CrashLeader { crash, down_for: self.milliseconds(LEADER_DOWN_MS) }];
+        let mut effects = vec![Effect::CrashManager { crash, down_for: self.milliseconds(LEADER_DOWN_MS) }];
         for _ in 0..self.rng.between(FAULTS_PER_STEP) {
             let side = *self.rng.pick(&Side::BOTH);
             let mut kind = random_trigger(&mut self.rng, side, &APIS).kind;

@@ -41,7 +41,8 @@ pub enum Effect {
         node: NodeId,
         lasts: Duration,
     },
-    CrashLeader {
+    /// The manager of a running operation crashes. If none runs, the Raft leader does.
+    CrashManager {
         crash: Crash,
         down_for: Duration,
     },

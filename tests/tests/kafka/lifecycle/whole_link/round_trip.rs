@@ -1,5 +1,5 @@
 //! Protects a cluster, loses it under load, fails over, fails back and brings the clients home, twice in a row. The
-//! Raft leader, which drives the operations, is killed in each step. Lockstep is no super user, so a write block that
+//! link's manager or the Raft leader is killed in each step. Lockstep is no super user, so a write block that
 //! is left behind stops it too.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -314,7 +314,7 @@ impl Journey {
         })
     }
 
-    /// Starts an operation, and kills the Raft leader when `before_kill` returns. The other nodes must finish the
+    /// Starts an operation, and kills the link's manager when `before_kill` returns. The other nodes must finish the
     /// operation without a further command.
     fn operate(
         &mut self,
@@ -322,20 +322,20 @@ impl Journey {
         command: &[&str],
         before_kill: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<Value> {
-        let leader = self.fixture.fleet.raft_leader()?;
+        let manager = self.fixture.fleet.any()?.manager(link.destination, link.name)?;
         let started = self.fixture.json(&[command, &["--yes"]].concat())?;
         ensure!(started["operation"]["state"] == "RUNNING", "the operation does not run: {started:#}");
         before_kill(self)?;
-        self.fixture.fleet.kill(&leader)?;
+        self.fixture.fleet.kill(&manager)?;
         let progress =
             self.fixture.operation(link).map(|row| format!("{} {}", row["operation"], row["total"]));
-        eprintln!("killed {leader} during {progress:?}");
+        eprintln!("killed {manager} during {progress:?}");
         let row = self.fixture.wait_ended(link, "DONE")?;
         ensure!(
             row["operation"]["number"] == started["operation"]["number"],
             "another operation ran: {row:#}"
         );
-        self.restart(&leader)?;
+        self.restart(&manager)?;
         Ok(row)
     }
 
