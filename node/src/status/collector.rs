@@ -204,7 +204,10 @@ impl StatusCollector {
         }
         // Merging in node id order makes the result independent of the requesting node and of the order of
         // the responses.
-        responses.into_iter().for_each(|(node, reply)| snapshot.add(node, name(node), reply));
+        for (node, mut reply) in responses {
+            reply.drop_idle_tasks(catalog, node);
+            snapshot.add(node, name(node), reply);
+        }
         snapshot
     }
 }

@@ -180,6 +180,17 @@ impl StatusResponse {
         }
     }
 
+    /// Drops the tasks without errors of the links that another node manages. Their rounds have checked nothing, so they
+    /// must not stand in for a manager that is silent or has not completed a round.
+    pub fn drop_idle_tasks(&mut self, catalog: &Catalog, node: NodeId) {
+        for (id, observed) in &mut self.links {
+            let manager = catalog.links.get(&*id).and_then(|link| link.manager.assignment.as_ref());
+            if manager.is_some_and(|manager| manager.node != node) {
+                observed.tasks.retain(|_, errors| !errors.is_empty());
+            }
+        }
+    }
+
     /// Adds the reason why this node's tasks cannot write at the moment to the errors of every task.
     pub fn mark_tasks_blocked(&mut self, reason: &ErrorRow) {
         for errors in self.links.iter_mut().flat_map(|(_, link)| link.tasks.values_mut()) {

@@ -41,3 +41,22 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
     let in_error: Vec<_> = in_error.map(|row| (&*row.task_name, &*row.errors[0].error_code)).collect();
     assert_eq!(in_error, [("TopicConfigsSync", "INTERNAL_ERROR"), ("MetadataRefresh", "INTERNAL_ERROR")]);
 }
+
+#[test]
+fn only_the_manager_can_report_that_a_task_has_no_errors() {
+    let mut link = Link::default();
+    link.manager.assignment = Some(catalog::Assignment { node: NodeId(1), epoch: 1, unclean: false });
+    let mut catalog = Catalog::default();
+    catalog.links.insert(link.id.clone(), link.clone().into());
+    let listed = |node| {
+        let errors = BTreeMap::from([(String::new(), error_row(TaskError::internal("panicked".into())))]);
+        let tasks = [("AclSync".to_owned(), BTreeMap::new()), ("MetadataRefresh".to_owned(), errors)].into();
+        let view = ObservedLink { tasks, ..ObservedLink::default() };
+        let mut response =
+            StatusResponse { links: vec![(link.id.clone(), view)], ..StatusResponse::default() };
+        response.drop_idle_tasks(&catalog, node);
+        Vec::from_iter(response.links.remove(0).1.tasks.into_keys())
+    };
+    assert_eq!(listed(NodeId(1)), ["AclSync", "MetadataRefresh"]);
+    assert_eq!(listed(NodeId(2)), ["MetadataRefresh"]);
+}
