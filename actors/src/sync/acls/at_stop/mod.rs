@@ -62,10 +62,17 @@ async fn with_sync(
     let clusters = &set.context.clusters;
     let is_promotion =
         set.mirrors.iter().flat_map(|mirror| &mirror.stop).all(|stop| stop.kind == StopKind::Promote);
-    // The record is current as of the fence. A last look adds what the source has changed or revoked since.
+    // A last look adds what the source has changed since the fence, or since the last round if 0.2.0 set the fence.
     let mut last_look = None;
     if is_promotion && !link.is_paused() {
-        last_look = timeout(OPTIONAL_READ_LIMIT, source::current_acls(set, settings)).await.ok();
+        let read = timeout(OPTIONAL_READ_LIMIT, source::current_acls(set, settings)).await;
+        match read.unwrap_or_else(|_| Err(Failure::Retriable("the source is slow".into()))) {
+            // The second attempt asks another broker.
+            Err(failure @ Failure::Retriable(_)) if set.attempt == 0 => {
+                return Ok(set.all(&Err(failure.into_wait(Side::Source))));
+            }
+            result => last_look = Some(result),
+        }
     }
     let mut at_source = last_look.as_ref().and_then(|result| result.as_ref().ok());
     let mut own = principals(set, clusters.source(), settings).await;
@@ -82,7 +89,7 @@ async fn with_sync(
 
     let has_record = catalog.acls.get(&link.id).is_some_and(|record| !record.acls.is_empty());
     let origin = match &last_look {
-        Some(Err(Failure::Refused(why))) => {
+        Some(Err(why)) => {
             format!(
                 "the final ACL sync could not read the source's ACLs ({why}), so the recorded ACLs are used"
             )

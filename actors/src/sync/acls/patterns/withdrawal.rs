@@ -101,6 +101,8 @@ pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(
         listed.extend(patterns.iter().filter(|acl| second.described.acls.contains(*acl)).cloned());
     }
     let mut writable = &topic_names(attempt.destination, attempt.limit).await? - &closed;
+    // A failback may still be abandoned. A round deletes these copies once it has taken the topic over.
+    writable.extend(closing.intersection(&mirrors.pending_failbacks).cloned());
     writable
         .retain(|topic| !is_lockstep_topic(topic) && !is_blocked_for_good(catalog, link, &mirrors, topic));
     let mut copies = BTreeSet::new();

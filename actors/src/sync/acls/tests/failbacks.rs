@@ -123,3 +123,30 @@ async fn a_block_stays_until_the_copied_write_grants_are_deleted() {
     world.settle().await;
     assert!(world.recorded().contains(&(acl(EVERY_NARROWED), Written)), "a failover needs the record");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawn_pattern_leaves_a_topic_writable_until_the_failback_takes_it_over() {
+    for is_abandoned in [true, false] {
+        let mut world = world(1, &[]);
+        world.record(&[(EVERY, Written)]);
+        world.source.set(&[EVERY]);
+        world.destination.set(&[EVERY]);
+        fail_back(&world, false);
+        let topics = BTreeSet::from([world.key.topic.clone()]);
+        let destination = world.sync.context.clusters.destination();
+        patterns::withdraw_before_mirroring(&*world.catalog, destination, &world.key.link, &topics, &open())
+            .await
+            .expect("withdrawn");
+        world.settle().await;
+        assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED]));
+        if is_abandoned {
+            world.catalog.submit(Action::DeleteMirror { mirror: world.key.clone() }).await.expect("deleted");
+        } else {
+            world.add_mirrors(&["orders"]);
+            fail_back(&world, true);
+        }
+        world.settle().await;
+        let expected = if is_abandoned { acls(&[EVERY_NARROWED, EVERY]) } else { acls(&[]) };
+        assert_eq!(world.destination.acls(), expected);
+    }
+}

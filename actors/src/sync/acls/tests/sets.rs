@@ -40,8 +40,18 @@ async fn a_promotion_whose_source_is_lost_at_the_fence_has_the_latest_acls() {
     assert!(world.read_before_fence(&["orders"], 1).await["orders"].is_ok());
     world.lose_source();
     world.begin_stop(StopKind::Promote);
-    assert_eq!(world.stop(None, &open()).await, Ok(vec![]));
+    let remarks = world.stop(None, &open()).await.expect("sent");
+    assert!(remarks[0].contains("the recorded ACLs are used"), "{remarks:?}");
     assert_eq!(world.destination.acls(), acls(&[WRITE, READ, DENY]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_look_at_the_source_tries_a_second_broker() {
+    let world = world(2, &[]);
+    world.source.inject(1, ApiKey::DescribeAcls, Fault::Reject(REQUEST_TIMED_OUT), 99);
+    world.begin_stop(StopKind::Promote);
+    assert_eq!(world.stop(Some(&[WRITE]), &open()).await, Ok(vec![]));
+    assert_eq!(world.destination.acls(), acls(&[WRITE]));
 }
 
 #[tokio::test(start_paused = true)]
