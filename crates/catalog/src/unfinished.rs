@@ -53,6 +53,8 @@ pub struct OwedOffset {
     pub metadata: String,
     /// The destination's last known commit. Any other commit is a client's, and stays.
     pub replaces: Option<Fingerprint>,
+    /// An offset from before a restore is owed even if the link does not sync the group.
+    pub is_restored: bool,
 }
 
 pub type OwedConfigs = BTreeMap<String, OwedConfig>;

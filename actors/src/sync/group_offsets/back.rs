@@ -234,7 +234,7 @@ impl BackRound<'_> {
     async fn commit(&self, id: &str, broker: i32, due: Vec<&Position>) -> Option<(Arc<str>, TaskError)> {
         let offsets: GroupOffsets = due.iter().map(|due| (due.original.clone(), due.found.clone())).collect();
         let sent = async {
-            let connection = self.context.clusters.group_source().control(broker).await?;
+            let connection = self.context.clusters.group_source().group_connection(broker).await?;
             // This commit holds no write guard, because a failover must not wait for a lost source.
             groups::commit(&connection, id, &offsets, Some(self.gate(&due))).await
         };

@@ -24,7 +24,7 @@ pub fn identity(found: &GroupOffset) -> Fingerprint {
 }
 
 pub fn owe(position: &GroupOffset, replaces: Option<Fingerprint>) -> OwedOffset {
-    OwedOffset { offset: position.offset, metadata: position.metadata.clone(), replaces }
+    OwedOffset { offset: position.offset, metadata: position.metadata.clone(), replaces, is_restored: false }
 }
 
 /// The offsets of one group that come from the catalog. An offset that was just read at the source goes before them.
@@ -40,6 +40,10 @@ pub struct StoredOffsets {
 impl StoredOffsets {
     pub fn partitions(&self) -> impl Iterator<Item = &TopicPartition> {
         self.owed.keys().chain(self.restored.keys())
+    }
+
+    pub fn is_restored(&self, at: &TopicPartition) -> bool {
+        self.restored.contains_key(at) || self.owed.get(at).is_some_and(|owed| owed.is_restored)
     }
 
     /// Returns a position that an ordered link has released, as it has every owed offset.

@@ -46,7 +46,7 @@ impl<'a> Requests<'a> {
     }
 
     pub async fn connect(self, broker: i32) -> Result<Connection, Error> {
-        self.within("a new connection", Box::pin(self.client.control(broker))).await
+        self.within("a new connection", Box::pin(self.client.group_connection(broker))).await
     }
 
     /// Passes the responses to `take` in order. The first failure ends all requests, so a lost broker costs one timeout.

@@ -247,7 +247,7 @@ async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors 
         requests.push(async move {
             let Some(broker) = broker else { return Some((group, lookup_error?.clone())) };
             let sent = async {
-                let connection = destination.control(*broker).await?;
+                let connection = destination.group_connection(*broker).await?;
                 let _writes = writer.write_guard(&context.locks).await;
                 groups::commit(&connection, group, offsets, Some(gate)).await
             };

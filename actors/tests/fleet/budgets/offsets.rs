@@ -218,7 +218,13 @@ async fn an_ordered_promotion_copies_the_commits_that_follow_its_fence() {
 #[tokio::test(start_paused = true)]
 async fn offsets_that_exceed_the_size_limit_together_are_read_in_parts() {
     let world = LinkFleet::protected(Shape::of(6)).await;
-    configure(&world, "list.response.max.bytes", "65536");
+    let expected = BTreeMap::from([("bootstrap.servers".to_owned(), "east:9091".to_owned())]);
+    let mut configs = expected.clone();
+    configs.insert("list.response.max.bytes".into(), "65536".into());
+    world
+        .consensus
+        .apply(Action::UpdateCluster { name: "east".into(), expected, configs })
+        .expect("accepted");
     let has_read_parts = Arc::new(AtomicBool::new(false));
     let flag = has_read_parts.clone();
     world.east.interceptors().add(move |_: &Caller, request: &m::OffsetFetchRequest| {
@@ -236,4 +242,57 @@ async fn offsets_that_exceed_the_size_limit_together_are_read_in_parts() {
     world.commit_all(&world.east, LAST_COMMIT);
     world.wait_until("offsets are synced", || world.unequal_offset().is_none()).await;
     assert!(has_read_parts.load(Relaxed));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_is_no_longer_synced_is_owed_nothing() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    reject_commits(&world, COORDINATOR_NOT_AVAILABLE);
+    world.commit_all(&world.east, LAST_COMMIT);
+    promote(&world);
+    until_stopped(&world).await;
+    assert_eq!(owed(&world), [None, None, None]);
+    configure(&world, "consumer.offset.sync.enable", "false");
+    world.wait_until("nothing is owed", || owed(&world).is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn stale_metadata_after_the_fence_loses_no_offsets() {
+    const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    // No group reads this topic, so only the step of the offsets asks for the six others.
+    world.east.with(|state| state.create_topic("unread", 1, 1, Default::default()));
+    world.wait_until("its mirror", || world.count(MirrorStatus::Active) == 7).await;
+    let code = reject_commits(&world, COORDINATOR_NOT_AVAILABLE);
+    world.commit_all(&world.east, LAST_COMMIT);
+    promote(&world);
+    world.wait_until("the fence", || world.link().mirrors.values().all(|mirror| mirror.is_fenced())).await;
+    let was_stale = Arc::new(AtomicBool::new(false));
+    let flag = was_stale.clone();
+    world.west.interceptors().add(move |_: &Caller, request: &m::MetadataRequest| {
+        if request.topics.as_ref().is_none_or(|topics| topics.len() != 6) {
+            return Fault::Pass;
+        }
+        flag.store(true, Relaxed);
+        Fault::ApplyThenAnswer(Box::new(|mut response: m::MetadataResponse| {
+            response.topics.iter_mut().for_each(|topic| topic.error_code = UNKNOWN_TOPIC_OR_PARTITION);
+            response
+        }))
+    });
+    world.wait_until("all have stopped", || world.count(MirrorStatus::Stopped) == 7).await;
+    code.store(0, Relaxed);
+    world.wait_until("nothing is owed", || owed(&world).is_empty()).await;
+    assert!(was_stale.load(Relaxed));
+    assert_eq!(offsets_of_group(&world), [LAST_COMMIT; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_source_that_is_slow_after_the_fence_is_read_again() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    promote(&world);
+    world.wait_until("the fence", || world.link().mirrors.values().all(|mirror| mirror.is_fenced())).await;
+    world.commit_all(&world.east, LAST_COMMIT);
+    world.east.interceptors().add(|_: &Caller, _: &m::OffsetFetchRequest| Fault::Delay(4 * SECOND));
+    until_stopped(&world).await;
+    world.assert_cut_over();
 }

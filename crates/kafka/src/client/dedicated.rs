@@ -35,6 +35,9 @@ pub(super) enum Purpose {
     Acls {
         broker: i32,
     },
+    Groups {
+        broker: i32,
+    },
     Transactions {
         broker: i32,
         index: usize,
@@ -61,6 +64,22 @@ impl Client {
     pub async fn acl_connection(&self, broker: i32) -> Result<Connection, Error> {
         let address = self.inner.brokers.lock().get(&broker).cloned().ok_or(Error::UnknownBroker(broker))?;
         self.dedicated(Purpose::Acls { broker }, address).await
+    }
+
+    /// Returns the connection to a broker that only group requests use. A group coordinator can hang while its broker
+    /// serves all other requests.
+    ///
+    /// # Errors
+    /// Returns [`Error::UnknownBroker`] if the metadata does not list the broker, or the error of the dial.
+    pub async fn group_connection(&self, broker: i32) -> Result<Connection, Error> {
+        let known = self.inner.brokers.lock().get(&broker).cloned();
+        let address = match known {
+            Some(address) => address,
+            None => {
+                self.metadata(Some(&[])).await?.brokers.remove(&broker).ok_or(Error::UnknownBroker(broker))?
+            }
+        };
+        self.dedicated(Purpose::Groups { broker }, address).await
     }
 
     /// Returns a connection to a transaction coordinator, and a permit to hold during the request.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use catalog::{Feature, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::net::connection::all_open;
-use kafka::{Client, ErrorCode, Metadata};
+use kafka::{Client, Metadata};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::outcome::{GroupOutcome, Hold, Outcomes};
@@ -73,18 +73,19 @@ impl SourceOffsets {
 pub struct Verified<'a> {
     pub mirrors: Vec<&'a Arc<MirrorTopic>>,
     pub metadata: Metadata,
+    /// The mirrors whose topic the destination did not describe. The broker's metadata may be stale.
+    pub undescribed: Vec<&'a Arc<MirrorTopic>>,
 }
 
-impl Verified<'_> {
-    pub fn restrict(&self, mut ranges: Ranges, mut stored: Stored) -> (Ranges, Stored) {
-        let topics: BTreeSet<_> = self.mirrors.iter().map(|mirror| &mirror.name).collect();
-        ranges.values_mut().for_each(|mirrors| mirrors.retain(|range| topics.contains(&range.mirror.topic)));
-        for group in stored.values_mut() {
-            group.owed.retain(|at, _| topics.contains(&at.topic));
-            group.restored.retain(|at, _| topics.contains(&at.topic));
-        }
-        (ranges, stored)
+/// Returns the ranges and the stored offsets of these mirrors.
+pub fn restrict(mirrors: &[&Arc<MirrorTopic>], mut ranges: Ranges, mut stored: Stored) -> (Ranges, Stored) {
+    let topics: BTreeSet<_> = mirrors.iter().map(|mirror| &mirror.name).collect();
+    ranges.values_mut().for_each(|mirrors| mirrors.retain(|range| topics.contains(&range.mirror.topic)));
+    for group in stored.values_mut() {
+        group.owed.retain(|at, _| topics.contains(&at.topic));
+        group.restored.retain(|at, _| topics.contains(&at.topic));
     }
+    (ranges, stored)
 }
 
 pub struct Attempt<'a> {
@@ -206,6 +207,7 @@ impl<'a> Attempt<'a> {
             .await
             .map_err(|error| Wait::for_cluster(Side::Destination, error))?;
         let mut mirrors = Vec::new();
+        let mut undescribed = Vec::new();
         for mirror in candidates {
             let Some(error) =
                 read::topic_mismatch(&metadata, &mirror.name, mirror.destination_topic_id, Side::Destination)
@@ -213,12 +215,25 @@ impl<'a> Attempt<'a> {
                 mirrors.push(mirror);
                 continue;
             };
-            if matches!(metadata.topics.get(&*mirror.name), Some(Err(ErrorCode::LEADER_NOT_AVAILABLE))) {
-                return Err(Wait::GroupOffsets(error.message));
+            if !matches!(metadata.topics.get(&*mirror.name), Some(Ok(_))) {
+                undescribed.push(mirror);
             }
             topic_errors.insert(mirror.name.clone(), error);
         }
-        Ok(Verified { mirrors, metadata })
+        Ok(Verified { mirrors, metadata, undescribed })
+    }
+
+    /// Leaves the offsets pending, because their topics could not be verified. It sends no request.
+    pub fn postpone(&self, source: &SourceOffsets, ranges: &Ranges, stored: &Stored) -> Outcomes {
+        const CAUSE: &str = "the destination did not describe the topic";
+        let ledger = self.context.locks.commit_ledger();
+        let mut groups = BTreeMap::new();
+        for (group, work) in self.work(source, ranges, stored) {
+            let result =
+                GroupResult::unread(&group, GroupCommitError::Failed(TaskError::internal(CAUSE.into())));
+            groups.insert(group, GroupOutcome::of(&work, result, &ledger));
+        }
+        Outcomes::of(groups, Some(&Hold { message: CAUSE.into(), is_released: false }))
     }
 
     /// Commits the offsets. On an ordered link, the mirrors are compared with their sources only if a group has to move

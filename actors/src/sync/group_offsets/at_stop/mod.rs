@@ -20,7 +20,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
 use tokio::time::Instant;
 
-use self::attempt::{Attempt, Ranges, SourceOffsets, Stored};
+use self::attempt::{Attempt, Ranges, SourceOffsets, Stored, restrict};
 use self::outcome::Outcomes;
 use super::affected;
 pub use super::affected::forecast;
@@ -31,6 +31,7 @@ use super::obsolete::ObsoleteOffsets;
 use super::owed::owe;
 use super::plan::{self, MirrorRange, OffsetSyncPolicy};
 use super::read::{self, Side};
+use super::settings::OffsetSettings;
 use crate::clusters::log::topic_partition;
 use crate::status::problem::{Problem, ProblemKind};
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
@@ -40,6 +41,8 @@ type Ends = BTreeMap<Arc<str>, Vec<StoppedPartition>>;
 
 /// The number of repetitions after the fence for a step that depends on the source, which may never return.
 const SOURCE_RETRIES_MAX: usize = 2;
+/// The number of attempts after which a missing topic counts as deleted, if the catalog cannot store its offsets.
+const MISSING_TOPIC_ATTEMPTS: usize = 8;
 
 /// Syncs the offsets of a promotion that is about to become final. Returns those that the destination did not take.
 pub async fn read_before_fence(set: &StopSet<'_>) -> ByTopic<Unfinished> {
@@ -91,7 +94,12 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
         last_read(&attempt, set, ends, &mut found).boxed(),
         replace_marks(&attempt, set).boxed()
     );
-    // A node of an earlier version fences without reading the source first.
+    // A node of an earlier version fences without reading the source first, and the fleet may have been upgraded since.
+    if let Some(error) = &source.error
+        && set.attempt == 0
+    {
+        return Err(Wait::GroupOffsets(error.clone()));
+    }
     if let Some(error) = source.error.as_ref().or(sweep.unchecked.values().next())
         && !can_store
         && may_retry
@@ -107,8 +115,16 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
         // Taking the lock waits for the commits that the tasks started before the fence.
         drop(set.context.locks.sync_writes().write().await);
     }
-    let (ranges, stored) = verified.restrict(ranges, stored);
-    let mut outcomes = attempt.commit(&source, &ranges, &stored, &verified.metadata).await;
+    let mut outcomes = Outcomes::default();
+    if !verified.undescribed.is_empty() && (can_store || set.attempt < MISSING_TOPIC_ATTEMPTS) {
+        let (ranges, stored) = restrict(&verified.undescribed, ranges.clone(), stored.clone());
+        outcomes = attempt.postpone(&source, &ranges, &stored);
+        for mirror in &verified.undescribed {
+            topic_errors.remove(&mirror.name);
+        }
+    }
+    let (ranges, stored) = restrict(&verified.mirrors, ranges, stored);
+    outcomes.extend(attempt.commit(&source, &ranges, &stored, &verified.metadata).await);
     add_risks(&attempt, set, &source, &outcomes, &mut found).await;
 
     let share_groups = set.context.locks.share_group_remark.lock().clone();
@@ -159,6 +175,7 @@ async fn last_read(
     if !is_promotion(set) && !has_source_responded(set, ends) {
         return SourceOffsets::none();
     }
+    let started = Instant::now();
     found.risks.extend(affected::consumer_risks(attempt.source(), settings, set.mirrors).await);
     for mirror in set.mirrors {
         // Positions on a stopped topic are not meant to reach the source.
@@ -168,6 +185,8 @@ async fn last_read(
         SourceOffsets::none()
     } else if set.context.applied_link().is_some_and(|link| link.is_paused()) {
         SourceOffsets::failed("the link is paused".into())
+    } else if started.elapsed() >= set.limit && !has_source_responded(set, ends) {
+        SourceOffsets::failed("the source did not respond".into())
     } else {
         attempt.read_source(settings).await
     }
@@ -221,7 +240,7 @@ fn stored_offsets(attempt: &Attempt<'_>, set: &StopSet<'_>, ends: &Ends) -> Stor
         let owed = catalog.unfinished_stop(&key).into_iter().flat_map(|stop| &stop.steps.groups);
         // A group that was excluded since belongs to its consumers.
         for (group, offsets) in owed.filter(|(group, _)| is_synced(group)) {
-            for (partition, OwedOffset { offset, metadata, replaces }) in &offsets.value {
+            for (partition, OwedOffset { offset, metadata, replaces, .. }) in &offsets.value {
                 let Some((at, position)) = place(*partition, *offset, metadata) else { continue };
                 stored.entry(group.clone()).or_default().owed.insert(at, owe(&position, *replaces));
             }
@@ -265,11 +284,25 @@ async fn add_risks(
     }
 }
 
+/// A group that the link no longer syncs belongs to its consumers.
+fn forget_excluded_groups(set: &mut FinishSet<'_>) {
+    let Some(link) = set.context.applied_link() else { return };
+    let settings = OffsetSettings::of(&link.configs);
+    for steps in set.topics.values_mut() {
+        steps.groups.retain(|group, owed| {
+            let is_synced = settings.as_ref().is_some_and(|settings| settings.at_source(group).is_some());
+            owed.value.retain(|_, offset| is_synced || offset.is_restored);
+            !owed.value.is_empty()
+        });
+    }
+}
+
 /// Commits the pending offsets of stopped topics, unless a group or an operator has changed the position since.
 ///
 /// # Errors
 /// Returns what the offsets that stay pending wait for.
 pub async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
+    forget_excluded_groups(set);
     let mut stored = Stored::new();
     for (topic, steps) in &set.topics {
         for (group, owed) in steps.groups.iter().filter(|(_, owed)| owed.is_pending()) {

@@ -83,6 +83,9 @@ impl GroupOutcome {
             };
             outcome.migrated = outcome.left.extract_if(.., has_migrated).map(|(at, _)| at.topic).collect();
         }
+        for (at, owed) in &mut outcome.left {
+            owed.is_restored = work.stored.is_restored(at) && !work.targets.contains_key(at);
+        }
         outcome.held.extend(plan.held);
         Self { kept: plan.kept, ..outcome }
     }
@@ -254,6 +257,11 @@ impl Outcomes {
             }
         }
         Self(topics)
+    }
+
+    /// Adds the outcomes of other topics.
+    pub fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
     }
 
     pub fn take(&mut self, topic: &str) -> TopicOutcome {
