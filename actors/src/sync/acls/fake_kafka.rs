@@ -14,6 +14,7 @@ use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const UNKNOWN_TOPIC: i16 = 3;
+const HUGE_LIST_BYTES: usize = 33 << 20;
 const PORT: i32 = 9_090;
 const STREAM_BYTES: usize = 1 << 20;
 
@@ -29,6 +30,8 @@ pub enum Fault {
     ApplyAndClose,
     /// Responds to a `DescribeAcls` request, and then replaces all ACLs.
     ThenSet(&'static [&'static str]),
+    /// Responds to a `DescribeAcls` request without a name and a permission with more than the size limit of a list.
+    HugeList,
 }
 
 struct FaultRule {
@@ -102,7 +105,9 @@ impl FakeKafka {
             stream.read_exact(&mut request).await.expect("the whole request");
             let Some(response) = self.respond(broker, request.into()) else { return };
             stream.write_i32(response.len() as i32).await.expect("the client reads");
-            stream.write_all(&response).await.expect("the client reads");
+            if stream.write_all(&response).await.is_err() {
+                return;
+            }
         }
     }
 
@@ -125,7 +130,8 @@ impl FakeKafka {
         let code = match fault {
             Some(Fault::Close) => return None,
             Some(Fault::Reject(code)) => code,
-            Some(Fault::ApplyAndClose | Fault::ErrorCodes(_) | Fault::ThenSet(_)) | None => 0,
+            Some(Fault::ApplyAndClose | Fault::ErrorCodes(_) | Fault::ThenSet(_) | Fault::HugeList)
+            | None => 0,
         };
         let mut out = BytesMut::new();
         let response = ResponseHeader::default().with_correlation_id(header.correlation_id);
@@ -149,6 +155,12 @@ impl FakeKafka {
                     principal: request.principal_filter.as_deref().map(Into::into),
                     permission: Permission::of_code(request.permission_type),
                 };
+                if matches!(fault, Some(Fault::HugeList))
+                    && query.covering.is_none()
+                    && query.permission.is_none()
+                {
+                    return Some(BytesMut::zeroed(HUGE_LIST_BYTES));
+                }
                 let visible = state.acls.difference(&hidden).filter(|acl| query.matches(acl));
                 let visible: Vec<Acl> = visible.cloned().collect();
                 if let Some(Fault::ThenSet(acls)) = fault {

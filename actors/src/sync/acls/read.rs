@@ -38,11 +38,16 @@ pub struct BrokerAcls {
 /// Reads the ACLs from the broker at index `broker`, modulo the number of brokers. The same index selects the
 /// same broker, so successive reads are comparable even if another broker's view is stale.
 pub async fn read(client: &Client, scope: &Scope, broker: usize) -> Result<BrokerAcls, Error> {
+    let (connection, brokers) = connect(client, broker).await?;
+    let described = describe(&connection, scope).await?;
+    Ok(BrokerAcls { described, connection, brokers })
+}
+
+/// Returns a connection to the broker that [`read`] would ask, and the number of brokers.
+pub async fn connect(client: &Client, broker: usize) -> Result<(Connection, usize), Error> {
     let brokers = client.metadata(Some(&[])).await?.brokers;
     let one = brokers.keys().nth(broker % brokers.len().max(1)).copied().ok_or(Error::UnknownBroker(-1))?;
-    let connection = client.acl_connection(one).await?;
-    let described = describe(&connection, scope).await?;
-    Ok(BrokerAcls { described, connection, brokers: brokers.len() })
+    Ok((client.acl_connection(one).await?, brokers.len()))
 }
 
 /// Reads at least the ACLs that apply to the topics, and every DENY on a topic.

@@ -31,7 +31,7 @@ use super::attempt::{Attempt, Failure};
 use super::denied_writes::{BlanketDenies, has_risk, is_blanket_deny};
 use super::mirrors::narrowed;
 use super::patterns::{self, Arrival};
-use super::read::own_principals;
+use super::read::{connect, own_principals};
 use super::settings::AclSettings;
 use super::{OPTIONAL_READ_LIMIT, record};
 use crate::sync::context::LinkContext;
@@ -164,6 +164,11 @@ async fn write_topics(
             source: input.at_source.map(|_| set.context.clusters.source()),
         };
         arrival = Box::pin(patterns::create_at_stop(set.context, attempt, wanted, &mirrors)).await?;
+        // The obstacle may be a list that exceeded its size limit, which closes the connection.
+        if !arrival.obstacles.is_empty() {
+            let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
+            destination.connection = Ok(connection);
+        }
     }
     for topic in topics.extract_if(.., |topic| arrival.waiting.contains(&topic.mirror.name)) {
         results.insert(topic.mirror.name.clone(), Err(Wait::SharedAclPatterns));

@@ -155,3 +155,13 @@ async fn a_pattern_is_withdrawn_only_after_its_literal_copies_are_listed() {
     world.settle().await;
     assert!(!world.destination.acls().contains(&acl(ON_NEW_TOPIC)), "the copy ends with its pattern");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pattern_is_expanded_if_the_list_of_all_acls_is_too_large() {
+    let world = synced(&[], &[PREFIX]).await;
+    world.destination.inject(1, ApiKey::DescribeAcls, Fault::HugeList, usize::MAX);
+    world.begin_stop(StopKind::FailOver);
+    let outcome = world.write(&["orders"], &open(), 0).await["orders"].clone().expect("the step ends");
+    assert!(expansion(&outcome.risks).expect("a risk").contains("list.response.max.bytes"));
+    assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED]));
+}
