@@ -267,7 +267,11 @@ async fn a_promotion_shares_its_polls_and_final_syncs() {
     until_all(&world, MirrorStatus::Stopped, 15 * SECOND).await;
     requests.assert_shared(4 * TOPICS);
     assert_writable(&world);
-    assert_eq!(topics_with_remark(&world, ""), [FAULTY]);
+    assert_eq!(topics_with_remark(&world, ""), Vec::<String>::new());
+    let catalog = world.consensus.catalog();
+    let owed = catalog.unfinished_stops(&mirror().link);
+    let refusals: Vec<_> = owed.map(|(topic, stop)| (&**topic, stop.steps.refusals().count())).collect();
+    assert_eq!(refusals, [(FAULTY, 1)]);
     assert_eq!(names().filter(|topic| synced(&world, topic).is_none()).collect::<Vec<_>>(), [FAULTY]);
 }
 

@@ -92,7 +92,10 @@ async fn promote_with_stall(api: ApiKey, level: u32) {
     let world = LinkFleet::protected(Shape { level, ..Shape::of(6) }).await;
     world.set_held_config();
     world.request(CUT_OVER);
-    world.wait_until_final().await;
+    // During an upgrade each node fences its own topics, and the first may finish before the last begins.
+    world
+        .until("the first fence", STALL, || world.link().mirrors.values().any(|mirror| mirror.is_fenced()))
+        .await;
     world.commit_all(&world.east, RECORDS);
     world.west_wire.stall_from(api);
     world.wait_until_ended().await;
