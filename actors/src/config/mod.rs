@@ -3,9 +3,11 @@
 //! - [`link`] collects the settings that a link's data plane starts with.
 //! - [`topic`] lists the topic configs that Lockstep syncs or holds, and compares their values.
 //! - [`fill_rates`] estimates how long each value of `gap.fill` takes.
+//! - `auto_create` selects the source topics that a link's filters ask for.
 //! - `client` builds the Kafka client configs of a link.
 //! - `timeouts` has the fixed durations that make a change of owner safe.
 
+pub(crate) mod auto_create;
 pub mod client;
 pub mod fill_rates;
 pub mod link;

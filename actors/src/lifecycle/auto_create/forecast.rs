@@ -9,9 +9,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::loop_check::{COMPARED_AT_ONCE, LoopCheck};
-use super::plan::select_topics;
 use super::topic_list::{CandidateList, TopicList};
 use super::unmirrored::{NOT_CREATED_YET, Obstacle, REGISTRY_STORAGE, risk_of};
+use crate::config::auto_create::select_topics;
 use crate::support::concurrency::join_unordered;
 
 /// The maximum number of topics that are checked for a loop.

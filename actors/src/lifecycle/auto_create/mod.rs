@@ -7,14 +7,13 @@
 //! mirror, and the catalog accepts it once. The task only submits the command. The normal set-up creates the
 //! topic.
 //!
-//! - `plan` selects the topics without I/O, and `topic_list` lists them.
+//! - `topic_list` lists the source's topics, from which `config::auto_create` selects.
 //! - `loop_check` skips a topic that comes from the destination. `sample` reads its records, and `origin` decides.
 //! - `unmirrored` tracks the selected topics that got no mirror, and [`forecast`] finds newer ones on request.
 
 pub mod forecast;
 mod loop_check;
 mod origin;
-pub(crate) mod plan;
 mod sample;
 mod topic_list;
 mod unmirrored;
@@ -30,10 +29,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use self::loop_check::{COMPARED_AT_ONCE, LoopCheck};
-use self::plan::{AutoCreatePlan, select_topics};
 use self::topic_list::{CandidateList, TopicList};
 use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::clusters::capabilities::prepare_destination;
+use crate::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
 use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::status::problem::{Problem, Subject};
@@ -298,13 +297,6 @@ impl AutoCreate {
         together(submissions).await;
         outcomes
     }
-}
-
-/// Returns the link's topic filters, or `None` if auto-create is disabled.
-pub(crate) fn filters_of(link: &Link) -> Option<Filters> {
-    let parse =
-        || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
-    link.auto_creates_mirrors().then(|| parse().unwrap_or_default())
 }
 
 /// Returns the node that runs auto-create for the link, which is its manager. Until the link has one, it is the owner

@@ -13,8 +13,7 @@ use super::access::facts::Clusters;
 use super::mirrors::{grants_write, grants_write_by_pattern, matching};
 use super::plan::AclPlan;
 use super::settings::{AclSettings, WriteOnMirrors};
-use crate::lifecycle::auto_create::filters_of;
-use crate::lifecycle::auto_create::plan::select_topics;
+use crate::config::auto_create::{filters_of, select_topics};
 
 /// This many names make a request of at most 250 KB. A longer list is replaced by a request for all topics.
 const NAMES_MAX: usize = 1_000;

@@ -7,6 +7,7 @@ use catalog::cuts::STAGING_PREFIX;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::{ErrorCode, Metadata};
 use settings::filters::Filters;
+use settings::link_keys::AUTO_CREATE_FILTERS;
 
 /// Topics with this prefix belong to Kafka or to related tools. Only a LITERAL filter with the exact name
 /// selects them.
@@ -18,6 +19,13 @@ pub struct AutoCreatePlan {
     pub topics: Vec<String>,
     /// The reason why each other topic that matches the filters is not mirrored.
     pub remarks: BTreeMap<Arc<str>, String>,
+}
+
+/// Returns the link's topic filters, or `None` if auto-create is disabled.
+pub(crate) fn filters_of(link: &Link) -> Option<Filters> {
+    let parse =
+        || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
+    link.auto_creates_mirrors().then(|| parse().unwrap_or_default())
 }
 
 /// Selects the topics to mirror. `source` must list all topics of the source cluster.
