@@ -10,7 +10,7 @@ use kafka::net::connection::all_open;
 use kafka::{Client, Metadata};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::outcome::{GroupOutcome, Hold, Outcomes};
+use super::outcome::{GroupOutcome, Hold, HoldCause, Outcomes};
 use crate::status::registry::TaskError;
 use crate::sync::SyncWriter;
 use crate::sync::group_offsets::commit::{
@@ -233,7 +233,7 @@ impl<'a> Attempt<'a> {
                 GroupResult::unread(&group, GroupCommitError::Failed(TaskError::internal(CAUSE.into())));
             groups.insert(group, GroupOutcome::of(&work, result, &ledger));
         }
-        Outcomes::of(groups, Some(&Hold { message: CAUSE.into(), is_released: false }))
+        Outcomes::of(groups, Some(&Hold { message: CAUSE.into(), cause: HoldCause::Unreleased }))
     }
 
     /// Commits the offsets. On an ordered link, the mirrors are compared with their sources only if a group has to move
@@ -274,10 +274,19 @@ impl<'a> Attempt<'a> {
                     .await
             };
             let limits = timeout(self.set.limit * READS_PER_COMPARISON, Box::pin(comparison)).await;
-            hold = Some(Hold {
-                message: ordered.hold_message(&self.context),
-                is_released: ordered.has_released(),
-            });
+            // A limit is missing if the destination did not return the mirror's log start.
+            let lacks_log_starts = match &limits {
+                Ok(limits) => limits.values().flatten().any(|(_, limit)| limit.is_none()),
+                Err(_) => ordered.has_released(),
+            };
+            let cause = if ordered.lacks_destination || lacks_log_starts {
+                HoldCause::Destination
+            } else if ordered.has_released() {
+                HoldCause::Cut
+            } else {
+                HoldCause::Unreleased
+            };
+            hold = Some(Hold { message: ordered.hold_message(&self.context), cause });
             let Ok(mut limits) = limits else { break };
             for (group, work) in &mut work {
                 work.raise_limits(limits.remove(group).unwrap_or_default());

@@ -32,8 +32,17 @@ enum Obstacle {
 #[derive(Clone)]
 pub struct Hold {
     pub message: String,
-    /// True if the mirrors have passed the offsets, so that only a cut limits them.
-    pub is_released: bool,
+    pub cause: HoldCause,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum HoldCause {
+    /// The destination did not respond. A stop waits for it without a limit.
+    Destination,
+    /// The source or another mirror is in trouble, which may never end.
+    Unreleased,
+    /// The mirrors have passed the offsets, so only a cut limits them.
+    Cut,
 }
 
 #[derive(Default)]
@@ -181,7 +190,7 @@ impl TopicOutcome {
         if self.is_gate_closed {
             return Err(Wait::Gate);
         }
-        if let Some(hold) = self.hold.filter(|hold| !hold.is_released) {
+        if let Some(hold) = self.hold.filter(|hold| hold.cause != HoldCause::Cut) {
             return Err(Wait::GroupSync(hold.message));
         }
         match self.refusal.or(self.pending) {
@@ -203,8 +212,7 @@ impl TopicOutcome {
             return Err(wait);
         }
         if let Some(hold) = self.hold
-            && !hold.is_released
-            && may_retry
+            && (hold.cause == HoldCause::Destination || (hold.cause == HoldCause::Unreleased && may_retry))
         {
             return Err(Wait::GroupOffsets(hold.message));
         }
@@ -288,4 +296,22 @@ fn by_topic(offsets: BTreeMap<TopicPartition, OwedOffset>) -> BTreeMap<Arc<str>,
         topics.entry(at.topic).or_default().insert(at.partition, owed);
     }
     topics
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_offsets_wait_for_a_slow_destination_even_after_the_last_retry() {
+        let waits = |may_retry| {
+            [HoldCause::Destination, HoldCause::Unreleased, HoldCause::Cut].map(|cause| {
+                let hold = Some(Hold { message: "held".into(), cause });
+                let outcome = TopicOutcome { hold, ..TopicOutcome::default() };
+                outcome.after_fence(&"orders".into(), true, may_retry).is_err()
+            })
+        };
+        assert_eq!(waits(true), [true, true, false]);
+        assert_eq!(waits(false), [true, false, false]);
+    }
 }

@@ -39,6 +39,8 @@ pub struct OrderedOffsets {
     synced_at: Option<Instant>,
     /// The same time for the last round in which no group's commit failed. Users see its age.
     committed_at: Option<Instant>,
+    /// True if the last reading got the source's ends, but none of the destination.
+    pub lacks_destination: bool,
     /// The high watermarks of running mirrors. One is read again only if it differs from its source's log end.
     known_ends: BTreeMap<Arc<str>, (Arc<MirrorTopic>, Vec<i64>)>,
 }
@@ -84,6 +86,7 @@ impl OrderedOffsets {
         positions: &Positions,
         started_at: Instant,
     ) -> Result<(), String> {
+        self.lacks_destination = false;
         let applied = context.catalog.read().await.map_err(|error| format!("the catalog: {error}"))?;
         let link = applied.catalog.links.get(&context.link).ok_or("the link was deleted")?;
         let mirrors: Vec<_> = link
@@ -99,8 +102,10 @@ impl OrderedOffsets {
         });
         let moved: Vec<_> =
             mirrors.into_iter().filter(|mirror| !self.known_ends.contains_key(&mirror.name)).collect();
+        self.lacks_destination = true;
         let mut mirror_ends = ends(Side::Destination, context.clusters.group_destination(), &moved).await?;
         mirror_ends.extend(self.known_ends.iter().map(|(topic, (_, known))| (topic.clone(), known.clone())));
+        self.lacks_destination = mirror_ends.is_empty() && !moved.is_empty();
         // A mirror that has stopped meanwhile can end in fence markers or in the records of clients.
         let latest = context.catalog.applied();
         mirror_ends.retain(|topic, _| {
