@@ -173,10 +173,15 @@ impl RiskChange {
 
     /// Returns true if applying the change has an effect. A stopped mirror keeps the risks that it had at its stop.
     pub fn changes(&self, link: &Link) -> bool {
+        // A stop freezes the mirror's risks, but a write pattern can still arrive.
+        let may_follow_stop = self.kind == RiskKind::AccessNotCopied;
         let risks = match &self.mirror {
             None => &link.risks,
             Some((topic, producer)) => match link.mirrors.get(topic) {
-                Some(mirror) if mirror.producer == *producer && mirror.status != MirrorStatus::Stopped => {
+                Some(mirror)
+                    if mirror.producer == *producer
+                        && (may_follow_stop || mirror.status != MirrorStatus::Stopped) =>
+                {
                     &mirror.risks
                 }
                 _ => return false,

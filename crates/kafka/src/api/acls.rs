@@ -292,7 +292,9 @@ fn text(text: &str) -> StrBytes {
 }
 
 fn outcome(code: i16, message: Option<StrBytes>) -> Result<(), AclError> {
-    let message = message.map(|message| message.to_string()).filter(|message| !message.is_empty());
+    // Kafka's message for a missing permission is a dump of the request, which would hide the advice after it.
+    let is_useful = |message: &String| !message.is_empty() && !message.starts_with("Request Request(");
+    let message = message.map(|message| message.to_string()).filter(is_useful);
     ErrorCode::of(code).map_or(Ok(()), |code| Err(AclError { code, message }))
 }
 

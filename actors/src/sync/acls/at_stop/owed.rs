@@ -14,7 +14,7 @@ use super::topic::{IGNORED_RANGE, listed, owed, stays_open};
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::acls::deny_overlap::MissingDenies;
 use crate::sync::acls::mirrors::is_mirrored;
-use crate::sync::acls::record;
+use crate::sync::acls::{patterns, record};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::FinishSet;
 use crate::sync::wait::Wait;
@@ -65,12 +65,20 @@ async fn write(set: &mut FinishSet<'_>, link: Arc<catalog::Link>, pending: &Pend
     let topics: Vec<&str> = pending.keys().map(|topic| &**topic).collect();
     let has_ranges = inquiry::has_ranges(pending.values().flatten());
     let mut destination = Destination::read(context, attempt, &link, &topics, &topics, has_ranges).await?;
-    let result = create_missing(attempt, &mut destination, pending).await;
+    let mut result = create_missing(attempt, &mut destination, pending).await;
+    if result.is_ok() && destination.connection.is_ok() {
+        let repaired = pending.values().flat_map(|acls| acls & &destination.acls).collect();
+        result = match Box::pin(patterns::create_after_repair(context, attempt, &link, &repaired)).await {
+            // The mirrors keep the risk that names the pattern.
+            Err(Failure::Refused(_)) => Ok(()),
+            created => created,
+        };
+    }
     // An ACL that exists is no longer owed, even if others must be retried.
     for (topic, steps) in &mut set.topics {
         let Some(acls) = pending.get(topic) else { continue };
         let missing = acls - &destination.acls;
-        if result.is_ok() || missing.is_empty() {
+        if result.is_ok() {
             steps.acls = owed(&missing, &destination.refusals);
         } else if let Some(step) = &mut steps.acls {
             step.value = missing.iter().map(record::binding).collect();

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::acls::AclState;
+use catalog::risks::{RiskChange, RiskKind};
 use catalog::{Catalog, Feature, Link};
 use kafka::Client;
 use kafka::api::acls::Acl;
@@ -75,6 +76,61 @@ fn unwritten(catalog: &Catalog, link: &Link, ready: &Topics) -> BTreeSet<Acl> {
     patterns.into_keys().filter(|acl| !covers_any(acl, &closed)).collect()
 }
 
+/// Returns the unwritten patterns that cover a stopped topic and no mirror.
+fn of_stopped_topics(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
+    let mut patterns = unwritten(catalog, link, &Topics::new());
+    if !patterns.is_empty() {
+        let stopped = DestinationMirrors::of(catalog, link).stopped;
+        patterns.retain(|acl| covers_any(acl, &stopped));
+    }
+    patterns
+}
+
+/// Creates those of the patterns that have no obstacle, and updates the risks that their stops have recorded.
+async fn create_after_stop(
+    context: &LinkContext,
+    attempt: Attempt<'_>,
+    catalog: &Catalog,
+    link: &Link,
+    patterns: BTreeSet<Acl>,
+) -> Result<Obstacles, Failure> {
+    let wanted = Wanted {
+        patterns,
+        denies: record::denies(catalog, &link.id),
+        source: Some(context.clusters.source()),
+    };
+    let obstacles =
+        arrival::create(context, attempt, catalog, link, &wanted, &Topics::new()).await?.obstacles;
+    let mut changes = Vec::new();
+    for mirror in link.mirrors.values().filter(|mirror| mirror.risks.contains_key(&RiskKind::AccessNotCopied))
+    {
+        if wanted.patterns.iter().any(|acl| acl.covers(&mirror.name)) {
+            let ended = || RiskChange::of_mirror(mirror, RiskKind::AccessNotCopied, None);
+            changes.push(risk(&obstacles, mirror).unwrap_or_else(ended));
+        }
+    }
+    // No later attempt sees a pattern that has arrived, so the changes must not be lost.
+    context.catalog.submit_all(context.catalog.risk_commands(&link.id, changes)).await;
+    Ok(obstacles)
+}
+
+/// Creates the patterns that a refused stop has left out, once the destination lists the `repaired` literal grants.
+/// They must arrive before the command returns, because a topic that a client creates afterwards is an obstacle.
+pub(super) async fn create_after_repair(
+    context: &LinkContext,
+    attempt: Attempt<'_>,
+    link: &Link,
+    repaired: &BTreeSet<Acl>,
+) -> Result<(), Failure> {
+    let applied = context.catalog.applied();
+    let patterns = of_stopped_topics(&applied.catalog, link);
+    if patterns.is_empty() {
+        return Ok(());
+    }
+    withdrawal::read_back(attempt, repaired).await?;
+    create_after_stop(context, attempt, &applied.catalog, link, patterns).await.map(drop)
+}
+
 /// The first step of each round. It completes what no stop or set-up has done, for example because the last mirror
 /// under a pattern was deleted or belonged to another link.
 #[derive(Default)]
@@ -128,11 +184,7 @@ impl PatternUpkeep {
         let applied = context.catalog.applied();
         let catalog = &applied.catalog;
         let Some(link) = catalog.links.get(&context.link) else { return Ok(()) };
-        let mut patterns = unwritten(catalog, link, &Topics::new());
-        if !patterns.is_empty() {
-            let stopped = DestinationMirrors::of(catalog, link).stopped;
-            patterns.retain(|acl| covers_any(acl, &stopped));
-        }
+        let patterns = of_stopped_topics(catalog, link);
         self.obstacles.retain(|acl, _| patterns.contains(acl));
         let unfinished_stops = catalog.unfinished_stops(&link.id).count();
         let is_unchanged =
@@ -142,13 +194,7 @@ impl PatternUpkeep {
         {
             return Ok(());
         }
-        let wanted = Wanted {
-            patterns,
-            denies: record::denies(catalog, &link.id),
-            source: Some(context.clusters.source()),
-        };
-        self.obstacles =
-            arrival::create(context, attempt, catalog, link, &wanted, &Topics::new()).await?.obstacles;
+        self.obstacles = create_after_stop(context, attempt, catalog, link, patterns).await?;
         self.checked_at = Some(Instant::now());
         self.unfinished_stops = unfinished_stops;
         Ok(())

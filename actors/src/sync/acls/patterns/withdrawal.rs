@@ -141,7 +141,7 @@ fn is_blocked_for_good(
     })
 }
 
-async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> Result<(), Failure> {
+pub(super) async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> Result<(), Failure> {
     if created.is_empty() {
         return Ok(());
     }

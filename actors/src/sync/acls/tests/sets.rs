@@ -103,6 +103,24 @@ async fn a_repeated_command_writes_a_refused_deny_before_the_grant_that_it_limit
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_repeated_command_creates_the_pattern_before_it_ends() {
+    const PATTERN: &str = "ALLOW User:a WRITE TOPIC PREFIXED ord *";
+    let world = world(1, &[]);
+    world.record(&[(PATTERN, Withheld)]);
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(NOT_AUTHORIZED), 2);
+    world.begin_stop(StopKind::FailOver);
+    let outcome = world.write(&["orders"], &open(), 0).await["orders"].clone().expect("the step ends");
+    let context = &world.sync.context;
+    let risks = || context.applied_link().expect("the link").mirrors["orders"].risks.len();
+    context.catalog.record_risks(&context.link, outcome.risks).await.expect("recorded");
+    world.mark_stopped(&["orders"]);
+    assert_eq!(risks(), 1);
+    assert!(repeat(&world, outcome.unfinished).await.is_empty());
+    assert!(world.destination.acls().contains(&acl(PATTERN)));
+    assert_eq!(risks(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_repeated_command_undoes_no_change_and_opens_no_mirror() {
     for is_mirror_again in [false, true] {
         let world = world(1, &[]);

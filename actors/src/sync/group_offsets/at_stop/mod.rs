@@ -332,26 +332,11 @@ pub async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
     let mut outcomes =
         attempt.commit(&SourceOffsets::none(), &Ranges::new(), &stored, &brokers).boxed().await;
     let mut wait = None;
-    let mut ended_risks = Vec::new();
     for (topic, steps) in &mut set.topics {
         let outcome = outcomes.take(topic);
         wait = wait.or(outcome.pending_wait());
-        let mirror = attempt.context.applied.catalog.mirror(&set.context.key(topic));
-        let is_promoted = |mirror: &&Arc<catalog::MirrorTopic>| {
-            mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote)
-        };
-        let was_owed = !steps.groups.is_empty();
         steps.groups.retain(|_, owed| !owed.is_pending());
         steps.groups.extend(outcome.unfinished.groups);
-        if let Some(mirror) = mirror.filter(is_promoted)
-            && was_owed
-            && steps.groups.is_empty()
-        {
-            ended_risks.push(RiskChange::of_mirror(mirror, RiskKind::GroupWithoutOffset, None));
-        }
-    }
-    if let Err(error) = set.context.catalog.record_risks(&set.context.link, ended_risks).await {
-        tracing::warn!(%error, "the catalog still reports missing offsets that the groups now have");
     }
     wait.map_or(Ok(()), Err)
 }
