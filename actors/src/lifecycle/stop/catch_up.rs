@@ -111,7 +111,7 @@ impl CatchUp {
             self.quiet_at = Some(quiet_at);
             let left = quiet_at.saturating_duration_since(requested_at).as_secs_f32();
             let message = format!(
-                "the source to be quiet: the log end of {} moved within the last {} s; {left:.0} s more if \
+                "the source to be quiet: the log end of {} must stand still for {} s; {left:.0} s more if \
                  no record arrives",
                 format_partitions(&moving),
                 QUIET.as_secs()
@@ -182,7 +182,7 @@ mod tests {
         );
         let caught_up = [Some((5, 5)), Some((7, 7))];
         let almost = start + QUIET - Duration::from_millis(1);
-        waits_for(update(&mut catch_up, almost, &caught_up), "partitions 0, 1 moved");
+        waits_for(update(&mut catch_up, almost, &caught_up), "partitions 0, 1 must");
         assert_eq!(update(&mut catch_up, start + QUIET, &caught_up), CatchUpProgress::Done);
     }
 
@@ -191,7 +191,7 @@ mod tests {
         let (start, mut catch_up) = (Instant::now(), CatchUp::default());
         update(&mut catch_up, start, &[Some((5, 5))]);
         let moved = start + Duration::from_secs(9);
-        waits_for(update(&mut catch_up, moved, &[Some((6, 6))]), "partition 0 moved");
+        waits_for(update(&mut catch_up, moved, &[Some((6, 6))]), "partition 0 must");
         waits_for(update(&mut catch_up, start + QUIET, &[Some((6, 6))]), "9 s more");
         assert_eq!(update(&mut catch_up, moved + QUIET, &[Some((6, 6))]), CatchUpProgress::Done);
     }
@@ -204,7 +204,7 @@ mod tests {
         let mut update =
             |requested_at, received_at| catch_up.update(start + requested_at, start + received_at, &ends);
         let s = Duration::from_secs;
-        waits_for(update(s(0), s(2)), "partition 0 moved");
+        waits_for(update(s(0), s(2)), "partition 0 must");
         waits_for(update(s(3), s(30)), "9 s more");
         waits_for(update(s(11), s(11)), "1 s more");
         assert_eq!(update(s(12), s(13)), CatchUpProgress::Done);

@@ -61,6 +61,7 @@ async fn every_view_names_a_refusal() {
     let node = with_refusals().await;
     let operation = node.get(OPERATION).await.body;
     assert_eq!(operation["operation"]["state"], "FAILED");
+    assert!(!operation["next_steps"].to_string().contains("point them at"), "{operation:#}");
     assert_eq!(operation["outcomes"][0]["outcome"], "FAILED");
     assert_eq!(
         operation["outcomes"][0]["message"],

@@ -13,7 +13,7 @@ use catalog::write_blocks::BlockState;
 use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
-use super::{source_name, summary};
+use super::{has_refusal, source_name, summary};
 use crate::api::views::stop_result;
 use crate::protection::{self, Facts, unfinished};
 
@@ -218,6 +218,12 @@ fn next_steps(
         OperationState::Running if operation.phase == Phase::Held => {
             return vec![format!(
                 "To keep the clients on '{source}', run: lockstep link promote {name} --cluster {destination} --cancel"
+            )];
+        }
+        OperationState::Failed if has_refusal(catalog, link) => {
+            return vec![format!(
+                "Remove the cause of each refusal, and repeat the command. Until it succeeds, do not start the clients \
+                 of the failed topics at '{destination}'. The other stopped topics are ready for their clients."
             )];
         }
         OperationState::Failed => {
