@@ -13,7 +13,7 @@
 //!    ├─ governors                    one for each destination cluster
 //!    └─ LinkSupervisor               one for each link; owns LinkClusters, Pipeline and SyncLocks
 //!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create, link operations, cuts
-//!       ├─ topic jobs                set-up, adding partitions, catch-up, landing, fence
+//!       ├─ set loops                 set-up, catch-up, landing and final stops
 //!       └─ PartitionMirror           one for each partition that this node owns
 //! ```
 //!

@@ -86,7 +86,7 @@ async fn release(port: Arc<dyn CatalogPort>, link: Arc<Link>, locks: Option<Arc<
         None => link
             .mirrors
             .values()
-            .filter_map(|mirror| mirror.first_assignment())
+            .filter_map(|mirror| mirror.manager_assignment())
             .any(|former| former.node == node),
     };
     let step = ManagerStep::Release { node, in_doubt };

@@ -151,7 +151,7 @@ impl Catalog {
         let key = |update: &PositionUpdate| MirrorKey { link: link.clone(), topic: update.topic.clone() };
         updates.retain(|update| {
             self.mirror(&key(update)).is_some_and(|mirror| {
-                let epoch = mirror.first_assignment().map(|assignment| assignment.epoch);
+                let epoch = mirror.manager_assignment().map(|assignment| assignment.epoch);
                 let is_owner = update.assignment_epoch.is_none() || update.assignment_epoch == epoch;
                 is_current(mirror, update.producer) && is_owner
             })

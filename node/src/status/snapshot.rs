@@ -354,7 +354,8 @@ impl FleetSnapshot {
 
     /// Returns the configs that the mirror topic did not get, as the node that syncs them reports.
     pub fn configs_left_out(&self, link: &Link, mirror: &MirrorTopic) -> Option<Vec<LeftOutConfig>> {
-        let owner = mirror.first_assignment().filter(|_| mirror.status != catalog::MirrorStatus::Stopped)?;
+        let owner =
+            mirror.manager_assignment().filter(|_| mirror.status != catalog::MirrorStatus::Stopped)?;
         self.mirrors.get(&link.key(&mirror.name))?.get(&owner.node)?.configs_left_out.clone()
     }
 
@@ -383,7 +384,7 @@ pub fn owners(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
 /// Returns the nodes that have a status of the mirror topic. Its manager knows what it waits for.
 pub fn reporters(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
     let mut nodes = owners(mirror);
-    nodes.extend(mirror.first_assignment().map(|manager| manager.node));
+    nodes.extend(mirror.manager_assignment().map(|manager| manager.node));
     nodes
 }
 

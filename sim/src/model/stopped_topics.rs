@@ -59,7 +59,7 @@ impl StoppedTopics {
                 state.topics.insert(name.clone(), mirror.partitions.len() as i32);
             }
             if state.announced.insert(name.clone()) {
-                events.to_stop.push((name, mirror.first_assignment().map(|assignment| assignment.node)));
+                events.to_stop.push((name, mirror.manager_assignment().map(|assignment| assignment.node)));
             }
         }
     }

@@ -72,7 +72,7 @@ fn is_stopped_here(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, node: N
 }
 
 fn assignment_epoch(mirror: &MirrorTopic) -> Option<u64> {
-    mirror.first_assignment().map(|assignment| assignment.epoch)
+    mirror.manager_assignment().map(|assignment| assignment.epoch)
 }
 
 /// Returns true if both entries describe the same phase of the same stop, under the same assignment.

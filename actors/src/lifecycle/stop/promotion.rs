@@ -41,7 +41,7 @@ impl Promotion {
     pub fn begin_pass(earlier: Option<Self>, link: &Link, mirror: &Arc<MirrorTopic>) -> Self {
         let identity = |mirror: &MirrorTopic| {
             let requested_at_ms = mirror.stop.as_ref().map(|stop| stop.requested_at_ms);
-            (mirror.producer, requested_at_ms, mirror.first_assignment().map(|assignment| assignment.epoch))
+            (mirror.producer, requested_at_ms, mirror.manager_assignment().map(|assignment| assignment.epoch))
         };
         let earlier = earlier.filter(|earlier| identity(&earlier.mirror) == identity(mirror));
         let mut promotion =

@@ -112,7 +112,7 @@ mod tests {
         assert!(!is_in_doubt(&mirror(HERE, false), HERE, &in_doubt_partitions, (now, now)));
         let taken_over = mirror(HERE, true);
         assert!(is_in_doubt(&taken_over, HERE, &in_doubt_partitions, (now, now)));
-        let assignment_epoch = taken_over.first_assignment().unwrap().epoch;
+        let assignment_epoch = taken_over.manager_assignment().unwrap().epoch;
         in_doubt_partitions.take(&AssignedPartition {
             key: ("orders".into(), 0),
             assignment_epoch,

@@ -220,7 +220,8 @@ impl LinkSupervisorState {
         });
         node_context.status_registry.retain_topics(&link.id, |topic| {
             let mirror = link.mirrors.get(topic);
-            mirror.is_some_and(|mirror| mirror.first_assignment().is_none_or(|manager| manager.node == here))
+            mirror
+                .is_some_and(|mirror| mirror.manager_assignment().is_none_or(|manager| manager.node == here))
         });
     }
 }

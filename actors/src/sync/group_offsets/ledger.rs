@@ -38,7 +38,7 @@ struct Ownership {
 
 impl Ownership {
     fn of(mirror: &MirrorTopic) -> Option<Self> {
-        Some(Self { producer: mirror.producer?, assignment_epoch: mirror.first_assignment()?.epoch })
+        Some(Self { producer: mirror.producer?, assignment_epoch: mirror.manager_assignment()?.epoch })
     }
 }
 

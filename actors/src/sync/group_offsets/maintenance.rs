@@ -69,7 +69,7 @@ impl LinkTask for Maintenance {
             // A stopped topic that is owed offsets still needs the commits that got no response.
             let is_owned = |topic: &str| {
                 // The assignment outlasts a handover, which saves the ledger.
-                let manager = link.mirrors.get(topic).and_then(|mirror| mirror.first_assignment());
+                let manager = link.mirrors.get(topic).and_then(|mirror| mirror.manager_assignment());
                 manager.is_some_and(|manager| manager.node == context.node)
                     || applied.catalog.unfinished_stop(&link.key(&topic.into())).is_some()
             };

@@ -152,7 +152,9 @@ impl ConfigSyncRound<'_> {
 
     /// Returns true once the catalog has these entries. Otherwise the next round, or the next owner, tries again.
     async fn record_replaced(&self, mirror: &MirrorTopic, configs: ReplacedConfigs) -> bool {
-        let Some(assignment_epoch) = mirror.first_assignment().map(|owner| owner.epoch) else { return false };
+        let Some(assignment_epoch) = mirror.manager_assignment().map(|owner| owner.epoch) else {
+            return false;
+        };
         let mirror = MirrorKey { link: self.link.clone(), topic: mirror.name.clone() };
         configs.is_empty()
             || self

@@ -17,7 +17,7 @@ impl ConfigSyncRound<'_> {
         let upstream =
             chained_source::held_configs_after_stop(&applied.catalog, current_link, &mirror.source_topic);
         let at_source = upstream.unwrap_or_else(|| explicit_held_values(source_configs));
-        let owner = mirror.first_assignment();
+        let owner = mirror.manager_assignment();
         let Some(assignment_epoch) =
             owner.map(|owner| owner.epoch).filter(|_| at_source != mirror.overridden_source_configs)
         else {

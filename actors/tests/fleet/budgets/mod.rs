@@ -2,8 +2,6 @@
 //!
 //! `link` builds the clusters and the fleet, `wire` counts and delays requests, and `cost` holds the budgets.
 
-#![allow(dead_code, reason = "not every phase has a test yet")]
-
 mod acls;
 mod connections;
 mod cost;

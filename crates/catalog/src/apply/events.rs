@@ -274,7 +274,7 @@ impl Catalog {
             | Action::FailMirror { mirror, .. }
             | Action::FenceMirror { mirror, .. }
             | Action::MirrorStopped { mirror, .. } => {
-                let manager = self.mirror(mirror).and_then(|mirror| mirror.first_assignment());
+                let manager = self.mirror(mirror).and_then(|mirror| mirror.manager_assignment());
                 Initiator::Node(manager.and_then(|manager| self.node_name(manager.node)))
             }
             Action::RecordStart { description, .. } | Action::AdmitNode { description, .. } => {

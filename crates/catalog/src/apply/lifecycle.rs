@@ -299,7 +299,7 @@ impl Catalog {
         if mirror.status == MirrorStatus::Stopped {
             return Ok(Outcome::Unchanged);
         }
-        let first = mirror.first_assignment();
+        let first = mirror.manager_assignment();
         if first.is_none_or(|assignment| assignment.epoch != epoch) {
             return Err(stale());
         }

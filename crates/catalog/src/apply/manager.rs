@@ -42,7 +42,7 @@ impl Catalog {
     /// Returns the nodes that may have written as managers of the link.
     fn managing_nodes(&self, link: &Link) -> BTreeSet<NodeId> {
         let is_new =
-            |mirror: &Arc<MirrorTopic>| mirror.producer.is_none() && mirror.first_assignment().is_none();
+            |mirror: &Arc<MirrorTopic>| mirror.producer.is_none() && mirror.manager_assignment().is_none();
         match link.manager.node() {
             Some(node) => [node].into(),
             None if link.mirrors.values().all(is_new) => BTreeSet::new(),
@@ -83,7 +83,7 @@ impl Catalog {
         epoch: u64,
     ) -> Result<&mut MirrorTopic, CommandError> {
         let mirror = self.mirror_mut(key)?;
-        if mirror.first_assignment().is_none_or(|assignment| assignment.epoch != epoch) {
+        if mirror.manager_assignment().is_none_or(|assignment| assignment.epoch != epoch) {
             return Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)));
         }
         Ok(mirror)
@@ -105,7 +105,7 @@ impl Link {
                 let mirror = Arc::make_mut(mirror);
                 mirror.manager.is_changing = is_changing;
                 if !is_changing {
-                    let former = mirror.manager.assignment.as_ref().or(mirror.first_assignment());
+                    let former = mirror.manager.assignment.as_ref().or(mirror.manager_assignment());
                     mirror.manager.assignment =
                         after(former.map_or(deleted_epoch_max, |former| former.epoch));
                 }

@@ -16,7 +16,7 @@ impl Catalog {
         steps: Unfinished,
     ) -> ApplyResult {
         let mirror = self.mirror_with_producer(key, producer)?;
-        let has_epoch = mirror.first_assignment().is_some_and(|first| first.epoch == assignment_epoch);
+        let has_epoch = mirror.manager_assignment().is_some_and(|first| first.epoch == assignment_epoch);
         if mirror.status != MirrorStatus::PendingStopped || !has_epoch {
             return Err(stale(key));
         }

@@ -103,14 +103,14 @@ impl MirrorTopic {
     ///
     /// A mirror has a manager from its placement until it stops. That is the link's manager or, until the link has one,
     /// the owner of partition 0.
-    pub fn first_assignment(&self) -> Option<&Assignment> {
+    pub fn manager_assignment(&self) -> Option<&Assignment> {
         let first_owner = self.partitions.first()?.assignment.as_ref()?;
         Some(self.manager.assignment.as_ref().unwrap_or(first_owner))
     }
 
     /// Returns the node that may set up, sync and stop the mirror now.
     pub fn managing_node(&self) -> Option<NodeId> {
-        if self.manager.is_changing { None } else { Some(self.first_assignment()?.node) }
+        if self.manager.is_changing { None } else { Some(self.manager_assignment()?.node) }
     }
 
     pub fn is_managed_by(&self, node: NodeId) -> bool {

@@ -101,7 +101,8 @@ fn stop(catalog: &mut Catalog, topic: &str, kind: StopKind) {
             );
         }
     }
-    let assignment = catalog.mirror(&mirror).and_then(|mirror| mirror.first_assignment()).expect("assigned");
+    let assignment =
+        catalog.mirror(&mirror).and_then(|mirror| mirror.manager_assignment()).expect("assigned");
     let assignment_epoch = assignment.epoch;
     let ends = vec![StoppedPartition { records_end: 1, log_end: 2, source_end: None }];
     let (producer, remarks) = (PRODUCER, Vec::new());

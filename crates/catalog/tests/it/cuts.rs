@@ -94,7 +94,7 @@ impl Case {
     }
 
     fn stop(&mut self, topic: &str, records_end: i64) {
-        let assignment_epoch = self.link().mirrors[topic].first_assignment().expect("an owner").epoch;
+        let assignment_epoch = self.link().mirrors[topic].manager_assignment().expect("an owner").epoch;
         let ends = vec![StoppedPartition { records_end, log_end: records_end, source_end: None }];
         self.ok(Action::MirrorStopped {
             mirror: key(topic),

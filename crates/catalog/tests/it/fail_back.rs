@@ -68,7 +68,7 @@ fn assign(catalog: &mut Catalog, link: &str) {
 fn stops(catalog: &mut Catalog, link: &str, producer_id: i64, ends: [i64; 2], source_end: Option<i64>) {
     let mirror = key(link);
     let assignment_epoch =
-        catalog.mirror(&mirror).and_then(|m| m.first_assignment()).map(|a| a.epoch).expect("owned");
+        catalog.mirror(&mirror).and_then(|m| m.manager_assignment()).map(|a| a.epoch).expect("owned");
     let end = |records_end| StoppedPartition { records_end, log_end: records_end + 1, source_end };
     let (producer, ends, remarks) = (identity(producer_id), ends.map(end).to_vec(), vec!["a remark".into()]);
     apply_ok(catalog, Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks });

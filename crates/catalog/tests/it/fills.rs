@@ -24,7 +24,7 @@ fn with_owner() -> Catalog {
 
 fn assignment_epoch(catalog: &Catalog) -> u64 {
     let mirror = catalog.mirror(&key("orders")).expect("the mirror");
-    mirror.first_assignment().expect("an owner").epoch
+    mirror.manager_assignment().expect("an owner").epoch
 }
 
 fn fill(catalog: &Catalog) -> Option<Fill> {

@@ -110,7 +110,7 @@ impl Case {
     }
 
     fn epoch(&self, topic: &str) -> u64 {
-        self.link().mirrors[topic].first_assignment().expect("assigned").epoch
+        self.link().mirrors[topic].manager_assignment().expect("assigned").epoch
     }
 
     fn stop(&mut self, topic: &str) {

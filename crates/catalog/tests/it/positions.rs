@@ -24,8 +24,11 @@ pub fn running() -> (Catalog, u64) {
     ] {
         assert_eq!(apply(&mut catalog, action), Ok(Outcome::Done));
     }
-    let epoch =
-        catalog.mirror(&key("orders")).and_then(|mirror| mirror.first_assignment()).expect("an owner").epoch;
+    let epoch = catalog
+        .mirror(&key("orders"))
+        .and_then(|mirror| mirror.manager_assignment())
+        .expect("an owner")
+        .epoch;
     (catalog, epoch)
 }
 

@@ -98,7 +98,7 @@ fn a_stopped_mirror_keeps_the_risks_that_its_stop_recorded() {
     let stopped = Action::MirrorStopped {
         mirror: key("orders"),
         producer: PRODUCER,
-        assignment_epoch: orders(&catalog).first_assignment().expect("an owner").epoch,
+        assignment_epoch: orders(&catalog).manager_assignment().expect("an owner").epoch,
         ends: vec![StoppedPartition { records_end: 1, log_end: 2, source_end: None }],
         remarks: Vec::new(),
     };

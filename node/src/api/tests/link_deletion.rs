@@ -42,7 +42,7 @@ impl TestNode {
         }
         let end = StoppedPartition { records_end: 7, log_end: 8, source_end: None };
         let mirror = self.link().key(&topic.into());
-        let epoch = self.catalog().mirror(&mirror).and_then(|m| Some(m.first_assignment()?.epoch));
+        let epoch = self.catalog().mirror(&mirror).and_then(|m| Some(m.manager_assignment()?.epoch));
         let stopped = Action::MirrorStopped {
             mirror,
             producer: PRODUCER,

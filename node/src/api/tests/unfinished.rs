@@ -31,7 +31,7 @@ async fn with_refusals() -> TestNode {
     fail_over(&node, "").await;
     let mirror = node.catalog().mirror(&key(&node)).expect("the mirror").clone();
     let producer = mirror.producer.expect("set up");
-    let assignment_epoch = mirror.first_assignment().expect("assigned").epoch;
+    let assignment_epoch = mirror.manager_assignment().expect("assigned").epoch;
     let mut steps =
         Unfinished { acls: Some(Owed::refused(Default::default(), ACL_REFUSAL)), ..Unfinished::default() };
     for number in 0..30 {

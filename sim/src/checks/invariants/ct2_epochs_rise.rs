@@ -23,7 +23,7 @@ fn assignments(catalog: &Catalog) -> Assignments {
     let mirrors =
         catalog.links.values().flat_map(|link| link.mirrors.values().map(move |m| (link.key(&m.name), m)));
     let partitions = mirrors.flat_map(|(key, mirror)| {
-        let manager = ((key.clone(), None), mirror.first_assignment());
+        let manager = ((key.clone(), None), mirror.manager_assignment());
         mirror
             .partitions
             .iter()

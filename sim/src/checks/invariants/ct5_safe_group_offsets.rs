@@ -164,7 +164,7 @@ pub fn check_converged(
         // The product must know its commit if the catalog has it, or if the mirror's first owner still runs its link.
         let is_known = |at: &Committed| {
             let saved = catalog.saved_position(key, group, mirror.1);
-            let assignment = catalog.mirror(key).and_then(|mirror| mirror.first_assignment());
+            let assignment = catalog.mirror(key).and_then(|mirror| mirror.manager_assignment());
             let commit = ((group.to_owned(), mirror.clone()), (at.offset, at.metadata.to_string()));
             saved.is_some_and(|saved| saved.fingerprint == Fingerprint::new(at.offset, &at.metadata))
                 || (assignment.is_some_and(|assignment| assignment.epoch == 1)

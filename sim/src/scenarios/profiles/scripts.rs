@@ -165,7 +165,7 @@ async fn late_batches(stage: &Stage, rng: &mut SeededRng) -> Result<()> {
     let stopping =
         wait_for("the failover begin", HELD_FOR, || stage.mirror(TOPIC).filter(|mirror| mirror.is_fenced()))
             .await?;
-    let node = stopping.first_assignment().context("the mirror has no owner")?.node;
+    let node = stopping.manager_assignment().context("the mirror has no owner")?.node;
     match rng.between(0..=2) {
         0 => stage.cause(Effect::CutOffFromPeers { node, lasts: CUT_LASTS }),
         1 => kill_all_nodes(stage),

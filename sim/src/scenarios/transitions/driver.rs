@@ -194,7 +194,7 @@ impl DriverState {
 
 /// Returns the node that manages the mirror or, once a failback has begun, the reverse mirror.
 pub fn owner(catalog: &Catalog) -> Option<NodeId> {
-    Some(reverse_mirror(catalog).or(forward_mirror(catalog))?.first_assignment()?.node)
+    Some(reverse_mirror(catalog).or(forward_mirror(catalog))?.manager_assignment()?.node)
 }
 
 /// Describes the final states of both mirrors. A fault must not change them.
