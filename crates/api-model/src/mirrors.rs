@@ -56,7 +56,9 @@ pub struct CreatedMirrors {
 pub struct CreatedMirrorRow {
     pub mirror_topic_name: String,
     /// Null if the mirror was created, or would be created without `validate_only`.
+    #[schema(required = true)]
     pub error_code: Option<u32>,
+    #[schema(required = true)]
     pub error_message: Option<String>,
     /// True if the mirror was refused only because an empty topic has its name. `adopt` allows the use of that topic.
     pub has_empty_topic: bool,
