@@ -154,23 +154,22 @@ fn missing_permissions(scenario: &Scenario, version: &str, parent: &Path) -> Res
         let seen = compare::records(&source, &mirror)?;
         eprintln!("{topic}: equal {raw:?}, {seen:?}");
     }
-    a_promotion_waits_for_its_groups(&node, &bootstrap, &west.cluster.bootstrap())?;
+    a_promotion_fails_until_its_group_is_granted(&node, &bootstrap, &west.cluster.bootstrap())?;
     node.sigterm()
 }
 
-/// A promotion must wait until the group's offsets are synced, instead of completing without them. The group
+/// A promotion must name the missing grant, instead of completing without the offsets. The group
 /// has the same name as its topic.
-fn a_promotion_waits_for_its_groups(node: &Node, east: &str, west: &str) -> Result<()> {
+fn a_promotion_fails_until_its_group_is_granted(node: &Node, east: &str, west: &str) -> Result<()> {
     const READERS: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"plain","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
     groups::commit_offsets(east, PLAIN, PLAIN, &[(0, 77)])?;
     node.cli(&["link", "update", LINK, "--config", "consumer.offset.sync.enable=true", "--config", READERS])?;
-    node.cli(&["mirror", "promote", PLAIN, "--link", LINK, "--yes"])?;
-    wait_reported(node, PLAIN, |mirror| {
-        let reported = mirror["waiting_for"].as_str()?;
-        (reported.contains("'plain'") && reported.contains("grant")).then_some(())
-    })?;
+    let promote = ["mirror", "promote", PLAIN, "--link", LINK, "--yes", "--wait"];
+    let refused = node.cli_output(&promote)?;
+    ensure!(refused.status.code() == Some(1), "{refused:?}");
+    ensure!(refused.stderr.contains("group 'plain'") && refused.stderr.contains("grant"), "{refused:?}");
     acls::create(west, &["ALLOW User:alice READ GROUP LITERAL plain *"])?;
-    wait_reported(node, PLAIN, |mirror| (mirror["mirror_status"] == "STOPPED").then_some(()))?;
+    node.cli(&promote)?;
     let found = groups::committed_offsets(west, PLAIN, PLAIN, 1)?;
     ensure!(found == groups::CommittedOffsets::from([(0, 77)]), "it stands at {found:?}");
     Ok(())
