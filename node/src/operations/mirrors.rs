@@ -92,17 +92,20 @@ pub async fn create_all(
     let mut names = BTreeSet::new();
     let mut requests = Vec::new();
     let mut open = Vec::new();
-    for (mirror, row) in body.mirrors.into_iter().zip(&mut rows) {
+    for (index, (mirror, row)) in body.mirrors.into_iter().zip(&mut rows).enumerate() {
         row.mirror_topic_name =
             mirror.mirror_topic_name.clone().unwrap_or_else(|| link.mirror_name(&mirror.source_topic_name));
-        let checked = read_request(link, mirror, false).and_then(|request| {
-            if !names.insert(request.mirror_topic.clone()) {
-                return Err(ApiError::invalid("mirror_topic_name", "an earlier entry has the same name"));
-            }
-            check_name_is_free(api, &applied.catalog, link, &request).map(|()| request)
-        });
+        let request = read_request(link, mirror, false).map_err(|mut error| {
+            error.message = format!("mirrors[{index}]: {}", error.message);
+            error
+        })?;
+        let checked = if names.insert(request.mirror_topic.clone()) {
+            check_name_is_free(api, &applied.catalog, link, &request)
+        } else {
+            Err(ApiError::invalid("mirror_topic_name", "an earlier entry has the same name"))
+        };
         match checked {
-            Ok(request) => {
+            Ok(()) => {
                 requests.push(request);
                 open.push(row);
             }

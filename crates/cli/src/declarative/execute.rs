@@ -14,6 +14,7 @@ use crate::{output, protection};
 
 /// The error code for a route that the node does not have. A missing link has another code.
 const UNKNOWN_ROUTE: u32 = 404;
+const INVALID_FIELD: u32 = 40002;
 /// The topic may be a mirror that has stopped, and that the fleet no longer lists.
 const TOPIC_EXISTS: &str = "the topic already exists, and apply never takes over a topic; run 'lockstep mirror create' \
                             once, or set the mirror's state to stopped";
@@ -99,7 +100,8 @@ fn send_mirror(
     row.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
 }
 
-/// Creates mirrors of one link with one request. Returns `None` if the node is too old for that request.
+/// Creates mirrors of one link with one request. Returns `None` if each needs its own request, because the node is too
+/// old or one of them is malformed.
 pub fn create_mirrors(
     client: &Client,
     link: &LinkName,
@@ -119,7 +121,7 @@ pub fn create_mirrors(
             );
         }
         Ok(_) => Failure::new("the node's response does not have one result for each mirror"),
-        Err(failure) if failure.error_code == Some(UNKNOWN_ROUTE) => return None,
+        Err(failure) if matches!(failure.error_code, Some(UNKNOWN_ROUTE | INVALID_FIELD)) => return None,
         Err(failure) => failure,
     };
     Some(vec![Err(failure); steps.len()])

@@ -47,7 +47,8 @@ pub async fn create(
 
 /// Creates up to 500 mirror topics with one plan.
 ///
-/// Each mirror is created or refused on its own. An existing destination topic is used only with `adopt`, even if it is empty.
+/// A malformed entry fails the request. Otherwise each mirror is created or refused on its own.
+/// An existing destination topic is used only with `adopt`, even if it is empty.
 #[utoipa::path(
     post,
     path = "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors:create",

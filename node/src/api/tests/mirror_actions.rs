@@ -41,17 +41,20 @@ async fn a_failover_takes_any_number_of_topics() {
 async fn each_mirror_of_a_set_is_created_or_refused_on_its_own() {
     let node = TestNode::with_mirror().await;
     let path = "/lockstep/v1/clusters/west/links/east-west/mirrors:create";
-    let names = ["orders", "a", "missing", "a", "empty", "no name", "tiered"];
+    let names = ["orders", "a", "missing", "a", "empty", "tiered"];
     let body = json!({ "mirrors": names.map(|name| json!({ "source_topic_name": name })) });
     for (is_dry_run, mirrors) in [(true, 1), (false, 3)] {
         let reply = node.post(&format!("{path}?validate_only={is_dry_run}"), body.clone()).await;
         let rows = reply.body["data"].as_array().expect("rows");
         let codes: Value = rows.iter().map(|row| row["error_code"].clone()).collect();
-        assert_eq!(codes, json!([40902, null, 40403, 40002, 40902, 40002, null]));
+        assert_eq!(codes, json!([40902, null, 40403, 40002, 40902, null]));
         assert_eq!(rows[4]["has_empty_topic"], true);
-        assert_eq!(rows[6]["warnings"], json!(["it is tiered"]));
+        assert_eq!(rows[5]["warnings"], json!(["it is tiered"]));
         assert_eq!(node.catalog().link_on("west", "east-west").expect("the link").mirrors.len(), mirrors);
     }
+    let malformed = json!({ "mirrors": [{"source_topic_name": "b"}, {"source_topic_name": "no name"}] });
+    assert_eq!(node.post(path, malformed).await.body["error_code"], 40002);
+    assert_eq!(node.catalog().link_on("west", "east-west").expect("the link").mirrors.len(), 3);
     for count in [0, 501] {
         let body = json!({ "mirrors": vec![json!({"source_topic_name": "b"}); count] });
         assert_eq!(node.post(path, body).await.status, 400);
