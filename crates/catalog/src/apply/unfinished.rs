@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::ApplyResult;
 use crate::risks::RiskKind;
-use crate::stop::StopKind;
 use crate::unfinished::{LINK_BYTES_MAX, TOPIC_BYTES_MAX, Unfinished, UnfinishedStop};
 use crate::{Catalog, CommandError, LinkId, MirrorKey, MirrorStatus, MirrorTopic, Outcome, ProducerIdentity};
 
@@ -44,18 +43,14 @@ impl Catalog {
         let known = known.ok_or_else(|| stale(key))?;
         let completes_offsets = steps.groups.is_empty() && !known.steps.groups.is_empty();
         self.store_unfinished(key, UnfinishedStop { steps, ..**known });
-        if completes_offsets && let Some(promoted) = self.promoted_mirror_mut(key) {
+        if completes_offsets && let Some(promoted) = self.reversed_mirror_mut(key) {
             promoted.risks.remove(&RiskKind::GroupWithoutOffset);
         }
         Ok(Outcome::Done)
     }
 
-    /// Returns a promoted mirror, or the copy that the link's operation keeps after a reversal. No task updates its risks.
-    fn promoted_mirror_mut(&mut self, key: &MirrorKey) -> Option<&mut MirrorTopic> {
-        let stop = self.mirror(key).and_then(|mirror| mirror.stop.as_ref());
-        if stop.is_some_and(|stop| stop.kind == StopKind::Promote) {
-            return self.mirror_mut(key).ok();
-        }
+    /// Returns the copy of a promoted mirror that the link's operation keeps after a reversal. No task updates its risks.
+    fn reversed_mirror_mut(&mut self, key: &MirrorKey) -> Option<&mut MirrorTopic> {
         let operation = Arc::make_mut(self.link_mut(&key.link).ok()?.operations.latest.as_mut()?);
         operation.topics.get_mut(&key.topic)?.promoted.as_mut().map(Arc::make_mut)
     }
