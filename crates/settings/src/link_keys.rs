@@ -32,6 +32,9 @@ declare_keys! {
         CONNECTION_MODE = Key::one_of("connection.mode", &["OUTBOUND", "INBOUND"]).immutable();
         /// The prefix that is added to a source topic's name to form the name of its mirror topic.
         TOPIC_PREFIX = Key::new(Link::PREFIX_KEY, ValueType::TopicPrefix).immutable();
+        /// Denies writes on running mirrors to each other principal that is granted them. It needs an authorizer, and
+        /// DESCRIBE and ALTER on the destination cluster. A mirror's stop removes the ACLs.
+        MIRROR_READ_ONLY = Key::boolean(Link::READ_ONLY_KEY, false).live();
         /// Pauses the link. A paused link mirrors and syncs nothing.
         PAUSED = Key::boolean(Link::PAUSED_KEY, false).live();
     }

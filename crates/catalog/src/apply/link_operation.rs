@@ -264,6 +264,12 @@ impl Catalog {
             block_timeout: None,
             skipped: Default::default(),
         };
+        if kind == (OperationKind::Promotion { blocks_writes: true })
+            && self.supports(Feature::ReadOnlyMirrors)
+            && let Some(back) = &operation.back
+        {
+            self.link_mut(back)?.configs.insert(Link::READ_ONLY_KEY.to_owned(), "true".to_owned());
+        }
         // A later failback over this link must wait only if it asks to.
         self.link_mut(&link.id)?.is_preparing = false;
         let operations = &mut self.link_mut(&link.id)?.operations;

@@ -135,6 +135,7 @@ impl Catalog {
         self.acls.remove(id);
         self.unfinished.remove(id);
         self.forget_blocks_without_acl(id);
+        self.forget_denies(id);
         self.deleted_mirrors.remove(id);
         Ok(Outcome::Done)
     }

@@ -24,6 +24,7 @@ mod overrides;
 mod ownership;
 mod partitions;
 mod preparation;
+mod read_only;
 mod risks;
 mod schemas;
 mod unfinished;
@@ -191,6 +192,8 @@ impl Catalog {
             Action::AdvanceOperation { link, number, step } => {
                 self.advance_operation(&link, number, step, at_ms)
             }
+            Action::RecordDenies { link, writers, state } => self.record_denies(&link, writers, state),
+            Action::BlockSources { link, topics } => self.block_sources(&link, &topics),
             Action::RecordWriteBlocks { cluster_id, changes } => {
                 Ok(self.record_write_blocks(&cluster_id, changes))
             }

@@ -3,11 +3,25 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::command::Outcome;
+use super::ApplyResult;
+use crate::command::{CommandError, Outcome};
+use crate::link_operation::OperationKind;
 use crate::model::{Catalog, LinkId, MirrorKey};
 use crate::write_blocks::{BlockChange, BlockState, WriteBlock};
 
 impl Catalog {
+    pub(super) fn block_sources(&mut self, id: &LinkId, topics: &[Arc<str>]) -> ApplyResult {
+        let link = self.links.get(id).cloned().ok_or_else(|| CommandError::not_found("link", &id.0))?;
+        self.check_operation_start(&link, OperationKind::Failback)?;
+        for topic in topics {
+            link.mirrors.get(topic).ok_or_else(|| CommandError::not_found("mirror", topic))?.stopped()?;
+        }
+        for topic in topics {
+            self.request_block(&link.key(topic));
+        }
+        Ok(Outcome::Done)
+    }
+
     /// Requests a block of the mirror's source topic.
     pub(super) fn request_block(&mut self, mirror: &MirrorKey) {
         let Some((cluster_id, topic)) = self.source_of(mirror) else { return };

@@ -558,6 +558,17 @@ pub enum Action {
         /// The destination topics whose ACLs the sync leaves alone.
         stopped: Vec<Arc<str>>,
     },
+    /// Changes the state of ACLs of read-only mirrors. `None` forgets lifted ones.
+    RecordDenies {
+        link: LinkId,
+        writers: Vec<crate::read_only::DeniedWriter>,
+        state: Option<crate::read_only::DenyState>,
+    },
+    /// Blocks the writes to the source topics of these stopped mirrors, before their failback.
+    BlockSources {
+        link: LinkId,
+        topics: Vec<Arc<str>>,
+    },
 }
 
 impl Action {

@@ -115,6 +115,8 @@ pub enum Feature {
     UnfinishedStops,
     /// The catalog records the share groups that a link selects.
     ShareGroupRisks,
+    /// A link can close its mirrors to other writers, and a failback can block writes.
+    ReadOnlyMirrors,
     /// The topics of foreign-key joins count as repartition topics, and a link can follow only the purges of such topics.
     RepartitionPurges,
     /// A link can leave out the topics of known tools, and records other skipped topics. An operation can skip topics.
@@ -174,6 +176,7 @@ impl Feature {
             | Self::OffsetsOutsideLink
             | Self::OverridesCleared
             | Self::Preparation
+            | Self::ReadOnlyMirrors
             | Self::ShareGroupRisks
             | Self::RepartitionPurges
             | Self::SkippedTopics

@@ -121,6 +121,7 @@ impl Action {
             Self::RequestOperation { .. }
             | Self::AdvanceOperation { .. }
             | Self::RecordWriteBlocks { .. } => Feature::LinkOperations.level(),
+            Self::RecordDenies { .. } | Self::BlockSources { .. } => Feature::ReadOnlyMirrors.level(),
             Self::UpdateMemberships { .. } => Feature::OrderedOffsets.level(),
             Self::AdvanceCuts { .. }
             | Self::LandOnCut { .. }

@@ -19,6 +19,7 @@
 //! - [`deleted_topics`]: the copies of the topics that a source has deleted.
 //! - [`schemas`]: the phases and findings of the schema sync.
 //! - [`link_operation`] and [`write_blocks`]: operations on a whole link, and the ACLs of a cut-over.
+//! - [`read_only`]: the ACLs that keep other writers out of mirrors.
 //! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
@@ -47,6 +48,7 @@ mod partition;
 pub mod persistent;
 pub mod positions;
 pub mod preparation;
+pub mod read_only;
 pub mod relays;
 pub mod replaced_configs;
 pub mod restored_offsets;
@@ -105,6 +107,7 @@ pub struct Catalog {
     pub restored_offsets: crate::restored_offsets::PendingOffsets,
     pub write_blocks: crate::write_blocks::WriteBlocks,
     pub unfinished: BTreeMap<LinkId, Arc<crate::unfinished::UnfinishedStops>>,
+    pub read_only: crate::read_only::ReadOnlyDenies,
 }
 
 impl Catalog {

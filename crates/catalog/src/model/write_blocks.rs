@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::acls::AclBinding;
 use crate::model::{Catalog, Link, LinkId, MirrorKey};
+use crate::read_only::DeniedWriter;
 
 /// The blocks by Kafka cluster id and topic. No inner map is empty.
 pub type WriteBlocks = BTreeMap<Arc<str>, Arc<crate::PersistentMap<Arc<str>, WriteBlock>>>;
@@ -86,10 +87,17 @@ impl Catalog {
             .count()
     }
 
-    /// Returns true if the ACL, in its form for the link's destination, is a block at the link's source.
+    /// Returns true if the ACL, in its form for the link's destination, is a block at the link's source, or closes a
+    /// read-only mirror there.
     pub(crate) fn is_write_block(&self, link: &Link, acl: &AclBinding) -> bool {
-        let topic = acl.resource_name.strip_prefix(link.prefix());
-        let state = topic.and_then(|topic| self.block_state(&link.source_cluster_id, topic));
-        state.is_some_and(|state| state != BlockState::Requested) && *acl == blocking_acl(&acl.resource_name)
+        let Some(topic) = acl.resource_name.strip_prefix(link.prefix()) else { return false };
+        let block = blocking_acl(&acl.resource_name);
+        if *acl == block {
+            let state = self.block_state(&link.source_cluster_id, topic);
+            return state.is_some_and(|state| state != BlockState::Requested);
+        }
+        let writer = DeniedWriter { topic: topic.into(), principal: acl.principal.clone() };
+        *acl == AclBinding { principal: acl.principal.clone(), ..block }
+            && self.is_read_only_deny(&link.source_cluster_id, &writer)
     }
 }

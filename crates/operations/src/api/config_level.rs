@@ -32,6 +32,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
         ),
         key(ACL_ACCEPTED_READERS.name, Feature::AccessChecks.level()),
         key(ACL_DESTINATION_CLOSED.name, Feature::AccessChecks.level()),
+        key(catalog::Link::READ_ONLY_KEY, Feature::ReadOnlyMirrors.level()),
         key(REPLICATION_FACTOR.name, Feature::ReplicationFactorKey.level()),
         key(FAILOVER_CONSISTENCY.name, Feature::OrderedOffsets.level()),
         key(DELETED_TOPIC_RETENTION_MS.name, Feature::DeletedTopics.level()),

@@ -326,6 +326,8 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::ReportPreparation { mirror: mirror(), assignment_epoch: 2, next: catalog::preparation::Preparation { revision: 3, phase: catalog::preparation::PreparationPhase::Waiting, start_offsets: vec![4] } },
         Action::AdvanceDeletion { mirror: mirror(), source_topic_id: catalog::TopicId([1; 16]), producer: None, step: catalog::deleted_topics::DeletionStep::Forget },
         Action::ForgetTopics { link: LinkId("l".into()), excluded: vec![("e".into(), catalog::TopicId([1; 16]))], stopped: vec!["s".into()] },
+        Action::RecordDenies { link: LinkId("l".into()), writers: vec![catalog::read_only::DeniedWriter { topic: "t".into(), principal: "User:a".into() }], state: Some(catalog::read_only::DenyState::Lifted) },
+        Action::BlockSources { link: LinkId("l".into()), topics: vec!["t".into()] },
     ]
 }
 

@@ -54,7 +54,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
             link_keys::DELETED_TOPIC_RETENTION_MS.number(configs),
             link_keys::DELETED_TOPIC_MAX_PERCENT.number(configs),
         ),
-        (link_keys::CLIENT_WRITES_FIRST.is_enabled(configs), cluster.links_max()),
+        (link_keys::CLIENT_WRITES_FIRST.is_enabled(configs), cluster.links_max(), link.is_read_only()),
     );
     (format!("{read:?}"), ClientConfig::from_configs(configs).expect("valid client keys"))
 }

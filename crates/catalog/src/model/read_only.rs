@@ -1,0 +1,106 @@
+//! The DENY ACLs that keep other writers out of the mirrors of a link with `mirror.read.only` (ADR 23).
+//!
+//! Kafka does not record who created an ACL. A DENY is therefore recorded before it is created, and only if it was
+//! absent. It is forgotten some time after its deletion.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::PersistentMap;
+use crate::acls::{AclBinding, AclState};
+use crate::model::{Catalog, Link, LinkId, MirrorStatus, is_enabled};
+use crate::write_blocks::blocking_acl;
+
+/// The ACLs by Kafka cluster id. No inner map is empty.
+pub type ReadOnlyDenies = BTreeMap<Arc<str>, Arc<PersistentMap<DeniedWriter, Deny>>>;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DeniedWriter {
+    pub topic: Arc<str>,
+    pub principal: Arc<str>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Deny {
+    /// The link whose credentials create and delete the ACL.
+    pub link: LinkId,
+    pub state: DenyState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DenyState {
+    /// The ACL exists, or is about to be created.
+    Placed,
+    /// The ACL was deleted, but a late request may still create it, and a sync may still read it.
+    Lifted,
+}
+
+impl DeniedWriter {
+    /// Returns the literal DENY WRITE for the principal on every host.
+    pub fn acl(&self) -> AclBinding {
+        AclBinding { principal: self.principal.clone(), ..blocking_acl(&self.topic) }
+    }
+}
+
+impl Link {
+    pub const READ_ONLY_KEY: &'static str = "mirror.read.only";
+
+    pub fn is_read_only(&self) -> bool {
+        is_enabled(&self.configs, Self::READ_ONLY_KEY)
+    }
+
+    /// Returns true if only the mirror's stop may open the topic. After a failed set-up, the topic belongs to somebody
+    /// else, unless it is a former source.
+    pub fn keeps_closed(&self, topic: &str) -> bool {
+        let Some(mirror) = self.mirrors.get(topic) else { return false };
+        let has_topic =
+            mirror.producer.is_some() || mirror.former_source.is_some() || mirror.first_failure().is_none();
+        self.is_read_only() && has_topic && mirror.status != MirrorStatus::Stopped
+    }
+
+    /// Returns true if the topic may get a further DENY.
+    pub fn may_close(&self, topic: &str) -> bool {
+        self.keeps_closed(topic) && self.mirrors.get(topic).is_some_and(|mirror| !mirror.is_fenced())
+    }
+}
+
+impl Catalog {
+    pub fn deny(&self, cluster_id: &str, writer: &DeniedWriter) -> Option<&Deny> {
+        self.read_only.get(cluster_id)?.get(writer)
+    }
+
+    /// Returns what the link has recorded at its destination.
+    pub fn denied_writers<'a>(
+        &'a self,
+        link: &'a Link,
+    ) -> impl Iterator<Item = (&'a DeniedWriter, DenyState)> {
+        let all =
+            self.read_only.get(&link.destination_cluster_id).into_iter().flat_map(|denies| denies.iter());
+        all.filter(|(_, deny)| deny.link == link.id).map(|(writer, deny)| (writer, deny.state))
+    }
+
+    /// Returns true if the ACL exists only to keep a mirror read-only. If an ACL sync has copied the same DENY from a
+    /// source, it restricts the principal after the stop too.
+    pub fn is_read_only_deny(&self, cluster_id: &str, writer: &DeniedWriter) -> bool {
+        let has_copied = |link: &Arc<Link>| {
+            let state = self.acls.get(&link.id).and_then(|record| record.acls.get(&writer.acl()));
+            &*link.destination_cluster_id == cluster_id
+                && state.is_some_and(|state| *state != AclState::Withheld)
+        };
+        self.deny(cluster_id, writer).is_some() && !self.links.values().any(has_copied)
+    }
+
+    /// Returns the ACLs of [`Self::is_read_only_deny`] at a cluster, for one topic or for all.
+    pub fn read_only_acls(&self, cluster_id: &str, topic: Option<&str>) -> Vec<AclBinding> {
+        let Some(denies) = self.read_only.get(cluster_id) else { return Vec::new() };
+        let first = DeniedWriter { topic: topic.unwrap_or_default().into(), principal: Arc::default() };
+        denies
+            .range(first..)
+            .take_while(|(writer, _)| topic.is_none_or(|topic| &*writer.topic == topic))
+            .filter(|(writer, _)| self.is_read_only_deny(cluster_id, writer))
+            .map(|(writer, _)| writer.acl())
+            .collect()
+    }
+}
