@@ -22,6 +22,7 @@ use super::{
 };
 use crate::lifecycle::start_offset;
 use crate::sync::acls::patterns::withdraw_before_mirroring;
+use crate::sync::acls::read_only::close_before_mirroring;
 use crate::sync::context::LinkContext;
 use crate::sync::set_up_wait::SetUpWait;
 
@@ -187,7 +188,7 @@ async fn record_starts(context: &LinkContext, set_up: &mut SetUp) -> Result<(), 
     Ok(())
 }
 
-/// Withdraws the ACL patterns of earlier stops that would let clients write to the new mirrors.
+/// Withdraws the ACL patterns of earlier stops that would let clients write to the new mirrors, and closes read-only ones.
 async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let topics = set.iter().map(|set_up| set_up.mirror.name.clone()).collect();
     let gate = all_open(set.iter().map(|set_up| set_up.gate.clone()));
@@ -195,6 +196,7 @@ async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let withdrawn =
         withdraw_before_mirroring(&*context.catalog, destination, &context.link, &topics, &gate).await;
     withdrawn.map_err(SetUpWait::WritePattern)?;
+    close_before_mirroring(context, topics, &gate).await;
     Ok(vec![Ok(()); set.len()])
 }
 

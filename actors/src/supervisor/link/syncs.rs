@@ -16,6 +16,7 @@ use crate::lifecycle::link_operation::{self, OperationRunner, registry_mirrors, 
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::schemas::{self, SchemaTask};
+use crate::sync::acls::read_only::task::ReadOnlyTask;
 use crate::sync::acls::task::AclTask;
 use crate::sync::context::LinkContext;
 use crate::sync::early_deletions::EarlyDeletionWatch;
@@ -53,6 +54,7 @@ impl LinkContext {
             self.listed(topic_configs::TASK, topic_configs::task::run),
             self.listed(group_offsets::TASK, group_offsets::task::run),
             self.rounds(|_| AclTask::default()),
+            self.rounds(|_| ReadOnlyTask::default()),
             self.rounds(AutoCreate::new),
             self.rounds(|_| DeletedTopics::default()),
             self.rounds(|_| OffsetRestore::default()),

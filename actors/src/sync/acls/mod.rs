@@ -27,6 +27,7 @@
 //! - [`at_stop`]: writes the withheld ACLs when mirrors stop.
 //! - [`patterns`]: creates and withdraws the prefixed and wildcard grants of stopped topics.
 //! - `attempt`: sends the requests of those two modules.
+//! - [`read_only`]: closes running mirrors to the writers that the destination itself admits.
 //! - `stop_checks`: reports in advance what a stop could not grant.
 //! - [`prerequisites`]: checks whether the sync could run on a new link.
 //! - [`preview`]: describes what the sync would do.
@@ -49,6 +50,7 @@ mod prefix;
 pub mod prerequisites;
 pub mod preview;
 mod read;
+pub mod read_only;
 mod record;
 mod round;
 mod scope;

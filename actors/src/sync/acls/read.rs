@@ -170,9 +170,11 @@ pub(super) async fn read_with_rules(
 
 /// Returns the plan for the whole link, before it is divided among the nodes.
 pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
+    let hidden = super::read_only::own_acls(catalog, &link.destination_cluster_id, None);
+    let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);
     let sync = AclPlanInput {
         at_source: &settings.prefix.at_destination(&lists.source.acls),
-        at_destination: &lists.destination.acls,
+        at_destination: visible.as_ref().unwrap_or(&lists.destination.acls),
         recorded: &record::recorded(catalog, &link.id),
         settings,
         own_principals: &lists.own_principals,
@@ -242,7 +244,7 @@ pub fn topic_acls_from_destination(catalog: &Catalog, link: &Link, topic: &str) 
     let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
     let known = reverse_links(catalog, link)
         .flat_map(|other| record::recorded_for(catalog, &other.id, topic).into_keys())
-        .chain(super::write_block::own_deny(catalog, &link.source_cluster_id, topic));
+        .chain(super::write_block::own_denies_of(catalog, &link.source_cluster_id, topic));
     prefixes.at_destination(&known.collect())
 }
 

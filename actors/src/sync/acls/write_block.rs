@@ -17,12 +17,13 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
+use super::access::facts::KnownRules;
 use super::attempt::Attempt;
 use super::mirrors::{DestinationMirrors, grants_write, matching};
 use super::patterns::withdraw_for_all_links;
 use super::record::{from_binding, recorded};
 use super::settings::AclSettings;
-use super::{AclWrite, log_outcomes};
+use super::{AclWrite, log_outcomes, read_only};
 
 /// The number of ACLs in one request. A controller accepts 10,000 records for one request.
 const ACLS_PER_REQUEST: usize = 1_000;
@@ -39,12 +40,16 @@ pub(super) fn own_denies<'a>(catalog: &'a Catalog, cluster_id: &'a str) -> impl 
         .blocks_at(cluster_id)
         .filter(|(_, block)| block.state != BlockState::Requested)
         .filter_map(|(topic, _)| deny(topic))
+        .chain(read_only::own_acls(catalog, cluster_id, None))
 }
 
 /// Works like [`own_denies`] for one topic.
-pub(super) fn own_deny(catalog: &Catalog, cluster_id: &str, topic: &str) -> Option<Acl> {
-    catalog.block_state(cluster_id, topic).filter(|state| *state != BlockState::Requested)?;
-    deny(&topic.into())
+pub(super) fn own_denies_of(catalog: &Catalog, cluster_id: &str, topic: &str) -> BTreeSet<Acl> {
+    let mut denies = read_only::own_acls(catalog, cluster_id, Some(topic));
+    if catalog.block_state(cluster_id, topic).is_some_and(|state| state != BlockState::Requested) {
+        denies.extend(deny(&topic.into()));
+    }
+    denies
 }
 
 /// Checks that Lockstep can block writes at the source. Returns the topics that may be open to everybody, because
@@ -194,6 +199,7 @@ pub(crate) struct BlockWriter {
     idle_since: Option<Instant>,
     /// It doubles with each round in a row that has to write.
     pause: Duration,
+    rules: KnownRules,
 }
 
 impl BlockWriter {
@@ -255,6 +261,8 @@ impl BlockWriter {
                 return Err(format!("{grant}: {error}"));
             }
         }
+        let closed = read_only::close_before_unblocking(attempt, &self.rules, &closing).await;
+        closed.map_err(|failure| failure.to_string())?;
         let mut results = Vec::new();
         for denies in delete.chunks(ACLS_PER_REQUEST) {
             results.extend(

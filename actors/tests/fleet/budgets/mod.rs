@@ -10,6 +10,7 @@ mod hold;
 mod link;
 mod manager;
 mod offsets;
+mod read_only;
 mod set_up;
 mod stops;
 mod wire;

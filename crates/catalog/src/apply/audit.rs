@@ -62,6 +62,10 @@ impl Catalog {
                 link: LinkName::of(self.links.get(link)?),
                 description: request.to_string().into(),
             },
+            Action::BlockSources { link, .. } => Change::OperationRequested {
+                link: LinkName::of(self.links.get(link)?),
+                description: "write block before a failback".into(),
+            },
             Action::LandOnCut { link } => Change::OperationRequested {
                 link: LinkName::of(self.links.get(link)?),
                 description: "failover of all mirrors".into(),

@@ -136,7 +136,7 @@ impl<'a> Applications<'a> {
                 );
             }
             let mut wrong = &state.acls.clone().unwrap_or_default() ^ &self.acls;
-            wrong.retain(|acl| takes_writes || (acl.permission, acl.operation) != (ALLOW, WRITE));
+            wrong.retain(|acl| takes_writes || acl.operation != WRITE || is_block(acl));
             ensure!(wrong.is_empty(), "these ACLs are missing or left over at {side}: {wrong:?}");
             Ok(())
         })
@@ -172,10 +172,15 @@ fn cluster(stage: &Stage, side: Side) -> &SimCluster {
     }
 }
 
-/// Returns the topics that have a write block. The applications create no DENY.
+/// The applications create no DENY, and a read-only mirror denies them by name.
+fn is_block(acl: &Acl) -> bool {
+    acl.permission == DENY && acl.principal == "User:*"
+}
+
+/// Returns the topics that have a write block.
 pub fn blocked_topics(stage: &Stage, side: Side) -> BTreeSet<String> {
     cluster(stage, side).cluster.with(|state| {
-        let denials = state.acls.iter().flatten().filter(|acl| acl.permission == DENY);
+        let denials = state.acls.iter().flatten().filter(|acl| is_block(acl));
         denials.map(|acl| acl.resource_name.clone()).collect()
     })
 }

@@ -56,6 +56,9 @@ pub fn changes<'a>(
         for block in write_block::own_denies(catalog, &link.source_cluster_id) {
             lists.source.acls.remove(&block);
         }
+        for deny in super::read_only::own_acls(catalog, &link.destination_cluster_id, None) {
+            lists.destination.acls.remove(&deny);
+        }
         let mut copied =
             &settings.prefix.at_destination(&lists.source.acls) - &acls_from_destination(catalog, link);
         copied.retain(|acl| settings.selects(acl) && !lists.own_principals.contains(&*acl.principal));

@@ -50,6 +50,21 @@ fn link_and_settings(context: &LinkContext) -> Option<(Arc<Link>, AclSettings)> 
 /// Makes one attempt to write the withheld ACLs of fenced mirrors. The call is idempotent. The mirrors must be ready for
 /// producers, because a pattern that another set writes may open them from now on.
 pub async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
+    let topics = set.mirrors.iter().map(|mirror| mirror.name.clone()).collect();
+    let still_closed = match Box::pin(super::read_only::open_at_stop(attempt_of(set), &topics)).await {
+        Ok(still_closed) => still_closed,
+        Err(failure) => return set.all(&Err(failure.into_wait(Side::Destination))),
+    };
+    let mut results = write_withheld(set).await;
+    for (topic, problem) in still_closed {
+        if let Some(Ok(outcome)) = results.get_mut(&topic) {
+            outcome.problems.push(problem);
+        }
+    }
+    results
+}
+
+async fn write_withheld(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     let Some((link, settings)) = link_and_settings(set.context) else { return without_sync(set).await };
     let result = Box::pin(with_sync(set, &link, &settings)).await;
     result.unwrap_or_else(|failure| set.all(&Err(failure.into_wait(Side::Destination))))

@@ -1,0 +1,252 @@
+//! Closes the mirrors of a link with `mirror.read.only` to other writers, and opens them again (ADR 23).
+//!
+//! A mirror is first closed during its set-up, or before its write block ends. [`task`] follows later grants, and
+//! deletes the ACLs that are no longer needed. `plan` decides whom to deny.
+
+mod plan;
+pub(crate) mod task;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::read_only::{DeniedWriter, DenyState};
+use catalog::{Action, Catalog, Link};
+use data_path::status::problem::{Problem, ProblemKind};
+use futures_util::future::BoxFuture;
+use kafka::api::acls::{self, Acl, AclResults, Operation};
+use kafka::api::authorized;
+use kafka::authorizer::inquiry::Usage;
+use kafka::net::connection::Gate;
+use kafka::{Client, Connection, Error};
+
+use self::plan::{Facts, Plan, deny};
+use super::access::facts::KnownRules;
+use super::attempt::{Attempt, Failure, within};
+use super::read::{connect, read_topics, reverse_links};
+use super::record::from_binding;
+use super::settings::own_principals_of;
+use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
+use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::read::Side;
+
+/// The number of topics or principals that a message names.
+const NAMED_MAX: usize = 8;
+/// A plan is shown without this check if the destination is slower.
+const PREVIEW_LIMIT: Duration = Duration::from_secs(10);
+
+pub type Topics = BTreeSet<Arc<str>>;
+
+/// Returns the ACLs that close the read-only mirrors of a cluster, for one topic or for all. No sync may see them.
+pub(super) fn own_acls(catalog: &Catalog, cluster_id: &str, topic: Option<&str>) -> BTreeSet<Acl> {
+    catalog.read_only_acls(cluster_id, topic).iter().filter_map(from_binding).collect()
+}
+
+async fn read_facts(
+    destination: &Client,
+    declared: BTreeSet<String>,
+    known: &KnownRules,
+    topics: &Topics,
+    broker: usize,
+) -> Result<(Connection, Facts), Error> {
+    let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
+    let found = read_topics(destination, &names, broker).await?;
+    let acls = found.described.acls;
+    let rules = known.current(destination, &acls, Usage::Writing).await?;
+    Ok((found.connection, Facts { acls, rules, login: destination.principal().await?, declared }))
+}
+
+/// A reverse link inherits the key only with the ACL sync, so both links count.
+fn declared_principals(catalog: &Catalog, link: &Link) -> BTreeSet<String> {
+    let mut declared = own_principals_of(&link.configs);
+    declared.extend(reverse_links(catalog, link).flat_map(|other| own_principals_of(&other.configs)));
+    declared
+}
+
+/// Returns the warnings for a plan that makes these topics read-only mirrors of the link.
+pub fn preview<'a>(
+    destination: &'a Client,
+    catalog: &'a Catalog,
+    link: &'a Link,
+    topics: &'a Topics,
+) -> BoxFuture<'a, Vec<String>> {
+    Box::pin(async move {
+        let read = async {
+            let declared = declared_principals(catalog, link);
+            let (connection, mut facts) =
+                read_facts(destination, declared, &KnownRules::default(), topics, 0).await?;
+            for block in super::write_block::own_denies(catalog, &link.destination_cluster_id) {
+                facts.acls.remove(&block);
+            }
+            let mut warnings = facts.plan(topics, |_| false).warnings();
+            if authorized::on_cluster(&connection)
+                .await
+                .is_some_and(|allowed| !allowed.allows(Operation::Alter))
+            {
+                warnings.push(stay_open(&Failure::Refused("it lacks ALTER on the cluster".into())));
+            }
+            Ok(warnings)
+        };
+        let found = within(Side::Destination, PREVIEW_LIMIT, read).await;
+        let warnings = found.unwrap_or_else(|failure| vec![stay_open(&failure)]);
+        warnings.iter().map(|warning| format!("on '{}', {warning}", link.destination)).collect()
+    })
+}
+
+fn stay_open(failure: &Failure) -> String {
+    format!("Lockstep cannot close the mirrors to other writers ({}): {failure}", Link::READ_ONLY_KEY)
+}
+
+/// Gives the topics the DENY ACLs that they need.
+async fn close(attempt: Attempt<'_>, known: &KnownRules, mut topics: Topics) -> Result<Plan, Failure> {
+    let before = attempt.catalog.applied();
+    let link = before.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
+    topics.retain(|topic| link.may_close(topic));
+    if topics.is_empty() {
+        return Ok(Plan::default());
+    }
+    let declared = declared_principals(&before.catalog, link);
+    let (connection, facts) =
+        attempt.ask(read_facts(attempt.destination, declared, known, &topics, attempt.broker)).await?;
+    let applied = attempt.catalog.applied();
+    let recorded = |writer: &DeniedWriter| applied.catalog.deny(&link.destination_cluster_id, writer);
+    let is_placed = |writer: &DeniedWriter| {
+        recorded(writer).is_some_and(|deny| deny.link == link.id && deny.state == DenyState::Placed)
+    };
+    let plan = facts.plan(&topics, |writer| recorded(writer).is_some());
+    let mut missing = Vec::from_iter(plan.denied.iter().cloned());
+    missing.retain(|writer| !is_placed(writer) || !facts.acls.contains(&deny(writer)));
+    for writers in missing.chunks(ACLS_PER_REQUEST) {
+        let mut new = writers.to_vec();
+        new.retain(|writer| !is_placed(writer));
+        record(attempt, &new, Some(DenyState::Placed)).await?;
+        let denies = Vec::from_iter(writers.iter().map(deny));
+        let gate = while_link(attempt, writers, Link::may_close);
+        check(&attempt.ask(acls::create(&connection, &denies, gate)).await?, AclWrite::Create)?;
+    }
+    let mut harmful = placed(&applied.catalog, link, |topic| topics.contains(topic));
+    harmful.retain(|writer| facts.acls.contains(&deny(writer)) && !plan.denied.contains(writer));
+    lift(attempt, &harmful).await?;
+    Ok(plan)
+}
+
+/// Closes topics that are about to lose their write block. A refusal does not keep the block, which would leave the
+/// topics without a mirror. The task reports it.
+pub(super) async fn close_before_unblocking(
+    attempt: Attempt<'_>,
+    known: &KnownRules,
+    topics: &Topics,
+) -> Result<(), Failure> {
+    match Box::pin(close(attempt, known, topics.clone())).await {
+        Ok(_) | Err(Failure::Refused(_)) => Ok(()),
+        Err(failure) => Err(failure),
+    }
+}
+
+/// Closes new mirrors during their set-up. After a failure the set-up goes on, and the task retries and reports.
+pub(crate) async fn close_before_mirroring(context: &LinkContext, topics: Topics, gate: &Gate) {
+    let known = &context.locks.authorizers.destination;
+    if let Err(failure) = Box::pin(close(attempt_of(context, gate, 0), known, topics)).await {
+        tracing::warn!(link = %context.link_name, "{}", stay_open(&failure));
+    }
+}
+
+/// Opens fenced mirrors. Returns a problem for each topic that stays closed because the destination refuses.
+pub(super) async fn open_at_stop(
+    attempt: Attempt<'_>,
+    topics: &Topics,
+) -> Result<Vec<(Arc<str>, Problem)>, Failure> {
+    let remaining = || {
+        let applied = attempt.catalog.applied();
+        let link = applied.catalog.links.get(attempt.link);
+        link.map(|link| placed(&applied.catalog, link, |topic| topics.contains(topic))).unwrap_or_default()
+    };
+    let why = match lift(attempt, &remaining()).await {
+        Err(Failure::Refused(why)) => why,
+        result => return result.map(|()| Vec::new()),
+    };
+    let describe = |writers: &[DeniedWriter]| {
+        let names =
+            api_model::text::named("principal", writers.iter().map(|writer| &writer.principal), NAMED_MAX);
+        let detail = format!(
+            "the stop could not delete the read-only mirror's DENY WRITE for {names} ({why}); the task {} keeps \
+             trying, and is listed until it succeeds",
+            task::NAME
+        );
+        let topic = &writers[0].topic;
+        (topic.clone(), Problem::of_topic(ProblemKind::StopRemark, topic, detail))
+    };
+    Ok(remaining().chunk_by(|one, other| one.topic == other.topic).map(describe).collect())
+}
+
+/// Returns the link's placed ACLs on the selected topics.
+pub fn placed(catalog: &Catalog, link: &Link, selects: impl Fn(&str) -> bool) -> Vec<DeniedWriter> {
+    catalog
+        .denied_writers(link)
+        .filter(|(writer, state)| *state == DenyState::Placed && selects(&writer.topic))
+        .map(|(writer, _)| writer.clone())
+        .collect()
+}
+
+/// Deletes the ACLs, except those that an ACL sync has copied too, and records that.
+async fn lift(attempt: Attempt<'_>, writers: &[DeniedWriter]) -> Result<(), Failure> {
+    for writers in writers.chunks(ACLS_PER_REQUEST) {
+        let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
+        let applied = attempt.catalog.applied();
+        let link = applied.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
+        let is_own =
+            |writer: &&DeniedWriter| applied.catalog.is_read_only_deny(&link.destination_cluster_id, writer);
+        let mut denies = Vec::from_iter(writers.iter().filter(is_own).map(deny));
+        if !denies.is_empty() {
+            let deleted = attempt.ask(acls::delete(&connection, &denies, attempt.gate.clone())).await?;
+            if let Err(failure) = check(&deleted, AclWrite::Delete) {
+                // A destination that refuses the deletion may also have refused the creation.
+                let listed = attempt.ask(list_denies(attempt)).await?;
+                denies.retain(|acl| listed.contains(acl));
+                if !denies.is_empty() || !matches!(failure, Failure::Refused(_)) {
+                    return Err(failure);
+                }
+            }
+        }
+        record(attempt, writers, Some(DenyState::Lifted)).await?;
+    }
+    Ok(())
+}
+
+async fn list_denies(attempt: Attempt<'_>) -> Result<BTreeSet<Acl>, Error> {
+    Ok(read_topics(attempt.destination, &[], attempt.broker).await?.described.acls)
+}
+
+async fn record(
+    attempt: Attempt<'_>,
+    writers: &[DeniedWriter],
+    state: Option<DenyState>,
+) -> Result<(), Failure> {
+    for writers in writers.chunks(ACLS_PER_REQUEST) {
+        let action = Action::RecordDenies { link: attempt.link.clone(), writers: writers.to_vec(), state };
+        attempt.catalog.submit(action).await?;
+    }
+    Ok(())
+}
+
+fn check(results: &AclResults, write: AclWrite) -> Result<(), Failure> {
+    log_outcomes(results, write).first().map_or(Ok(()), |(_, error)| Err(Failure::of_acl(error)))
+}
+
+/// Narrows the attempt's gate to the time in which the condition holds for each writer's topic.
+fn while_link(attempt: Attempt<'_>, writers: &[DeniedWriter], condition: fn(&Link, &str) -> bool) -> Gate {
+    let gate = attempt.gate.clone();
+    let watch = attempt.catalog.watch();
+    let id = attempt.link.clone();
+    let topics: Topics = writers.iter().map(|writer| writer.topic.clone()).collect();
+    Arc::new(move || {
+        let link = watch.borrow().catalog.links.get(&id).cloned();
+        gate() && link.is_some_and(|link| topics.iter().all(|topic| condition(&link, topic)))
+    })
+}
+
+fn attempt_of<'a>(context: &'a LinkContext, gate: &'a Gate, broker: usize) -> Attempt<'a> {
+    let destination = context.clusters.destination();
+    let limit = destination.request_timeout();
+    Attempt { catalog: &*context.catalog, link: &context.link, destination, gate, limit, broker }
+}

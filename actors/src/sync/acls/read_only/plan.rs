@@ -1,0 +1,154 @@
+//! Decides, without I/O, which principals the read-only mirrors deny.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use api_model::text;
+use catalog::read_only::DeniedWriter;
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, host};
+
+use super::{NAMED_MAX, Topics};
+use crate::sync::acls::mirrors::grants_write;
+
+const OPEN_BY_GRANT: &str = "an ACL lets User:* write, and a DENY for User:* would stop Lockstep too; replace that \
+    ACL with grants to named principals";
+const OPEN_BY_DEFAULT: &str = "no ACL applies, and allow.everyone.if.no.acl.found may admit everybody; grant \
+    Lockstep and the readers their access by name";
+const UNKNOWN_PRINCIPAL: &str =
+    "Lockstep cannot tell which principal is its own; set acl.sync.own.principals";
+
+pub fn deny(writer: &DeniedWriter) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Literal,
+        resource_name: writer.topic.clone(),
+        principal: writer.principal.clone(),
+        host: host::EVERY_HOST.into(),
+        operation: Operation::Write,
+        permission: Permission::Deny,
+    }
+}
+
+/// What is known of the destination.
+pub struct Facts {
+    pub acls: BTreeSet<Acl>,
+    pub rules: Rules,
+    /// The principal that Kafka derives from Lockstep's login by default.
+    pub login: Option<String>,
+    /// The principals that an operator has declared to be Lockstep's.
+    pub declared: BTreeSet<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The writers that need a DENY of Lockstep's. It may exist already.
+    pub denied: BTreeSet<DeniedWriter>,
+    /// The topics that stay open, by the reason.
+    open: BTreeMap<&'static str, Topics>,
+}
+
+impl Plan {
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (why, topics) in &self.open {
+            let topics = text::named("topic", topics.iter(), NAMED_MAX);
+            warnings.push(format!("Lockstep cannot close {topics} to other writers: {why}"));
+        }
+        warnings
+    }
+}
+
+impl Facts {
+    fn is_own(&self, principal: &str) -> bool {
+        self.login.as_deref() == Some(principal) || self.declared.contains(principal)
+    }
+
+    /// Returns false if any granted principal may be Lockstep, for example under a broker's mapping rule.
+    fn knows_own_principal(&self) -> bool {
+        !self.declared.is_empty()
+            || match self.rules.is_super_user {
+                Some(true) => true,
+                Some(false) => self.acls.iter().any(|acl| self.is_own(&acl.principal)),
+                None => self.login.is_some(),
+            }
+    }
+
+    /// `is_recorded` accepts the writers whose DENY is Lockstep's. Such a DENY outlasts its grant, so that a stale list
+    /// opens no topic.
+    pub fn plan(&self, topics: &Topics, is_recorded: impl Fn(&DeniedWriter) -> bool) -> Plan {
+        let authorizer = Authorizer::new(&self.rules, &self.acls);
+        let knows_own_principal = self.knows_own_principal();
+        let mut plan = Plan::default();
+        for topic in topics {
+            let writer =
+                |acl: &Acl| DeniedWriter { topic: Arc::clone(topic), principal: acl.principal.clone() };
+            let is_own_deny = |acl: &Acl| *acl == deny(&writer(acl)) && is_recorded(&writer(acl));
+            let resource = Resource::literal(ResourceType::Topic, topic);
+            let applying: Vec<&Acl> = authorizer.applying(&resource).collect();
+            let mut leave_open = |why: &'static str| plan.open.entry(why).or_default().insert(topic.clone());
+            // Without another ACL, a DENY would lock everybody out of an open cluster's topic.
+            if self.rules.may_be_open() && applying.iter().all(|acl| is_own_deny(acl)) {
+                leave_open(OPEN_BY_DEFAULT);
+                continue;
+            }
+            for acl in applying {
+                if self.is_own(&acl.principal) || !(grants_write(acl) || is_own_deny(acl)) {
+                    continue;
+                }
+                let writer = writer(acl);
+                if &*acl.principal == EVERY_PRINCIPAL {
+                    leave_open(OPEN_BY_GRANT);
+                } else if !knows_own_principal {
+                    leave_open(UNKNOWN_PRINCIPAL);
+                } else if is_recorded(&writer) || !self.acls.contains(&deny(&writer)) {
+                    plan.denied.insert(writer);
+                }
+            }
+        }
+        plan
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sync::acls::fixture::acls;
+
+    const OWN: &str = "ALLOW User:lockstep ALL TOPIC LITERAL * *";
+    const GRANT: &str = "ALLOW User:a WRITE TOPIC PREFIXED ord 10.0.0.1";
+    const DENY: &str = "DENY User:a WRITE TOPIC LITERAL orders *";
+
+    #[track_caller]
+    fn check(listed: &[&str], is_recorded: bool, denied: &[&str], open: &[&str]) {
+        let facts = Facts {
+            acls: acls(listed),
+            rules: Rules { is_super_user: Some(false), ..Rules::default() },
+            login: Some("User:lockstep".into()),
+            declared: BTreeSet::new(),
+        };
+        let plan = facts.plan(&Topics::from(["orders".into()]), |_| is_recorded);
+        assert_eq!(BTreeSet::from_iter(plan.denied.iter().map(deny)), acls(denied));
+        assert_eq!(Vec::from_iter(plan.open.into_keys()), open);
+    }
+
+    #[test]
+    fn only_the_other_writers_of_the_topic_are_denied() {
+        let reader = "ALLOW User:b READ TOPIC LITERAL orders *";
+        check(&[OWN, GRANT, reader, "ALLOW User:c ALL TOPIC LITERAL other *"], false, &[DENY], &[]);
+    }
+
+    #[test]
+    fn an_operators_deny_is_not_claimed_and_an_own_one_outlasts_its_grant() {
+        check(&[OWN, GRANT, DENY], false, &[], &[]);
+        check(&[OWN, DENY], true, &[DENY], &[]);
+    }
+
+    #[test]
+    fn no_deny_can_lock_lockstep_out() {
+        check(&[OWN, GRANT, "ALLOW User:* WRITE TOPIC LITERAL * *"], false, &[DENY], &[OPEN_BY_GRANT]);
+        check(&[DENY], true, &[], &[OPEN_BY_DEFAULT]);
+        check(&["ALLOW User:mapped ALL TOPIC LITERAL * *", GRANT], false, &[], &[UNKNOWN_PRINCIPAL]);
+        check(&[OWN, "DENY User:lockstep WRITE TOPIC LITERAL orders *"], true, &[], &[]);
+    }
+}

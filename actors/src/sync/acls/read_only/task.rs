@@ -1,0 +1,109 @@
+//! The task `ReadOnlyMirrors`, which runs on the link's manager, also while the link is paused.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use catalog::read_only::{DeniedWriter, DenyState};
+use catalog::{Catalog, Link};
+use data_path::config::timeouts::TAKEOVER_WAIT;
+use data_path::status::problem::{Problem, ProblemKind};
+use settings::link_keys::ACL_SYNC_MS;
+use tokio::time::Instant;
+
+use super::plan::deny;
+use super::{Topics, attempt_of, close, lift, list_denies, placed, record, stay_open, while_link};
+use crate::sync::acls::attempt::{Attempt, Failure};
+use crate::sync::context::LinkContext;
+use crate::sync::link_task_owner;
+use crate::sync::runner::{LinkTask, Schedule};
+
+pub const NAME: &str = "ReadOnlyMirrors";
+/// The interval while a DENY may refuse the producers of a topic that is no read-only mirror.
+const OPENING_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct ReadOnlyTask {
+    /// Each round reads another broker, so that a stale or unreachable one delays only that round.
+    round: usize,
+    /// The time since which each lifted ACL has been absent.
+    absent_since: BTreeMap<DeniedWriter, Instant>,
+}
+
+impl LinkTask for ReadOnlyTask {
+    const NAME: &'static str = NAME;
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        let has_work = (link.is_read_only() && link.mirrors.keys().any(|topic| link.may_close(topic)))
+            || catalog.denied_writers(link).next().is_some();
+        if !has_work || link_task_owner(catalog, link) != Some(context.node) {
+            self.absent_since.clear();
+            return Schedule::Off;
+        }
+        if catalog.denied_writers(link).any(|(writer, _)| !link.keeps_closed(&writer.topic)) {
+            return Schedule::Every(OPENING_INTERVAL);
+        }
+        Schedule::Every(ACL_SYNC_MS.duration(&link.configs))
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let applied = context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+        let lease = context.clusters.lease();
+        let gate = lease.gate(lease.current_generation(), Duration::ZERO);
+        self.round += 1;
+        let attempt = attempt_of(context, &gate, self.round);
+        let mut problems = Vec::new();
+        if let Err(failure @ (Failure::Refused(_) | Failure::Retriable(_))) =
+            Box::pin(self.open(attempt, &applied.catalog, link)).await
+        {
+            let detail =
+                format!("Lockstep cannot delete the DENY ACLs of former read-only mirrors: {failure}");
+            problems.push(Problem::of_link(ProblemKind::Failed, detail));
+        }
+        let mut topics = Topics::new();
+        for mirror in link.mirrors.values().filter(|mirror| mirror.producer.is_some()) {
+            topics.insert(mirror.name.clone());
+        }
+        match Box::pin(close(attempt, &context.locks.authorizers.destination, topics)).await {
+            Ok(plan) if !plan.warnings().is_empty() => {
+                problems.push(Problem::of_link(ProblemKind::Remark, plan.warnings().join(". ")));
+            }
+            Ok(_) | Err(Failure::NotSent) => {}
+            Err(failure @ Failure::Refused(_)) => {
+                problems.push(Problem::of_link(ProblemKind::Misconfigured, stay_open(&failure)));
+            }
+            Err(failure) => problems.push(Problem::of_link(ProblemKind::Failed, stay_open(&failure))),
+        }
+        problems
+    }
+}
+
+impl ReadOnlyTask {
+    /// Deletes the ACLs that no mirror needs, and forgets them once no earlier request can still create them.
+    async fn open(&mut self, attempt: Attempt<'_>, catalog: &Catalog, link: &Link) -> Result<(), Failure> {
+        let mut unneeded = placed(catalog, link, |topic| !link.keeps_closed(topic));
+        let mut settled = Vec::new();
+        let absent_before = std::mem::take(&mut self.absent_since);
+        if catalog.denied_writers(link).any(|(_, state)| state == DenyState::Lifted) {
+            let listed = attempt.ask(list_denies(attempt)).await?;
+            let now = Instant::now();
+            for (writer, _) in catalog.denied_writers(link).filter(|(_, state)| *state == DenyState::Lifted) {
+                let since = absent_before.get(writer).copied().unwrap_or(now);
+                if listed.contains(&deny(writer))
+                    && catalog.is_read_only_deny(&link.destination_cluster_id, writer)
+                {
+                    unneeded.push(writer.clone());
+                } else if now - since >= TAKEOVER_WAIT {
+                    settled.push(writer.clone());
+                } else {
+                    self.absent_since.insert(writer.clone(), since);
+                }
+            }
+        }
+        unneeded.retain(|writer| !link.keeps_closed(&writer.topic));
+        let gate = while_link(attempt, &unneeded, |link, topic| !link.keeps_closed(topic));
+        lift(Attempt { gate: &gate, ..attempt }, &unneeded).await?;
+        record(attempt, &settled, None).await
+    }
+}
