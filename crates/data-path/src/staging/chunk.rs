@@ -59,7 +59,7 @@ impl Chunk {
                 put_varint(&mut body, header_count);
                 put_record(&mut bytes, 0, 0, (index - first) as i32, &body);
             }
-            build_batch_in_place(&header(indexes.len() as i32, now_ms), bytes)
+            build_batch_in_place(&BatchHeader::without_producer(indexes.len() as i32, now_ms), bytes)
         };
         (0..count).step_by(FRAGMENTS_PER_BATCH).map(batch).collect()
     }
@@ -74,22 +74,6 @@ impl Chunk {
             });
         }
         Ok(Self { offsets, is_purged, aborted, records: content })
-    }
-}
-
-fn header(record_count: i32, now_ms: i64) -> BatchHeader {
-    BatchHeader {
-        base_offset: 0,
-        attributes: 0,
-        last_offset_delta: record_count - 1,
-        base_timestamp: now_ms,
-        max_timestamp: now_ms,
-        producer_id: -1,
-        producer_epoch: -1,
-        base_sequence: -1,
-        record_count,
-        crc: 0,
-        leader_epoch: -1,
     }
 }
 

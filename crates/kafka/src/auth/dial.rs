@@ -10,6 +10,7 @@ use runtime::stream::BoxedStream;
 
 use crate::auth::login_context::LoginContext;
 pub use crate::auth::sasl::NONCE_BYTES;
+use crate::net::connection::WriteGuard;
 use crate::net::race;
 use crate::net::tcp::{Unresolved, set_socket_options};
 
@@ -40,6 +41,43 @@ pub trait Dial: Send + Sync {
     #[expect(clippy::disallowed_methods, reason = "the production clock")]
     fn now(&self) -> SystemTime {
         SystemTime::now()
+    }
+
+    /// Returns the guard that must admit each write to a broker or a schema registry.
+    fn write_guard(&self) -> Option<Arc<dyn WriteGuard>> {
+        None
+    }
+}
+
+/// Adds a guard to a dialer.
+pub struct GuardedDial {
+    pub dial: Arc<dyn Dial>,
+    pub guard: Arc<dyn WriteGuard>,
+}
+
+impl Dial for GuardedDial {
+    fn dial(&self, address: Arc<str>) -> DialFuture {
+        self.dial.dial(address)
+    }
+
+    fn dial_through(&self, relay: Arc<str>, address: Arc<str>) -> DialFuture {
+        self.dial.dial_through(relay, address)
+    }
+
+    fn random(&self) -> [u8; NONCE_BYTES] {
+        self.dial.random()
+    }
+
+    fn login_context(&self) -> LoginContext {
+        self.dial.login_context()
+    }
+
+    fn now(&self) -> SystemTime {
+        self.dial.now()
+    }
+
+    fn write_guard(&self) -> Option<Arc<dyn WriteGuard>> {
+        Some(self.guard.clone())
     }
 }
 

@@ -99,6 +99,9 @@ impl Dialer {
             if let Some(relay) = &self.relay {
                 connection.limit_to_reads(relay.clone());
             }
+            if let Some(guard) = self.scope.dial.write_guard() {
+                connection.guard_writes(guard);
+            }
             let session = match &proof {
                 Some(proof) => sasl::authenticate(&connection, proof, &self.scope).await?,
                 None => None,

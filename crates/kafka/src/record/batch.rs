@@ -39,6 +39,23 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
+    /// Returns the header for a new, uncompressed batch whose records all have one timestamp.
+    pub fn without_producer(record_count: i32, now_ms: i64) -> Self {
+        Self {
+            base_offset: 0,
+            attributes: 0,
+            last_offset_delta: record_count - 1,
+            base_timestamp: now_ms,
+            max_timestamp: now_ms,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            record_count,
+            crc: 0,
+            leader_epoch: -1,
+        }
+    }
+
     pub fn last_offset(&self) -> i64 {
         self.base_offset.saturating_add(i64::from(self.last_offset_delta))
     }

@@ -2,7 +2,7 @@
 //!
 //! The combine functions of the CRC libraries could update it too, but they square matrices in each call.
 
-pub(crate) use crc_fast::crc32_iscsi as crc32c;
+pub use crc_fast::crc32_iscsi as crc32c;
 
 /// The Castagnoli polynomial. In this reflected form, the highest bit is the coefficient of x⁰.
 const POLYNOMIAL: u32 = 0x82f6_3b78;

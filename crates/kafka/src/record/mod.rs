@@ -18,3 +18,5 @@ pub mod records;
 pub mod reencode;
 pub mod split;
 pub mod transactional;
+
+pub use checksum::crc32c;

@@ -23,6 +23,7 @@ use crate::config::ConfigError;
 pub use crate::config::registry::{ISSUER_KEY, KEY_PREFIX, RegistryConfig, URL_KEY};
 use crate::config::registry::{RegistryServer, ResolvedRegistry, bearer, name_registry_keys};
 use crate::config::url::Endpoint;
+use crate::net::connection::WriteKind;
 use crate::net::tls::Tls;
 
 /// The time for connecting and for the response. Reading secrets and fetching a token have their own limits.
@@ -154,6 +155,16 @@ impl RegistryHttp {
     ) -> Result<HttpResponse, HttpError> {
         let deadline = Instant::now() + TIMEOUT;
         let (index, mut connection) = self.connect_to_any(servers, deadline).await?;
+        if request.method != Method::GET
+            && let Some(guard) = self.dial.write_guard()
+        {
+            let is_open = guard.admit(WriteKind::Other, deadline.duration_since(Instant::now()) / 2).await;
+            if !is_open() {
+                return Err(HttpError::transient(
+                    "the request was not sent, because another fleet may own the link",
+                ));
+            }
+        }
         let RegistryServer { endpoint: base, authorization } = &servers[index];
         let path_and_query = format!("{}{}", base.path_and_query.trim_end_matches('/'), request.url);
         let endpoint = Endpoint { path_and_query, ..base.clone() };

@@ -11,6 +11,7 @@
 
 mod batch;
 mod changeover;
+mod guard;
 mod idle;
 mod lists;
 mod mute;
@@ -40,6 +41,7 @@ use crate::net::frame::FramePool;
 pub use batch::all_open;
 pub(crate) use batch::{SharedResult, shared_response};
 pub(crate) use changeover::{Changeover, ReplaceableStream};
+pub use guard::{WriteGuard, WriteKind};
 use mute::{RequestKind, WriteTiming};
 pub use pending_response::PendingResponse;
 use shared::{OutgoingRequest, SentRequest, Shared, WriterCommand};
@@ -124,6 +126,7 @@ impl Connection {
             ended: tokio::sync::watch::Sender::new(false),
             versions: OnceLock::new(),
             relay: OnceLock::new(),
+            guard: OnceLock::new(),
             batcher: Default::default(),
         });
         let reader = panic_guard::spawn(&shared, run_reader(shared.clone(), read, options.frames.clone()));
@@ -279,11 +282,17 @@ impl Connection {
         api: &'static Api,
         body: Vec<Bytes>,
         frame_bytes_max: usize,
-        timeout: Duration,
-        gate: Option<Gate>,
+        mut timeout: Duration,
+        mut gate: Option<Gate>,
     ) -> Result<PendingResponse, Error> {
         self.check_may_send(api)?;
         let (version, flexible, _) = self.version(api)?;
+        if let Some(admission) = self.admission(api, timeout / 2) {
+            let began = Instant::now();
+            let admitted = admission.await;
+            gate = Some(all_open(gate.into_iter().chain([admitted])));
+            timeout = timeout.saturating_sub(began.elapsed());
+        }
         self.shared.start(api, (version, flexible), body, frame_bytes_max, timeout, gate).await
     }
 

@@ -34,7 +34,7 @@ const READS: [ApiKey; 19] = [
     ApiKey::ShareGroupDescribe,
 ];
 
-fn is_read(api: &Api) -> bool {
+pub(super) fn is_read(api: &Api) -> bool {
     api.key == STREAMS_GROUP_DESCRIBE_KEY || READS.iter().any(|key| *key as i16 == api.key)
 }
 

@@ -46,6 +46,7 @@ pub(super) struct Shared {
     pub versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
     /// The relay through which the connection leads.
     pub relay: OnceLock<Arc<str>>,
+    pub guard: OnceLock<Arc<dyn super::WriteGuard>>,
     pub batcher: Batcher,
 }
 
