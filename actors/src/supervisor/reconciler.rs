@@ -200,7 +200,12 @@ impl ReconcilerState {
                 }
             };
             match self.links.get_mut(id) {
-                Some(running) if running.start_configs != restart_configs => self.stop_link(myself, id),
+                Some(running)
+                    if running.start_configs != restart_configs
+                        || running.link.ownership != link.ownership =>
+                {
+                    self.stop_link(myself, id)
+                }
                 Some(running) if !Arc::ptr_eq(&running.link, link) || running.leaving != leaving => {
                     running.link = link.clone();
                     running.leaving = leaving.clone();
@@ -367,6 +372,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
 }
 
 fn start_configs(catalog: &Catalog, link: &Link) -> Result<StartConfigs, String> {
+    link.check_owned()?;
     let (source, destination) = client::client_configs(catalog, link).map_err(|e| e.to_string())?;
     // The client configs compare stored secrets by their ids, which a rotation of the fleet key does not change.
     let configs = link.configs.iter().filter(|(key, value)| {

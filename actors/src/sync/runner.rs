@@ -156,7 +156,7 @@ impl Reporter {
         publish(&context.registry, &context.link, view);
     }
 
-    fn clear(&mut self, context: &LinkContext) {
+    pub fn clear(&mut self, context: &LinkContext) {
         self.logged.clear();
         context.registry.clear_task(&context.link, self.name);
     }

@@ -29,6 +29,7 @@ kinds! {
     Stopped = "STOPPED",
     SourceUnavailable = "SOURCE_UNAVAILABLE",
     ClusterUnusable = "CLUSTER_UNUSABLE",
+    LinkTaken = "LINK_TAKEN",
     TopicNotMirrored = "TOPIC_NOT_MIRRORED",
     ChainNotMirrored = "CHAIN_NOT_MIRRORED",
     TopicSkipped = "TOPIC_SKIPPED",

@@ -131,6 +131,10 @@ impl NodeLease {
         self.lease.lock().current_generation(self.clock.now())
     }
 
+    pub fn clock(&self) -> Uptime {
+        self.clock.clone()
+    }
+
     /// Returns the current time on the lease's clock.
     pub fn now(&self) -> Duration {
         self.clock.now()

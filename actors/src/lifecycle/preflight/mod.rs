@@ -26,9 +26,11 @@ use std::sync::Arc;
 
 use catalog::{Capabilities, Catalog, Link};
 use data_path::clusters::capabilities::read_identified;
+use data_path::clusters::ownership::LinkDials;
 pub use data_path::clusters::preflight_error::PreflightError;
 use data_path::config::client::client_configs;
 use data_path::config::topic::{HELD, overrides, retention};
+use data_path::support::clock::Uptime;
 use futures_util::future::BoxFuture;
 use kafka::api::topics::{self, ConfigValue};
 use kafka::client::{Client, Dial};
@@ -102,7 +104,7 @@ pub fn probe_cluster<'a>(
     })
 }
 
-/// Returns a new client for a link's destination.
+/// Returns a new client for a link's destination. It changes nothing unless this fleet owns the link.
 ///
 /// # Errors
 /// Returns an error if the link's client configs are invalid.
@@ -112,6 +114,8 @@ pub fn destination_client(
     link: &Link,
 ) -> Result<Client, PreflightError> {
     let (_, destination) = client_configs(catalog, link)?;
+    let created = tokio::time::Instant::now();
+    let dial = LinkDials::new(link, &destination, dial, Uptime::new(move || created.elapsed())).destination;
     Ok(Client::for_cluster(destination, dial, link.destination_cluster_id.clone()))
 }
 

@@ -7,6 +7,7 @@ pub(crate) mod availability;
 mod availability_check;
 pub(crate) mod idle_check;
 mod metadata;
+mod ownership;
 mod partitions;
 pub mod paused_lag;
 mod periodic_checks;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use catalog::{Link, NodeId};
 use data_path::clusters::link_clusters::{LinkClusters, LinkMetadata};
+use data_path::clusters::ownership::LinkDials;
 use data_path::config::link::LinkSettings;
 use data_path::lease::NodeLease;
 use data_path::partition::PartitionMessage;
@@ -177,7 +179,12 @@ impl Actor for LinkSupervisor {
         myself: ActorRef<LinkMessage>,
         arguments: LinkArguments,
     ) -> Result<LinkSupervisorState, ActorProcessingErr> {
-        let LinkArguments { link, source, destination, node_context, locks, leaving, in_doubt } = arguments;
+        let LinkArguments { link, source, destination, mut node_context, locks, leaving, in_doubt } =
+            arguments;
+        let dials =
+            LinkDials::new(&link, &destination, node_context.dial.clone(), node_context.lease.clock());
+        // No task of the link gets a dialer that bypasses the ownership.
+        node_context.dial = dials.destination;
         let client = |config: ClientConfig, cluster_id: &Arc<str>| {
             Client::for_cluster(config, node_context.dial.clone(), cluster_id.clone())
         };
@@ -188,7 +195,8 @@ impl Actor for LinkSupervisor {
             LinkAvailability::new(settings.availability_failures_max).through(source.relay.as_ref());
         let checked_source = client(availability_check::config(&source, every), source_id);
         let checked_destination = client(availability_check::config(&destination, every), destination_id);
-        let (source, destination) = (client(source, source_id), client(destination, destination_id));
+        let source = Client::for_cluster(source, dials.source, source_id.clone());
+        let destination = client(destination, destination_id);
         let metrics = LinkMetrics::for_link(&link.name);
         let NodeContext { node, catalog, clock, lease, credit, .. } = node_context.clone();
         let pacer =
@@ -234,6 +242,11 @@ impl Actor for LinkSupervisor {
         let mut tasks = Tasks::new(myself.get_cell());
         for spec in internal.into_iter().chain(context.syncs()) {
             tasks.start(spec.name(), spec);
+        }
+        if let Some(owned) = dials.ownership {
+            let spec =
+                context.internal(ownership::TASK, move |context| ownership::run(context, owned.clone()));
+            tasks.start(ownership::TASK, spec);
         }
         myself.cast(LinkMessage::Reconcile)?;
         Ok(LinkSupervisorState {

@@ -310,7 +310,7 @@ pub async fn principals_of_others(
     for other in catalog.links.values().filter(touches) {
         let context = format!("link '{}': ", other.name);
         let named = settings::own_principals_of(&other.configs);
-        let configs = client::client_configs(catalog, other);
+        let configs = client::client_configs_even_if_taken(catalog, other);
         let (source, destination) =
             configs.map_err(|error| TaskError::misconfiguration(format!("{context}{error}")))?;
         for (side, config) in [("source", source), ("destination", destination)] {

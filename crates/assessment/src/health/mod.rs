@@ -62,6 +62,9 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
     for (_, mirror) in &mirrors {
         *counts.entry(mirror.health.clone()).or_default() += 1;
     }
+    if let Err(taken) = link.check_owned() {
+        return LinkHealth { link: Health::Failed.because(taken), counts };
+    }
     let has_stopped =
         !link.mirrors.is_empty() && link.mirrors.values().all(|m| m.status == MirrorStatus::Stopped);
     let own = match snapshot.link_view(link) {

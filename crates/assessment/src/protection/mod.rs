@@ -188,6 +188,9 @@ impl Facts<'_> {
     }
 
     fn with_link_risks(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
+        if self.link.is_taken() {
+            return Assessment::of_taken_link();
+        }
         let mut assessed = self.of_running(mirror, lands);
         assessed.findings.extend(cut::old(self, mirror));
         assessed.findings.extend(tasks::of_mirror(self, mirror));
@@ -258,6 +261,9 @@ impl Facts<'_> {
     }
 
     fn of_selection(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
+        if self.link.is_taken() {
+            return Assessment::of_taken_link();
+        }
         let is_failover = kind == StopKind::FailOver;
         let lands = is_failover && lands_on_cut(self.link, mirrors.iter().map(|mirror| &*mirror.name));
         let is_running = |mirror: &MirrorTopic| completed_stop(mirror).is_none();
@@ -316,6 +322,12 @@ fn first_error(findings: &[Finding]) -> Option<String> {
 }
 
 impl Assessment {
+    /// Everything else that this fleet knows of the link is out of date, and its advice would be wrong.
+    fn of_taken_link() -> Self {
+        let finding = Finding::new(ProblemKind::LinkTaken, "another fleet has recovered the link");
+        Self::of_topic(Loss { ms: None, ..Loss::NONE }, vec![finding], Scope::Forecast(StopKind::FailOver))
+    }
+
     fn of_topic(loss: Loss, findings: Vec<Finding>, scope: Scope) -> Self {
         Self {
             loss: if hides_loss(&findings) { loss.at_least() } else { loss },

@@ -166,6 +166,9 @@ impl Catalog {
         let mirror =
             self.mirror(of).filter(|mirror| mirror.producer == request.producer).ok_or_else(changed)?;
         let forward_link = self.links.get(&of.link).ok_or_else(changed)?;
+        for link in self.links.get(&new.mirror.link).into_iter().chain([forward_link]) {
+            link.check_owned().map_err(CommandError::Illegal)?;
+        }
         let reverse_link = self.links.get(&new.mirror.link);
         let back = reverse_link.ok_or_else(|| {
             mirror.illegal("has no reverse link any more: create one and repeat the request")

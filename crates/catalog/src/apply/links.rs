@@ -65,6 +65,7 @@ impl Catalog {
             kept_copies: Default::default(),
             deleted_mirror_ids: Default::default(),
             is_preparing: false,
+            ownership: Default::default(),
             risks: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
@@ -122,15 +123,12 @@ impl Catalog {
 
     pub(super) fn delete_link(&mut self, id: &LinkId) -> ApplyResult {
         let link = self.links.get(id).ok_or_else(|| CommandError::not_found("link", &id.0))?;
-        let mut mirroring = link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped).peekable();
-        if let Some(first) = mirroring.peek().map(|m| m.name.clone()) {
-            let by = format!(
-                "{} mirror topic(s) not STOPPED, first '{first}'; promote, fail over or delete them first",
-                mirroring.count()
-            );
-            return Err(CommandError::InUse { what: "link".into(), name: link.name.to_string(), by });
+        if link.is_taken() {
+            let link = link.clone();
+            self.forget_taken_mirrors(&link)?;
+        } else {
+            check_has_ended(link)?;
         }
-        link.check_schemas_released()?;
         self.links.remove(id);
         self.acls.remove(id);
         self.unfinished.remove(id);
@@ -139,4 +137,16 @@ impl Catalog {
         self.deleted_mirrors.remove(id);
         Ok(Outcome::Done)
     }
+}
+
+fn check_has_ended(link: &Link) -> Result<(), CommandError> {
+    let mut mirroring = link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped).peekable();
+    if let Some(first) = mirroring.peek().map(|m| m.name.clone()) {
+        let by = format!(
+            "{} mirror topic(s) not STOPPED, first '{first}'; promote, fail over or delete them first",
+            mirroring.count()
+        );
+        return Err(CommandError::InUse { what: "link".into(), name: link.name.to_string(), by });
+    }
+    link.check_schemas_released()
 }

@@ -27,6 +27,7 @@ mod preparation;
 mod read_only;
 mod risks;
 mod schemas;
+mod takeover;
 mod unfinished;
 mod write_blocks;
 mod writers;
@@ -114,6 +115,7 @@ impl Catalog {
     fn apply_action(&mut self, action: Action, cause: &events::Cause, free: &mut FreeSources) -> ApplyResult {
         let at_ms = cause.at_ms;
         self.check_secret_keys(&action)?;
+        self.check_link_is_owned(&action)?;
         match action {
             Action::StartNode { node, name } => self.start_node(node, name),
             Action::CreateCluster { name, cluster_id, configs } => {
@@ -233,6 +235,7 @@ impl Catalog {
             Action::ReportPreparation { mirror, assignment_epoch, next } => {
                 self.report_preparation(&mirror, assignment_epoch, next)
             }
+            Action::RecordTakeover { link, takeover } => self.record_takeover(&link, takeover),
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),
             Action::PromoteMirror { mirror } => self.promote(&mirror, at_ms),

@@ -569,6 +569,11 @@ pub enum Action {
         link: LinkId,
         topics: Vec<Arc<str>>,
     },
+    /// Records that another fleet has recovered the link.
+    RecordTakeover {
+        link: LinkId,
+        takeover: crate::ownership::Takeover,
+    },
 }
 
 impl Action {

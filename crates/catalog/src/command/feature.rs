@@ -107,6 +107,8 @@ pub enum Feature {
     LargeFailbacks,
     /// A new mirror can wait for prepared directories.
     Preparation,
+    /// A link can keep a recovery record, and another fleet can take it over.
+    Ownership,
     /// A promotion can limit the time for which it blocks writes.
     BlockTimeout,
     /// The catalog retires the mirrors of deleted topics, and remembers deleted mirrors by topic id.
@@ -175,6 +177,7 @@ impl Feature {
             | Self::LargeFailbacks
             | Self::OffsetsOutsideLink
             | Self::OverridesCleared
+            | Self::Ownership
             | Self::Preparation
             | Self::ReadOnlyMirrors
             | Self::ShareGroupRisks

@@ -110,6 +110,7 @@ impl Action {
             | Self::CreatePreparingLink { .. }
             | Self::RequestPreparation { .. }
             | Self::ReportPreparation { .. } => Feature::Preparation.level(),
+            Self::RecordTakeover { .. } => Feature::Ownership.level(),
             Self::RequestOperation { request: OperationRequest::PromoteWithin { .. }, .. }
             | Self::AdvanceOperation { step: OperationStep::ExpireBlock, .. } => {
                 Feature::BlockTimeout.level()

@@ -36,6 +36,7 @@ pub struct Link {
     pub deleted_mirror_ids: PersistentMap<Arc<str>, TopicId>,
     /// True while new mirrors with a long prefix wait for prepared directories.
     pub is_preparing: bool,
+    pub ownership: crate::ownership::LinkOwnership,
 }
 
 impl Link {

@@ -44,6 +44,7 @@ pub mod link_operation;
 pub mod manager;
 mod mirror;
 pub mod ordering;
+pub mod ownership;
 mod partition;
 pub mod persistent;
 pub mod positions;

@@ -50,6 +50,10 @@ table! {
         "The nodes cannot use the destination, or the link has failed.",
         "Nothing is mirrored or checked.",
         "Run 'lockstep doctor --link LINK' for the cause.";
+    LinkTaken(Error, HidesLoss) in NotChecked:
+        "Another fleet has recovered the link.",
+        "This fleet changes nothing for the link, and shows the mirrors as it last knew them.",
+        "Use the other fleet. Run 'lockstep link delete LINK' in this one, which leaves both clusters as they are.";
     TopicNotMirrored(Error, HidesLoss) in TopicNotMirrored:
         "The link's filters select a topic that has no mirror.",
         "A failover loses the whole topic.",

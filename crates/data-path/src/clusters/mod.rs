@@ -12,6 +12,7 @@
 //! - `chained_source` handles a source topic that is itself a mirror.
 //! - `readers` finds the groups that subscribe to a topic.
 //! - `registry_topic` recognises the storage of a schema registry, and `mirror_maker_topic` that of MirrorMaker 2.
+//! - `recovery_store` keeps a link's recovery record, and `ownership` holds its changes back once another fleet has it.
 //! - `source_probe` lets stops wait for a lost source only once.
 //! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
 
@@ -25,9 +26,11 @@ pub mod link_clusters;
 pub mod log;
 pub mod log_offsets;
 pub mod mirror_maker_topic;
+pub mod ownership;
 pub mod partition_leaders;
 pub mod preflight_error;
 pub mod readers;
+pub mod recovery_store;
 pub mod registry_topic;
 pub(crate) mod sequences;
 pub mod shared_metadata;

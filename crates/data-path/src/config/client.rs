@@ -6,8 +6,17 @@ use kafka::{ClientConfig, ConfigError};
 /// Returns the client configs of a link's source and destination.
 ///
 /// # Errors
-/// Returns [`ConfigError`] if a key is invalid or a cluster is not registered.
+/// Returns [`ConfigError`] if a key is invalid, a cluster is not registered, or another fleet has taken the link.
 pub fn client_configs(catalog: &Catalog, link: &Link) -> Result<(ClientConfig, ClientConfig), ConfigError> {
+    link.check_owned().map_err(|message| ConfigError::new("link", message))?;
+    client_configs_even_if_taken(catalog, link)
+}
+
+/// Works like [`client_configs`], for a caller that only compares logins.
+pub fn client_configs_even_if_taken(
+    catalog: &Catalog,
+    link: &Link,
+) -> Result<(ClientConfig, ClientConfig), ConfigError> {
     let (source, destination) = cluster_configs(catalog, link)?;
     Ok((ClientConfig::from_configs(source)?, ClientConfig::from_configs(destination)?))
 }

@@ -35,3 +35,10 @@ const _: () = assert!(kafka::net::tcp::UNACKNOWLEDGED_MAX.as_millis() < AMBIGUIT
 /// The ambiguity wait after a takeover from another node that was not seen to stop. That node may keep
 /// sending until its lease ends.
 pub const TAKEOVER_WAIT: Duration = AMBIGUITY_WAIT.saturating_add(FORMER_OWNER_WRITE_WINDOW);
+
+/// How long a node may start changes for a link after it began to read that no other fleet has taken it (ADR 31). Fleets of
+/// all versions must agree on it.
+pub const OWNERSHIP: Duration = Duration::from_secs(10);
+
+/// How long after a recovery's claim a request of the old fleet may still take effect.
+pub const RECOVERY_WAIT: Duration = OWNERSHIP.saturating_add(AMBIGUITY_WAIT);

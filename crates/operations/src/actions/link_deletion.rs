@@ -49,6 +49,13 @@ pub fn delete<'a>(
     Box::pin(async move {
         let applied = api.catalog();
         let link = find_link(&applied.catalog, cluster, link)?;
+        if link.is_taken() {
+            let mut row = links::row(api, &applied.catalog, link, false).await;
+            api.submit(Action::DeleteLink { link: link.id.clone() }, options.validate_only).await?;
+            row.body.warnings =
+                vec!["another fleet has recovered the link, so both clusters stay as they are".into()];
+            return Ok(row);
+        }
         if unstopped_mirrors(link).next().is_some() {
             check_destination(api, &applied.catalog, link, options.abandon).await?;
         }

@@ -98,7 +98,7 @@ export const assessment = protection =>
 
 /** The codes of the risks that explain each health value. A missing source topic can lead to any value. */
 const HEALTH_CAUSES = {
-  FAILED: ['CLUSTER_UNUSABLE', 'SOURCE_UNAVAILABLE', 'MIRROR_FAILED', 'LOGS_DIVERGED'],
+  FAILED: ['LINK_TAKEN', 'CLUSTER_UNUSABLE', 'SOURCE_UNAVAILABLE', 'MIRROR_FAILED', 'LOGS_DIVERGED'],
   SOURCE_UNAVAILABLE: ['SOURCE_UNAVAILABLE'],
   DESTINATION_UNAVAILABLE: ['CLUSTER_UNUSABLE'],
 };

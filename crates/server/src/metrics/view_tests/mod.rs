@@ -104,6 +104,7 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
         row.kind,
         SourceUnavailable
             | ClusterUnusable
+            | LinkTaken
             | AutoCreatePaused
             | SyncWithoutFilters
             | SyncOff

@@ -38,6 +38,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         PossibleApplicationState | SchemaSyncAffectsStop | NewestSchemasNotAwaited => Shown::InForecast,
         UncountedLoss | StopRemark | StoppedWithoutOrder | StopNote => Shown::InResult,
         SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
+        LinkTaken => Shown::OnLink,
         Remark => Shown::InTaskList,
         _ => Shown::Everywhere,
     }
@@ -117,6 +118,9 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             world.add_problems(OFFSET_SYNC, |name| Problem::new(kind, Subject::Group(name.clone()), "why"))
         }
         AutoCreateFailed => world.add_problems(AUTO_CREATE, |name| Problem::of_topic(Failed, name, "why")),
+        LinkTaken => {
+            world.link.ownership.taken = Some(catalog::ownership::Takeover { generation: 1, at_ms: 0 })
+        }
         SourceUnavailable | ClusterUnusable => {
             world.observed.state = "UNAVAILABLE".into();
             world.observed.source_available = kind == ClusterUnusable;

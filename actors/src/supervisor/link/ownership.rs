@@ -1,0 +1,76 @@
+//! Renews a link's ownership before it expires, and records a takeover in the catalog (ADR 31).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Action, Link};
+use data_path::clusters::ownership::{Ownership, RENEW_AFTER};
+use data_path::status::problem::{Problem, ProblemKind};
+use futures_util::FutureExt as _;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::sync::context::LinkContext;
+use crate::sync::link_task_owner;
+use crate::sync::runner::Reporter;
+
+pub(super) const TASK: &str = "LinkOwnership";
+
+/// The manager of an idle link notices a takeover within this time.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// The renewals continue for this long after a change, which may take 15 s to send.
+const IN_USE_FOR: Duration = Duration::from_secs(15);
+
+pub(super) async fn run(context: LinkContext, ownership: Arc<Ownership>) {
+    let mut reporter = Reporter::new(TASK, 1);
+    let mut in_use_until = Instant::now();
+    loop {
+        ownership.renew().await;
+        let readings = ownership.readings();
+        if let Some(takeover) = readings.taken {
+            // A fleet without a majority cannot record the takeover, so the node shows it meanwhile.
+            let message = "another fleet has recovered the link, so this node changes nothing for it";
+            reporter.report(&context, vec![Problem::of_link(ProblemKind::Failed, message)]);
+            let action = Action::RecordTakeover { link: context.link.clone(), takeover };
+            if let Err(error) = context.catalog.submit_with_retry(action).await {
+                tracing::warn!(link = %context.link_name, "the takeover was not recorded: {error}");
+            }
+            return std::future::pending().await;
+        }
+        let is_reachable = context.clusters.metadata().destination_error.is_none();
+        match &readings.error {
+            Some(error) if is_reachable && !ownership.is_held() => {
+                reporter.report(&context, vec![unknown_owner(error)])
+            }
+            _ => reporter.clear(&context),
+        }
+        if ownership.used.notified().now_or_never().is_some() {
+            in_use_until = Instant::now() + IN_USE_FOR;
+        }
+        if readings.error.is_some() || Instant::now() < in_use_until {
+            sleep(RENEW_AFTER / 4).await;
+        } else if wait_while_idle(&context, &ownership).await {
+            in_use_until = Instant::now() + IN_USE_FOR;
+        }
+    }
+}
+
+/// Returns true when the node makes a change, and false when the manager's next reading is due.
+async fn wait_while_idle(context: &LinkContext, ownership: &Ownership) -> bool {
+    while timeout(IDLE_INTERVAL, ownership.used.notified()).await.is_err() {
+        let applied = context.catalog.applied();
+        let link = applied.catalog.links.get(&context.link);
+        if link.is_some_and(|link| link_task_owner(&applied.catalog, link) == Some(context.node)) {
+            return false;
+        }
+    }
+    true
+}
+
+fn unknown_owner(error: &str) -> Problem {
+    let message = format!(
+        "the link changes nothing, because it cannot read whether another fleet has recovered it ({error}); repair its \
+         recovery topic, or set {}=false if no other fleet has the link",
+        Link::RECOVERY_RECORD_KEY
+    );
+    Problem::of_link(ProblemKind::Failed, message)
+}

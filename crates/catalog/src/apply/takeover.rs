@@ -1,0 +1,54 @@
+//! Gives up a link that another fleet has taken (ADR 31).
+
+use std::sync::Arc;
+
+use super::{ApplyResult, replace};
+use crate::command::{Action, CommandError, Outcome};
+use crate::model::{Catalog, Link, LinkId};
+use crate::ownership::Takeover;
+
+impl Catalog {
+    pub(super) fn record_takeover(&mut self, id: &LinkId, takeover: Takeover) -> ApplyResult {
+        let link = self.link_mut(id)?;
+        // This fleet may have recovered the link again since a node read the claim.
+        if link.is_taken() || takeover.generation <= link.ownership.generation {
+            return Ok(Outcome::Unchanged);
+        }
+        Ok(replace(&mut link.ownership.taken, Some(takeover)))
+    }
+
+    /// Refuses a request for a taken link, because no node would carry it out.
+    pub(super) fn check_link_is_owned(&self, action: &Action) -> Result<(), CommandError> {
+        let id = match action {
+            Action::AlterLinkConfigs { link, .. }
+            | Action::RequestOperation { link, .. }
+            | Action::RequestPreparation { link, .. }
+            | Action::RetryUnfinished { link, .. }
+            | Action::LandOnCut { link } => link,
+            Action::PauseMirror { mirror }
+            | Action::ResumeMirror { mirror }
+            | Action::PromoteMirror { mirror }
+            | Action::CancelPromotion { mirror }
+            | Action::FailOverMirror { mirror }
+            | Action::DeleteMirror { mirror }
+            | Action::ClearOverrides { mirror, .. } => &mirror.link,
+            Action::CreateMirror(new) => &new.mirror.link,
+            _ => return Ok(()),
+        };
+        self.links.get(id).map_or(Ok(()), |link| link.check_owned().map_err(CommandError::Illegal))
+    }
+
+    /// Forgets what the stops of a taken link's mirrors would have cleared. Its write blocks belong to the other fleet.
+    pub(super) fn forget_taken_mirrors(&mut self, link: &Link) -> Result<(), CommandError> {
+        for topic in link.mirrors.keys() {
+            let key = link.key(topic);
+            self.unassign_all(&key)?;
+            self.restored_offsets.remove(&key);
+        }
+        self.write_blocks.retain(|_, blocks| {
+            Arc::make_mut(blocks).retain(|_, block| block.link != link.id);
+            !blocks.is_empty()
+        });
+        Ok(())
+    }
+}

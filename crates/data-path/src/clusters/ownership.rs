@@ -1,0 +1,211 @@
+//! A node's permission to change anything for a link that another fleet could recover (ADR 31).
+//!
+//! The permission reaches the link's Kafka clients and registries through their dialer. A change that finds it expired
+//! reads the claims first, so an idle node reads nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::ownership::Takeover;
+use catalog::{Link, LinkId};
+use futures_util::future::BoxFuture;
+use kafka::auth::dial::GuardedDial;
+use kafka::client::Dial;
+use kafka::net::connection::{Gate, WriteGuard, WriteKind};
+use kafka::{Client, ClientConfig};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::clusters::recovery_store::{self, StoreError};
+use crate::config::timeouts::OWNERSHIP;
+use crate::support::clock::Uptime;
+
+/// The age from which a reading is renewed. The rest of [`OWNERSHIP`] covers a reading that waits for a silent broker.
+pub const RENEW_AFTER: Duration = Duration::from_secs(4);
+/// A connection to a silent broker is replaced after this time.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The longest wait of one change. Its task then handles it as a request that was not sent.
+const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause after a reading that has failed, and before a change is refused.
+const RETRY_WAIT: Duration = Duration::from_millis(250);
+
+/// What a node has read of the claims. The caller supplies the time.
+#[derive(Clone, Debug, Default)]
+pub struct Readings {
+    /// The start of the last reading that found no takeover.
+    owned_at: Option<Duration>,
+    pub taken: Option<Takeover>,
+    /// The reason why the last reading has failed.
+    pub error: Option<String>,
+}
+
+impl Readings {
+    fn record(&mut self, generation: u64, began_at: Duration, found: Result<Option<Takeover>, StoreError>) {
+        self.error = None;
+        match found {
+            Ok(Some(takeover)) if takeover.generation > generation => self.taken = Some(takeover),
+            // A destination that refuses the topic must not stop the link.
+            Ok(_) | Err(StoreError::Refused(_)) => self.owned_at = Some(began_at),
+            Err(error) => self.error = Some(error.to_string()),
+        }
+    }
+
+    fn is_younger_than(&self, age: Duration, now: Duration) -> bool {
+        self.owned_at.is_some_and(|at| now < at + age)
+    }
+
+    fn is_owner(&self, now: Duration) -> bool {
+        self.taken.is_none() && self.is_younger_than(OWNERSHIP, now)
+    }
+}
+
+pub struct Ownership {
+    link: LinkId,
+    generation: u64,
+    /// This client has its own connections, so that no slow write delays a reading.
+    destination: Client,
+    clock: Uptime,
+    readings: Mutex<Readings>,
+    reader: tokio::sync::Mutex<()>,
+    /// Signals each change that has asked for the permission.
+    pub used: Notify,
+}
+
+/// The dialers for a link's clients.
+pub struct LinkDials {
+    pub source: Arc<dyn Dial>,
+    /// This dialer also serves the schema registries.
+    pub destination: Arc<dyn Dial>,
+    /// A link without a recovery record cannot be taken, and needs no permission.
+    pub ownership: Option<Arc<Ownership>>,
+}
+
+impl LinkDials {
+    pub fn new(link: &Link, destination: &ClientConfig, dial: Arc<dyn Dial>, clock: Uptime) -> Self {
+        if !link.keeps_record() {
+            return Self { source: dial.clone(), destination: dial, ownership: None };
+        }
+        let client =
+            Client::for_cluster(destination.clone(), dial.clone(), link.destination_cluster_id.clone());
+        let ownership = Arc::new(Ownership {
+            link: link.id.clone(),
+            generation: link.ownership.generation,
+            destination: client.with_own_connections(REQUEST_TIMEOUT),
+            clock,
+            readings: Mutex::new(Readings { taken: link.ownership.taken, ..Readings::default() }),
+            reader: tokio::sync::Mutex::default(),
+            used: Notify::new(),
+        });
+        let at_source = Arc::new(SourceGuard(ownership.clone()));
+        let at_destination = Arc::new(DestinationGuard(ownership.clone()));
+        Self {
+            source: Arc::new(GuardedDial { dial: dial.clone(), guard: at_source }),
+            destination: Arc::new(GuardedDial { dial, guard: at_destination }),
+            ownership: Some(ownership),
+        }
+    }
+}
+
+impl Ownership {
+    pub fn is_held(&self) -> bool {
+        self.readings.lock().is_owner(self.clock.now())
+    }
+
+    pub fn readings(&self) -> Readings {
+        self.readings.lock().clone()
+    }
+
+    /// Reads the claims, unless the last reading is recent or has found a takeover.
+    pub async fn renew(&self) {
+        let _turn = self.reader.lock().await;
+        let known = self.readings();
+        if known.taken.is_some() || known.is_younger_than(RENEW_AFTER, self.clock.now()) {
+            return;
+        }
+        if known.error.is_some() {
+            sleep(RETRY_WAIT).await;
+        }
+        let began_at = self.clock.now();
+        let found = timeout(OWNERSHIP, recovery_store::last_takeover(&self.destination, &self.link)).await;
+        let found =
+            found.unwrap_or_else(|_| Err(StoreError::Unavailable("the destination is too slow".into())));
+        self.readings.lock().record(self.generation, began_at, found);
+    }
+
+    /// Waits for the permission, and returns a gate that is open while the node has it.
+    async fn admit(self: &Arc<Self>, limit: Duration) -> Gate {
+        self.used.notify_one();
+        if !self.is_held() {
+            let _ = timeout(limit.min(ADMISSION_WAIT_MAX), Box::pin(self.read_until_decided())).await;
+        }
+        let ownership = self.clone();
+        Arc::new(move || ownership.is_held())
+    }
+
+    async fn read_until_decided(&self) {
+        while !self.is_held() {
+            if self.readings().taken.is_some() {
+                // The link runs on until the catalog has the takeover, and its tasks may retry at once.
+                return sleep(RETRY_WAIT).await;
+            }
+            self.renew().await;
+        }
+    }
+}
+
+struct DestinationGuard(Arc<Ownership>);
+
+impl WriteGuard for DestinationGuard {
+    fn admit(&self, _: WriteKind, limit: Duration) -> BoxFuture<'_, Gate> {
+        Box::pin(self.0.admit(limit))
+    }
+}
+
+struct SourceGuard(Arc<Ownership>);
+
+impl WriteGuard for SourceGuard {
+    fn admit(&self, kind: WriteKind, limit: Duration) -> BoxFuture<'_, Gate> {
+        Box::pin(async move {
+            let gate = self.0.admit(limit).await;
+            if kind != WriteKind::AclDeletion {
+                return gate;
+            }
+            // A lost destination must not keep the source's producers blocked.
+            let ownership = self.0.clone();
+            Arc::new(move || ownership.readings().taken.is_none()) as Gate
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn claim(generation: u64) -> Result<Option<Takeover>, StoreError> {
+        Ok(Some(Takeover { generation, at_ms: 0 }))
+    }
+
+    #[test]
+    fn ownership_runs_from_the_start_of_the_last_successful_reading() {
+        for found in [Ok(None), claim(1), claim(2), Err(StoreError::Refused("denied".into()))] {
+            let mut readings = Readings::default();
+            assert!(!readings.is_owner(Duration::ZERO));
+            readings.record(2, SECOND, found);
+            readings.record(2, 5 * SECOND, Err(StoreError::Unavailable("no leader".into())));
+            assert!(readings.is_owner(OWNERSHIP));
+            assert!(!readings.is_owner(SECOND + OWNERSHIP));
+        }
+    }
+
+    #[test]
+    fn a_takeover_ends_the_ownership_at_once_and_for_good() {
+        let mut readings = Readings::default();
+        for found in [Ok(None), claim(3), Ok(None)] {
+            readings.record(2, SECOND, found);
+        }
+        assert!(!readings.is_owner(SECOND));
+    }
+}

@@ -1,0 +1,169 @@
+//! Keeps a link's recovery record, and the claims of the fleets that have recovered the link, in a topic at its
+//! destination (ADR 31). The record's bytes are opaque here.
+
+mod error;
+mod layout;
+mod topic;
+
+use std::time::Duration;
+
+use catalog::ownership::{LinkOwnership, RECORD_PREFIX, Takeover};
+use catalog::{Link, LinkId};
+use futures_util::future::BoxFuture;
+use kafka::Client;
+use kafka::net::connection::Gate;
+use tokio::time::{Instant, sleep};
+
+use crate::config::timeouts::RECOVERY_WAIT;
+pub use error::StoreError;
+use layout::{Assembler, Version};
+pub use layout::{RECORD_BYTES_MAX, StoredRecord};
+pub use topic::topic_name;
+use topic::{CLAIMS, RECORDS, RecoveryTopic};
+
+/// A takeover repeats its last check for this long, so that a leader election does not cost another wait.
+const LAST_CHECK_LIMIT: Duration = Duration::from_secs(10);
+const RETRY_WAIT: Duration = Duration::from_millis(500);
+
+type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
+
+/// Returns the links that have a recovery topic which the client may see.
+pub async fn list(client: &Client) -> Result<Vec<LinkId>, StoreError> {
+    let metadata = client.metadata(None).await?;
+    let ids = metadata.topics.keys().filter_map(|name| name.strip_prefix(RECORD_PREFIX));
+    Ok(ids.map(|id| LinkId(id.into())).collect())
+}
+
+/// Returns the newest complete record, or `None` if the topic is missing or empty.
+pub fn read<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, Option<StoredRecord>> {
+    Box::pin(async move {
+        let Some(topic) = RecoveryTopic::find(client, link).await? else { return Ok(None) };
+        let mut assembler: Option<Assembler> = None;
+        topic.scan(RECORDS, |_, value| assembler.get_or_insert_default().push(value)).await?;
+        assembler.map(Assembler::finish).transpose().map_err(|why| topic.damaged(why))
+    })
+}
+
+/// Replaces the record, and creates its topic if necessary. The former record stays readable until the new one is complete.
+pub fn write<'a>(
+    client: &'a Client,
+    link: &'a Link,
+    bytes: &'a [u8],
+    now_ms: i64,
+    gate: Option<Gate>,
+) -> StoreFuture<'a, ()> {
+    Box::pin(async move {
+        if bytes.len() > RECORD_BYTES_MAX {
+            let message =
+                format!("the record has {} bytes, and the limit is {RECORD_BYTES_MAX}", bytes.len());
+            return Err(StoreError::Refused(message));
+        }
+        let topic = match RecoveryTopic::find(client, &link.id).await? {
+            Some(topic) => topic,
+            None => RecoveryTopic::create(client, &link.id).await?,
+        };
+        let generation = link.ownership.generation;
+        let claimed = check_not_taken(&topic, generation).await?;
+        if claimed < generation {
+            // The claim was deleted with an earlier topic, and the old fleet may not have seen it.
+            let claim = layout::encode_claim(Takeover { generation, at_ms: now_ms });
+            topic.append(CLAIMS, &claim, now_ms, gate.clone()).await?;
+        }
+        let former = topic.offsets(RECORDS).await?;
+        // This deletes nothing. It keeps a topic that cannot be trimmed from growing.
+        topic.trim_records(former.start).await?;
+        let mut start = i64::MAX;
+        for fragment in Version::new(generation, former.end, now_ms, bytes).fragments(bytes) {
+            start = start.min(topic.append(RECORDS, &fragment, now_ms, gate.clone()).await?);
+        }
+        check_not_taken(&topic, generation).await?;
+        topic.trim_records(start).await
+    })
+}
+
+/// Removes the record, unless it belongs to another fleet. A claim stays, because an old fleet may still return.
+pub fn remove<'a>(client: &'a Client, link: &'a Link) -> StoreFuture<'a, ()> {
+    Box::pin(async move {
+        if link.is_taken() {
+            return Ok(());
+        }
+        let Some(topic) = RecoveryTopic::find(client, &link.id).await? else { return Ok(()) };
+        match check_not_taken(&topic, link.ownership.generation).await {
+            Ok(0) => topic.delete().await,
+            Ok(_) => topic.trim_records(topic.offsets(RECORDS).await?.end).await,
+            Err(StoreError::Taken(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    })
+}
+
+/// Returns the claim of the fleet that has recovered the link last.
+pub fn last_takeover<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, Option<Takeover>> {
+    Box::pin(async move {
+        match RecoveryTopic::find(client, link).await? {
+            Some(topic) if topic.can_hold_claims() => {
+                Ok(winning_claim(&topic).await?.map(|claim| claim.takeover))
+            }
+            _ => Ok(None),
+        }
+    })
+}
+
+/// Claims the link, and waits until no request of another fleet can take effect any more.
+///
+/// The old fleet may have given the link up even if this fails. Another call then claims the next generation.
+pub fn take_over<'a>(client: &'a Client, link: &'a LinkId, now_ms: i64) -> StoreFuture<'a, LinkOwnership> {
+    Box::pin(async move {
+        let topic = RecoveryTopic::find(client, link).await?.ok_or(StoreError::Missing)?;
+        let claimed = winning_claim(&topic).await?.map_or(0, |claim| claim.takeover.generation);
+        let generation =
+            claimed.checked_add(1).ok_or_else(|| topic.damaged("no higher claim is possible"))?;
+        let takeover = Takeover { generation, at_ms: now_ms };
+        let offset = topic.append(CLAIMS, &layout::encode_claim(takeover), now_ms, None).await?;
+        sleep(RECOVERY_WAIT).await;
+        let deadline = Instant::now() + LAST_CHECK_LIMIT;
+        loop {
+            match check_has_won(client, link, Claim { takeover, offset }).await {
+                Err(StoreError::Unavailable(_)) if Instant::now() < deadline => sleep(RETRY_WAIT).await,
+                checked => return checked.map(|()| LinkOwnership { generation, taken: None }),
+            }
+        }
+    })
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Claim {
+    takeover: Takeover,
+    offset: i64,
+}
+
+/// Returns the first claim of the highest generation.
+async fn winning_claim(topic: &RecoveryTopic<'_>) -> Result<Option<Claim>, StoreError> {
+    let mut winner: Option<Claim> = None;
+    let visit = |offset: i64, value: &[u8]| {
+        if let Some(takeover) = layout::decode_claim(value)
+            && winner.is_none_or(|winner| takeover.generation > winner.takeover.generation)
+        {
+            winner = Some(Claim { takeover, offset });
+        }
+    };
+    topic.scan(CLAIMS, visit).await?;
+    Ok(winner)
+}
+
+/// Returns the highest claimed generation, unless it is above `generation`.
+async fn check_not_taken(topic: &RecoveryTopic<'_>, generation: u64) -> Result<u64, StoreError> {
+    let Some(Claim { takeover, .. }) = winning_claim(topic).await? else { return Ok(0) };
+    if takeover.generation > generation { Err(StoreError::Taken(takeover)) } else { Ok(takeover.generation) }
+}
+
+async fn check_has_won(client: &Client, link: &LinkId, own: Claim) -> Result<(), StoreError> {
+    let topic = RecoveryTopic::find(client, link).await?.ok_or(StoreError::Missing)?;
+    match winning_claim(&topic).await? {
+        Some(winner) if winner == own => Ok(()),
+        Some(winner) if winner.takeover.generation >= own.takeover.generation => {
+            Err(StoreError::Taken(winner.takeover))
+        }
+        _ => Err(topic.damaged("it has lost the claim of this recovery")),
+    }
+}
