@@ -64,6 +64,13 @@ pub struct PromoteLink {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct FailBackLink {
+    /// First denies all writes to the former source's topics, and waits up to 90 seconds for open transactions. The
+    /// reverse link gets `mirror.read.only=true`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub block_writes: bool,
+    /// With `block_writes`, returns the plan after that wait instead of starting, so that an export is complete.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub block_only: bool,
     /// The name of the reverse link. It is created if it is missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub back_link: Option<String>,

@@ -18,6 +18,7 @@ const PARTITIONS_PER_REQUEST: usize = 2_000;
 #[derive(Clone, Copy)]
 pub enum OffsetKind {
     LogStart,
+    LastStable,
     HighWatermark,
     LogEnd,
 }
@@ -178,6 +179,7 @@ async fn ask_leader(
     for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
         offsets.extend(match kind {
             OffsetKind::LogStart => offsets::start_offsets(&connection, chunk).await?,
+            OffsetKind::LastStable => offsets::last_stable_offsets(&connection, chunk).await?,
             OffsetKind::HighWatermark => offsets::high_watermarks(&connection, chunk).await?,
             OffsetKind::LogEnd => offsets::end_offsets(&connection, chunk).await?,
         });

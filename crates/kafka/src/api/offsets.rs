@@ -195,7 +195,7 @@ pub async fn end_offsets(
     connection: &Connection,
     partitions: &[(TopicPartition, i32)],
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
-    list_all(connection, partitions, (DEBUGGING_REPLICA, LATEST)).await
+    list_all(connection, partitions, (DEBUGGING_REPLICA, 0), LATEST).await
 }
 
 /// Works like [`end_offsets`], but returns high watermarks. Records below the high watermark survive the loss
@@ -207,7 +207,7 @@ pub async fn high_watermarks(
     connection: &Connection,
     partitions: &[(TopicPartition, i32)],
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
-    list_all(connection, partitions, (CONSUMER, LATEST)).await
+    list_all(connection, partitions, (CONSUMER, 0), LATEST).await
 }
 
 /// Works like [`end_offsets`], but returns log start offsets.
@@ -218,15 +218,27 @@ pub async fn start_offsets(
     connection: &Connection,
     partitions: &[(TopicPartition, i32)],
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
-    list_all(connection, partitions, (CONSUMER, EARLIEST)).await
+    list_all(connection, partitions, (CONSUMER, 0), EARLIEST).await
+}
+
+/// Works like [`end_offsets`], but returns last stable offsets.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`].
+pub async fn last_stable_offsets(
+    connection: &Connection,
+    partitions: &[(TopicPartition, i32)],
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    list_all(connection, partitions, COMMITTED, LATEST).await
 }
 
 async fn list_all(
     connection: &Connection,
     partitions: &[(TopicPartition, i32)],
-    (replica, timestamp): (BrokerId, i64),
+    reader: (BrokerId, i8),
+    timestamp: i64,
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
-    let listed = list_offsets::list(connection, partitions, (replica, 0), timestamp).await?;
+    let listed = list_offsets::list(connection, partitions, reader, timestamp).await?;
     Ok(partitions
         .iter()
         .filter_map(|(at, _)| Some((at.clone(), listed.offset(connection, at).ok()?)))

@@ -83,6 +83,12 @@ pub fn change<'a>(
         {
             checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
         }
+        if altered.is_read_only() && !link.is_read_only() {
+            let topics = altered.mirrors.keys().filter(|topic| altered.may_close(topic)).cloned().collect();
+            checked
+                .warnings
+                .extend(super::read_only::warnings(api, &applied.catalog, &altered, topics).await);
+        }
         Ok(AlteredLink { link: altered, changes, warnings: checked.warnings })
     })
 }

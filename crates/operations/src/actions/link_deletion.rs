@@ -15,7 +15,7 @@ use consensus::SubmitError;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
-use super::{links, mirror_actions, rebuilt_cluster, schema_sync, staging_topics};
+use super::{links, mirror_actions, read_only, rebuilt_cluster, schema_sync, staging_topics};
 use crate::api::{Api, find_cluster, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views;
@@ -83,14 +83,18 @@ pub fn delete<'a>(
                         return Err(ApiError::still_stopping(message));
                     }
                     row.body.warnings.extend(schema_sync::release(api, &link).await?);
+                    row.body.warnings.extend(read_only::before_link_deletion(api, &link).await);
                     api.submit(Action::DeleteLink { link: link.id.clone() }, false).await?;
                 }
                 Ok(row)
             }
             DeleteOptions { force: false, validate_only, .. } => {
                 schema_sync::wait_for_release(api, link).await;
+                let left = read_only::before_link_deletion(api, link).await;
                 api.submit(Action::DeleteLink { link: link.id.clone() }, validate_only).await?;
-                Ok(links::row(api, &applied.catalog, link, false).await)
+                let mut row = links::row(api, &applied.catalog, link, false).await;
+                row.body.warnings.extend(left);
+                Ok(row)
             }
             DeleteOptions { force: true, validate_only: true, .. } => {
                 let warnings = preview_force_delete(api, &applied.catalog, link)?;
@@ -168,6 +172,7 @@ pub async fn force_delete(api: &Api, link: &Link, limit: Duration) -> ApiResult<
         }
         let mut row = links::row(api, &applied.catalog, link, false).await;
         row.body.warnings.extend(schema_sync::release(api, link).await?);
+        row.body.warnings.extend(read_only::before_link_deletion(api, link).await);
         match api.propose(Action::DeleteLink { link: link.id.clone() }).await {
             Ok(_) => return Ok(row),
             Err(SubmitError::Refused(CommandError::InUse { .. })) if Instant::now() < deadline => {}

@@ -153,6 +153,11 @@ pub fn create<'a>(
         if should_probe && dialect == Dialect::Lockstep && (validate_only || body.selection.is_some()) {
             row.body.plan = selection::plan(api, &applied.catalog, &link, validate_only).await;
         }
+        if should_probe && link.is_read_only() {
+            let planned = row.body.plan.iter().flat_map(|plan| &plan.mirrored);
+            let topics = planned.map(|mirror| Arc::from(mirror.mirror_topic_name.as_str())).collect();
+            row.body.warnings.extend(super::read_only::warnings(api, &applied.catalog, &link, topics).await);
+        }
         let action = match new.source.clone() {
             Some(source) if creates_both_halves => {
                 row.body.warnings.push(format!(

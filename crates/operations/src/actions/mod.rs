@@ -28,6 +28,7 @@ pub mod mirrors;
 pub mod nodes;
 pub mod preparation;
 pub mod promotion;
+mod read_only;
 pub mod rebuilt_cluster;
 pub mod relays;
 mod schema_sync;

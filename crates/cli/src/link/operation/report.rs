@@ -240,6 +240,7 @@ pub fn prompt(operation: &LinkOperation, link: &str, plan: &LinkOperationRow) ->
             Some(format!(
                 "Make cluster '{from}' follow cluster '{to}'{back}? Clients keep writing to '{to}'."
             )),
+            body.block_writes.then(|| format!("Writes to its topics on '{from}' will fail from now on.")),
             match body.discard {
                 true => Some(format!("Records that only '{from}' holds will be lost.")),
                 false if plan.deletions.is_empty() => None,

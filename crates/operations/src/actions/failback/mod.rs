@@ -7,6 +7,7 @@
 //! - `whole_link` fails back every topic of a link.
 //! - `reverse_link` chooses or creates the link in the opposite direction, and `reverse_syncs` derives its configs.
 
+pub mod block;
 pub mod restore;
 pub(super) mod reverse_link;
 mod reverse_syncs;

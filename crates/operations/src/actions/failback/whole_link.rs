@@ -50,10 +50,12 @@ pub fn start<'a>(
             return describe(api, cluster, name).await;
         }
         catalog.check_operation_start(link, OperationKind::Failback)?;
-        let back = reverse_link::choose(api, catalog, link, body.back_link.as_deref())?;
+        let mut back = reverse_link::choose(api, catalog, link, body.back_link.as_deref())?;
         let rest = WithoutRegistryMirrors::find(api, catalog, link, |_| true).await?;
         let link = &rest.link.skipping(&skipped)?;
         let mut plan = Plan::new(OperationKind::Failback);
+        plan.closes_source = body.block_writes;
+        plan.precedes_block = body.block_writes && validate_only;
         for mirror in link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped) {
             plan.topics.set(
                 &mirror.name,
@@ -71,6 +73,9 @@ pub fn start<'a>(
         plan.fill = fills::forecast(works, if body.prepare { Preparing::Chosen } else { Preparing::Offered });
         if !validate_only && plan.refusal().is_none() {
             check_consent(&plan.deletions, &body, &source_name(catalog, link))?;
+        }
+        if body.block_writes && !validate_only && plan.refusal().is_none() {
+            super::block::set_read_only(api, &mut back).await?;
         }
         let topics = planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
         let request = if body.prepare {
@@ -174,6 +179,18 @@ pub(crate) async fn plan_topics(
     draft.plan.deletions.sort_by(|a, b| a.mirror_topic_name.cmp(&b.mirror_topic_name));
     for (warning, topics) in &draft.config_warnings {
         draft.plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), NAMED_MAX)));
+    }
+    if draft.plan.closes_source || back.is_read_only() {
+        let mut topics: BTreeSet<_> =
+            link.mirrors.values().map(|mirror| mirror.source_topic.clone()).collect();
+        topics.extend(
+            draft
+                .accepted
+                .iter()
+                .map(|topic| topic.name.clone())
+                .filter(|name| !link.mirrors.contains_key(name)),
+        );
+        draft.plan.warnings.extend(crate::actions::read_only::warnings(api, &catalog, &back, topics).await);
     }
     Ok(draft.accepted)
 }
@@ -290,6 +307,14 @@ impl Draft<'_> {
         let (outcome, message) = match error {
             PreflightError::TopicExists { .. } => (TopicOutcome::Conflict, leave_out()),
             PreflightError::TopicNotFound { .. } => (TopicOutcome::Failed, leave_out()),
+            PreflightError::Unreachable { .. } | PreflightError::NotQuiet { .. }
+                if self.plan.precedes_block =>
+            {
+                (
+                    TopicOutcome::Pending,
+                    format!("the topic is checked again once its writers are blocked ({error})"),
+                )
+            }
             _ => (TopicOutcome::Failed, error.to_string()),
         };
         self.plan.topics.set(topic, outcome, message);

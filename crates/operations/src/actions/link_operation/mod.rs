@@ -8,7 +8,7 @@ pub(super) mod skipping;
 use std::sync::Arc;
 
 use api_model::{LinkOperationRow, TopicOutcome};
-use assessment::protection::Facts;
+use assessment::protection::{Facts, is_stop_final};
 use assessment::snapshot::FleetSnapshot;
 use catalog::link_operation::{OperationKind, OperationRequest};
 use catalog::stop::StopKind;
@@ -48,7 +48,30 @@ pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOpe
         }
         0 => api.fleet.links(catalog, std::iter::once(link).chain(back)).await,
     };
-    Ok(view::progress(Facts { catalog, link, snapshot: &snapshot }, operation))
+    let mut row = view::progress(Facts { catalog, link, snapshot: &snapshot }, operation);
+    if operation.kind == OperationKind::Failover {
+        row.next_steps.extend(other_links(api, catalog, link));
+    }
+    Ok(row)
+}
+
+/// Names the caller's links that still mirror from the same source, because they are easily forgotten in an emergency.
+fn other_links(api: &Api, catalog: &Catalog, link: &Link) -> Vec<String> {
+    let source = view::source_name(catalog, link);
+    let others = catalog.links.values().filter(|other| {
+        other.id != link.id
+            && other.source_cluster_id == link.source_cluster_id
+            && api.caller.has_link(catalog, other)
+            && !other.mirrors.values().all(|mirror| is_stop_final(mirror))
+    });
+    let steps = others.map(|other| {
+        let Link { name, destination, .. } = &**other;
+        format!(
+            "Link '{name}' still mirrors '{source}' to '{destination}'. If its clients must move too, run: lockstep \
+             link failover {name} --cluster {destination}"
+        )
+    });
+    crate::views::truncate_list(steps, |count| format!("{count} more links mirror '{source}'."))
 }
 
 fn with_status(link: &Link, status: MirrorStatus) -> impl Iterator<Item = (&Link, &MirrorTopic)> {

@@ -108,6 +108,7 @@ pub fn promote<'a>(
         }
         let facts = Facts { catalog, link: &observed, snapshot: &snapshot };
         let mut plan = Plan::new(kind);
+        plan.closes_source = blocks_writes && catalog.supports(catalog::Feature::ReadOnlyMirrors);
         plan.add_stops(facts, StopKind::Promote);
         let skipped = plan.skip(&rest.link, skipped);
         check_each(&mut plan, catalog, link, |mirror| Action::PromoteMirror { mirror });

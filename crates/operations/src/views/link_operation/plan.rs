@@ -27,6 +27,10 @@ pub struct Plan {
     pub is_cancellation: bool,
     /// The name of the reverse link, and whether the operation creates it.
     pub back_link: Option<(String, bool)>,
+    /// True if the source's topics stay closed when they become mirrors.
+    pub closes_source: bool,
+    /// True if a failback is planned again after its write block, so that a busy topic does not refuse it yet.
+    pub precedes_block: bool,
     pub topics: Outcomes,
     pub deletions: Vec<TopicDeletion>,
     pub fill: Option<FillForecast>,
@@ -41,6 +45,8 @@ impl Plan {
         Self {
             kind,
             is_cancellation: false,
+            closes_source: false,
+            precedes_block: false,
             fill: None,
             clients: None,
             back_link,
@@ -219,10 +225,13 @@ impl Plan {
             ));
         }
         if self.back_link.is_some() {
-            limits.push(format!(
+            limits.push(if self.closes_source { format!(
+                "stop all clients of '{source}': the topics there become read-only mirrors, but no ACL stops a super \
+                 user, or a consumer's commits"
+            ) } else { format!(
                 "stop all clients of '{source}' first: the topics there become mirrors and lose any \
                  write block, and a later write fails the mirror or is deleted with a restored topic"
-            ));
+            ) });
             if ACL_SYNC_ENABLE.is_enabled(&link.configs) {
                 limits.push(format!(
                     "an ACL that was first granted on '{source}' stays there if it is revoked on '{}'; \

@@ -2,7 +2,7 @@
 
 use api_model::{FailBackLink, LinkOperationRow, PromoteLink};
 use axum::Json;
-use operations::actions::failback::whole_link;
+use operations::actions::failback::block;
 use operations::actions::{link_operation, promotion};
 
 use super::mirror_actions::ActionQuery;
@@ -84,5 +84,5 @@ pub async fn failback(
     ApiQuery(query): ApiQuery<ActionQuery>,
     ApiJson(body): ApiJson<FailBackLink>,
 ) -> HttpResult<Json<LinkOperationRow>> {
-    Ok(Json(whole_link::start(&api, &cluster, &link, body, query.validate_only).await?))
+    Ok(Json(block::start(&api, &cluster, &link, body, query.validate_only).await?))
 }

@@ -1,0 +1,43 @@
+//! What the commands say about read-only mirrors.
+
+use std::time::Duration;
+
+use actors::sync::acls::read_only::{self, Topics};
+use api_model::text;
+use catalog::{Catalog, Link};
+use data_path::config::client::client_configs;
+use kafka::Client;
+
+use crate::api::Api;
+use crate::views::link_operation::NAMED_MAX;
+
+/// The link's task needs about a second to delete the ACLs of a deleted mirror.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Names those of the topics that the link could not close to other writers.
+pub(super) async fn warnings(api: &Api, catalog: &Catalog, link: &Link, topics: Topics) -> Vec<String> {
+    let destination = match client_configs(catalog, link) {
+        Ok((_, destination)) => destination,
+        Err(error) => return vec![format!("{} was not checked: {error}", Link::READ_ONLY_KEY)],
+    };
+    let destination =
+        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    read_only::preview(&destination, catalog, link, &topics).await
+}
+
+/// Waits for the removal of the ACLs that only this link knows of, and names those that stay.
+pub(super) async fn before_link_deletion(api: &Api, link: &Link) -> Option<String> {
+    let left = |catalog: &Catalog| read_only::placed(catalog, link, |topic| !link.keeps_closed(topic));
+    let mut watch = api.consensus.watch();
+    // The warning reports a timeout.
+    let _ =
+        tokio::time::timeout(REMOVAL_TIMEOUT, watch.wait_for(|applied| left(&applied.catalog).is_empty()))
+            .await;
+    let topics: Topics = left(&api.catalog().catalog).into_iter().map(|writer| writer.topic).collect();
+    (!topics.is_empty()).then(|| {
+        format!(
+            "the DENY WRITE ACLs of read-only mirrors stay on {}; remove them with kafka-acls",
+            text::named("topic", topics.iter(), NAMED_MAX)
+        )
+    })
+}
