@@ -115,6 +115,7 @@ impl Company {
         let standby = clients::view(self.standby())?;
         let mut findings = judge::destination(&self.ledger, &standby, Occasion::Check);
         findings.extend(self.vanished(&clients::view(self.active())?, &standby));
+        findings.extend(self.writers_of_mirrors()?);
         // Write access arrives only with a move.
         let readers = |site| {
             let mut rights = self.rights(site)?;

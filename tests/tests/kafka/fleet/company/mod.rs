@@ -8,12 +8,15 @@ mod access;
 mod advice;
 mod check;
 mod clients;
+mod drills;
 mod judge;
 mod ledger;
 mod life;
+mod lost_fleet;
 mod moves;
 mod names;
 mod operator;
+mod read_only;
 pub mod script;
 mod shop;
 mod site;
@@ -55,14 +58,22 @@ fn several_moves_keep_what_clients_see() {
 
 fn play(scenario: &Scenario, moves: usize) -> Result<()> {
     let mut generator = Generator::new(scenario.seed());
-    let mut steps: Vec<_> = (1..).zip(generator.script(moves)).collect();
+    let mut steps = generator.script(moves);
+    if moves == MOVES {
+        steps.extend(generator.rare_days());
+    }
+    play_steps(scenario, generator.past, &steps)
+}
+
+fn play_steps(scenario: &Scenario, past: Past, steps: &[Step]) -> Result<()> {
+    let mut steps: Vec<_> = (1..).zip(steps.iter().copied()).collect();
     if let Ok(list) = std::env::var(STEPS_VARIABLE) {
         let chosen = parse_numbers(&list, steps.len()).context(STEPS_VARIABLE)?;
         steps.retain(|(number, _)| chosen.contains(number));
     }
-    let mut story = format!("{:?}", generator.past);
+    let mut story = format!("{past:?}");
     eprintln!("{story}");
-    let mut company = Company::start(scenario, generator.past, 1).context("the company starts")?;
+    let mut company = Company::start(scenario, past, 1).context("the company starts")?;
     let seed = scenario.seed();
     let replay = format!("To replay some of these steps: cargo xtask company --seed {seed} --steps 1-3,7");
     for (number, step) in steps {
@@ -86,6 +97,8 @@ fn play(scenario: &Scenario, moves: usize) -> Result<()> {
 pub struct Company {
     shop: Option<Shop>,
     pub fleet: Fleet,
+    /// The fleet that was lost. It runs again, and must change nothing.
+    old_fleet: Option<Fleet>,
     sites: [Site; 2],
     past: Past,
     directory: PathBuf,
@@ -94,6 +107,8 @@ pub struct Company {
     /// The clients have moved, and the former source does not follow yet.
     is_stopped: bool,
     is_paused: bool,
+    /// Whether the link to each cluster closes its mirrors.
+    is_read_only: [bool; 2],
     ledger: Ledger,
     /// What the judge has found wrong with the moves.
     findings: Vec<String>,
@@ -112,12 +127,14 @@ impl Company {
         let mut company = Self {
             shop: None,
             fleet: Fleet::bootstrap(directory, nodes, false)?,
+            old_fleet: None,
             sites,
             past,
             directory: directory.into(),
             active: 0,
             is_stopped: false,
             is_paused: false,
+            is_read_only: [false; 2],
             ledger: Ledger::default(),
             findings: Vec::new(),
             local_records: Default::default(),
@@ -154,7 +171,9 @@ impl Company {
             }
             Step::Pause => !self.is_stopped && !self.is_paused,
             Step::Failover(_) | Step::Promote { .. } | Step::Check => !self.is_stopped,
-            Step::Failback { .. } => self.is_stopped,
+            Step::ReadOnly(_) | Step::Drill { .. } | Step::Wave { .. } => !self.is_stopped,
+            Step::LoseFleet { .. } => !self.is_stopped && self.old_fleet.is_none(),
+            Step::Failback { .. } | Step::BlockingFailback => self.is_stopped,
         }
     }
 
@@ -192,6 +211,11 @@ impl Company {
             Step::Failover(outage) => self.fail_over(outage),
             Step::Promote { blocks_writes, reverses } => self.promote(blocks_writes, reverses),
             Step::Failback { exports } => self.fail_back(exports),
+            Step::BlockingFailback => self.fail_back_with_block(),
+            Step::ReadOnly(is_read_only) => self.set_read_only(is_read_only),
+            Step::Drill { exports } => self.drill(exports),
+            Step::Wave { prefix, returns } => self.move_wave(prefix, returns),
+            Step::LoseFleet { with_source } => self.lose_fleet(with_source),
             Step::Check => self.check(),
         }
     }

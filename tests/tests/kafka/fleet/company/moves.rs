@@ -17,14 +17,22 @@ use super::names::{DESTINATION_GRANTS, WRITE_BLOCK_GRANT};
 use super::operator::{items, text};
 use super::script::{Outage, Role};
 
+const EXPORT: &str = "export";
+
 impl Company {
     pub fn fail_over(&mut self, outage: Outage) -> Result<()> {
+        self.fail_over_after(outage, |_| Ok(()))
+    }
+
+    /// `prepare` runs between the outage and the failover.
+    pub fn fail_over_after(&mut self, outage: Outage, prepare: fn(&mut Self) -> Result<()>) -> Result<()> {
         let rights = self.rights(self.active())?;
         match outage {
             Outage::None => self.stop_shop()?,
             Outage::Freeze => self.site_mut(Role::Active).for_each_broker(KafkaCluster::pause)?,
             Outage::Crash => self.site_mut(Role::Active).for_each_broker(KafkaCluster::kill)?,
         }
+        prepare(self)?;
         let mut command = format!("link failover {}", self.link());
         let plan = match outage {
             Outage::None => self.wait_for_plan(&mut command)?,
@@ -59,6 +67,7 @@ impl Company {
         if reverses {
             self.active().grant(&DESTINATION_GRANTS)?;
             command += " --reverse";
+            self.is_read_only[self.active] |= blocks_writes;
         }
         if reverses || !blocks_writes {
             self.stop_shop()?;
@@ -73,26 +82,18 @@ impl Company {
     }
 
     pub fn fail_back(&mut self, exports: bool) -> Result<()> {
+        self.fail_back_with(exports, "")
+    }
+
+    pub fn fail_back_with(&mut self, exports: bool, flags: &str) -> Result<()> {
         self.standby().grant(&DESTINATION_GRANTS)?;
         self.ledger.forget_superseded_copies();
-        let export = self.directory.join("export");
-        let consent = if exports { format!("--export {}", export.display()) } else { "--discard".into() };
-        let mut command = format!("link failback {} {consent}", self.link());
-        if self.past.has_high_offsets {
-            command += " --prepare";
-        }
+        let mut command = format!("link failback {} {flags} {}", self.link(), self.restore_flags(exports));
         let rights = self.rights(self.active())?;
         let plan = self.wait_for_plan(&mut command)?;
         let result = self.operate(&command)?;
         self.is_stopped = false;
-        if exports {
-            let saved = exported_values(&export)?;
-            self.ledger
-                .single_copies
-                .retain(|record| !saved.contains(&BASE64_STANDARD.encode(&record.value)));
-        } else {
-            self.ledger.single_copies.retain(|record| !is_counted(record, &plan));
-        }
+        self.forget_given_up(exports, &plan)?;
         let mut findings = self.vanished(&clients::view(self.active())?, &clients::view(self.standby())?);
         findings.extend(judge::access(
             &self.settled(rights),
@@ -102,8 +103,29 @@ impl Company {
         self.conclude(findings, &plan, &result)
     }
 
+    /// Returns the flags of a command that may delete a topic and copy it again.
+    pub fn restore_flags(&self, exports: bool) -> String {
+        let export = self.directory.join(EXPORT);
+        let consent = if exports { format!("--export {}", export.display()) } else { "--discard".into() };
+        if self.past.has_high_offsets { consent + " --prepare" } else { consent }
+    }
+
+    pub fn forget_given_up(&mut self, exports: bool, plan: &Value) -> Result<()> {
+        if exports {
+            return self.forget_exported();
+        }
+        self.ledger.single_copies.retain(|record| !is_counted(record, plan));
+        Ok(())
+    }
+
+    pub fn forget_exported(&mut self) -> Result<()> {
+        let saved = exported_values(&self.directory.join(EXPORT))?;
+        self.ledger.single_copies.retain(|record| !saved.contains(&BASE64_STANDARD.encode(&record.value)));
+        Ok(())
+    }
+
     /// Repeats the dry run until it succeeds, as the manual says. The command gains the flags that a refusal advises.
-    fn wait_for_plan(&mut self, command: &mut String) -> Result<Value> {
+    pub fn wait_for_plan(&mut self, command: &mut String) -> Result<Value> {
         let outcome = poll(|| {
             let plan = self.ask(&format!("{command} --dry-run"))?;
             let omissions = plan["clients"]["not_checked"].to_string();
@@ -133,7 +155,7 @@ impl Company {
     }
 
     /// Starts an operation, and returns its result. `--wait` could exceed the harness's limit for a command.
-    fn operate(&mut self, command: &str) -> Result<Value> {
+    pub fn operate(&mut self, command: &str) -> Result<Value> {
         self.run(&format!("{command} --yes"))?;
         self.prepare_after(command)?;
         let outcome = poll(|| {
@@ -193,7 +215,7 @@ impl Company {
     }
 
     /// Keeps the findings for the end of the run, so that one fault does not hide the next.
-    fn conclude(&mut self, findings: Vec<String>, plan: &Value, result: &Value) -> Result<()> {
+    pub fn conclude(&mut self, findings: Vec<String>, plan: &Value, result: &Value) -> Result<()> {
         if let Err(error) = verdict(&findings, result) {
             eprintln!(
                 "{error}\nThe plan was: {plan:#}\nThe active cluster has: {:#?}",

@@ -100,6 +100,21 @@ pub enum Step {
     Failback {
         exports: bool,
     },
+    /// Fails back with an export, while forgotten producers use the former source.
+    BlockingFailback,
+    ReadOnly(bool),
+    /// Fails over, tests the standby and reverts, while the clients stay.
+    Drill {
+        exports: bool,
+    },
+    Wave {
+        prefix: Name,
+        returns: bool,
+    },
+    /// A new fleet recovers the links, and fails over if the source is lost too. The old fleet then returns.
+    LoseFleet {
+        with_source: bool,
+    },
     /// Waits until the link is PROTECTED and the judge agrees.
     Check,
 }
@@ -150,6 +165,27 @@ impl Generator {
                 }
                 steps.push(Step::Failback { exports: self.rng.random_bool(0.75) });
             }
+            steps.push(Step::Check);
+        }
+        steps
+    }
+
+    /// Returns two of a drill, a wave and the loss of the fleet. They follow the moves of a long script.
+    pub fn rare_days(&mut self) -> Vec<Step> {
+        let rng = &mut self.rng;
+        let days = [
+            Step::Drill { exports: rng.random() },
+            Step::Wave { prefix: pick(rng, &["pay.", "stock"]), returns: rng.random() },
+            Step::LoseFleet { with_source: rng.random_bool(0.7) },
+        ];
+        let chosen: Vec<Step> = days.choose_multiple(rng, 2).copied().collect();
+        let mut steps = Vec::new();
+        for day in chosen {
+            steps.push(Step::ReadOnly(self.rng.random_bool(0.7)));
+            steps.extend(self.events(3));
+            steps.push(day);
+            // This step applies only if the clients have moved.
+            steps.push(pick(&mut self.rng, &[Step::BlockingFailback, Step::Failback { exports: true }]));
             steps.push(Step::Check);
         }
         steps

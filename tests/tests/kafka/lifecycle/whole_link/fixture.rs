@@ -168,6 +168,11 @@ pub fn block(topic: &str) -> String {
     format!("DENY User:* WRITE TOPIC LITERAL {topic} *")
 }
 
+/// Returns the ACL with which a read-only mirror refuses the application.
+pub fn named_block(topic: &str) -> String {
+    format!("DENY User:alice WRITE TOPIC LITERAL {topic} *")
+}
+
 pub fn write_access(topic: &str) -> String {
     format!("ALLOW User:alice WRITE TOPIC LITERAL {topic} *")
 }

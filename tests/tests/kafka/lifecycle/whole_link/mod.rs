@@ -4,5 +4,6 @@ mod client_access;
 mod cut_over;
 mod fixture;
 mod producer;
+mod read_only;
 mod refusals;
 mod round_trip;

@@ -310,7 +310,9 @@ impl Journey {
         check_acls(&fixture.east, "", &expected.acls)?;
         // West keeps only the write access that was granted there.
         let withheld = BTreeSet::from([write_access(ORDERS), WRITES_PAYMENTS.to_owned()]);
-        wait_acls(&fixture.west, "", &(&expected.acls - &withheld))?;
+        wait_acls(&fixture.west, "ALLOW", &(&expected.acls - &withheld))?;
+        check_acls(&fixture.west, "DENY User:*", &Acls::new())?;
+        check_denied(&fixture.west, trip.away_topic)?;
         check_denied(&fixture.west, ORDERS)?;
         wait_until("the link protects east again", LIMIT, || {
             let link = fixture.link(FORWARD)?;

@@ -1,0 +1,89 @@
+//! Stops mirrors while the shop stays where it is: a drill, and a wave of a migration.
+
+use anyhow::{Context, Result, ensure};
+use rdkafka::{Offset, TopicPartitionList};
+
+use super::check::{poll, verdict};
+use super::judge::{self, Occasion};
+use super::ledger::Ledger;
+use super::names::{GROUPS, Name, ORDERS, WRITE_BLOCK_GRANT};
+use super::operator::items;
+use super::{Company, clients};
+
+impl Company {
+    /// The next check finds any record or commit that is left of the test.
+    pub fn drill(&mut self, exports: bool) -> Result<()> {
+        self.consume(GROUPS[1], &[ORDERS])?;
+        self.check()?;
+        self.operate(&format!("link failover {}", self.link()))?;
+        self.write_stray(ORDERS)?;
+        let last = self.ledger.single_copies.last().context("the test has written nothing")?;
+        let mut offsets = TopicPartitionList::new();
+        offsets.add_partition_offset(ORDERS, last.partition, Offset::Offset(last.offset + 1))?;
+        clients::commit(self.standby(), GROUPS[1], &offsets)?;
+        // The group commits nothing in production, so no later commit can hide that of the test.
+        self.write(&[ORDERS, "pay.ledger"])?;
+        self.revert(exports, "")
+    }
+
+    fn revert(&mut self, exports: bool, flags: &str) -> Result<()> {
+        self.ledger.forget_superseded_copies();
+        let mut command = format!("link revert {} {flags} {}", self.link(), self.restore_flags(exports));
+        let plan = self.wait_for_plan(&mut command)?;
+        self.operate(&command)?;
+        self.forget_given_up(exports, &plan)?;
+        self.check_is_open()
+    }
+
+    /// Promotes the topics with this prefix. Then the wave either returns, or the other topics follow.
+    pub fn move_wave(&mut self, prefix: Name, returns: bool) -> Result<()> {
+        self.check()?;
+        self.work()?;
+        let selection = format!("--topics {prefix}*");
+        let mut command = format!("link promote {} {selection}", self.link());
+        if self.past.wants_consistent_cuts {
+            let refusal = self.ask(&format!("{command} --dry-run"))?;
+            let is_refused = refusal["operation"]["state"] != "PLANNED";
+            ensure!(is_refused && refusal.to_string().contains("transactional"), "{refusal:#}");
+            return Ok(());
+        }
+        if returns {
+            self.active().grant(&[WRITE_BLOCK_GRANT])?;
+            command += " --block-writes";
+        }
+        let mut before = self.rights(self.active())?;
+        let plan = self.wait_for_plan(&mut command)?;
+        let result = self.operate(&command)?;
+        self.standby().wait_metadata()?;
+        let wave = self.part_of_ledger(|topic| topic.starts_with(prefix));
+        let mut after = self.rights(self.standby())?;
+        for rights in [&mut before, &mut after] {
+            rights.retain(|right| wave.topics.contains_key(right.resource));
+        }
+        let mut findings = judge::destination(&wave, &clients::view(self.standby())?, Occasion::Promotion);
+        findings.extend(judge::access(&before, &after, &plan));
+        self.conclude(findings, &plan, &result)?;
+        self.check_rest(prefix)?;
+        if returns { self.revert(true, &selection) } else { self.promote(false, false) }
+    }
+
+    /// The link must go on for the other topics, without an error for the wave.
+    fn check_rest(&mut self, prefix: Name) -> Result<()> {
+        self.write(&[ORDERS])?;
+        self.consume(GROUPS[0], &[ORDERS])?;
+        let rest = self.part_of_ledger(|topic| !topic.starts_with(prefix));
+        poll(|| {
+            let protection = self.protection()?;
+            let mut findings = judge::destination(&rest, &clients::view(self.standby())?, Occasion::Check);
+            let errors = items(&protection["risks"]).filter(|risk| risk["severity"] == "ERROR");
+            findings.extend(errors.map(|risk| format!("the wave has left the error {}", risk["code"])));
+            Ok(verdict(&findings, &protection))
+        })?
+    }
+
+    fn part_of_ledger(&self, selects: impl Fn(&str) -> bool) -> Ledger {
+        let mut topics = self.ledger.topics.clone();
+        topics.retain(|name, _| selects(name));
+        Ledger { topics, ..Ledger::default() }
+    }
+}
