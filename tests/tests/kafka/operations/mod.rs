@@ -2,5 +2,6 @@
 
 pub(crate) mod embedded;
 mod monitoring;
+mod parallel_links;
 mod terminal;
 mod whole_link;

@@ -15,7 +15,7 @@ use super::embedded::{Clusters, LIMIT};
 const TOPICS: [&str; 5] = ["t1", "t2", "t3", "t4", "t5"];
 
 /// Runs a command line that must end with the exit code `code`.
-fn run(node: &Node, code: i32, line: &str) -> Result<CliOutput> {
+pub(super) fn run(node: &Node, code: i32, line: &str) -> Result<CliOutput> {
     let output = node.cli_output(&line.split(' ').collect::<Vec<_>>())?;
     eprintln!("$ lockstep {line}\n{}", output.stderr);
     ensure!(output.status.code() == Some(code), "{line}: {output:?}");
