@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::risks::{Names, ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
-use data_path::config::auto_create::select_topics;
+use data_path::config::auto_create::{describe_owner, parallel_mirror, select_topics};
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use tokio::sync::Semaphore;
@@ -107,7 +107,14 @@ pub(crate) async fn new_topics(
     };
     let listed = TopicList::read_once(source, &filters).await?;
     let mut plan = select_topics(catalog, back, &filters, &listed);
-    plan.topics.retain(|topic| !link.mirrors.contains_key(&**topic));
+    plan.topics.retain(|topic| {
+        // Each link fails its own topics back.
+        if let Some((other, mirror)) = parallel_mirror(catalog, link, topic) {
+            plan.remarks.insert(topic.as_str().into(), describe_owner(other, mirror));
+            return false;
+        }
+        !link.mirrors.contains_key(&**topic)
+    });
     plan.remarks.retain(|topic, _| !link.mirrors.contains_key(topic));
     let candidates = &CandidateList::default().read(destination, &plan.topics).await?;
     let check = &LoopCheck {

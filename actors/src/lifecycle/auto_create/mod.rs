@@ -162,8 +162,17 @@ impl AutoCreate {
                 return report;
             }
         };
-        let AutoCreatePlan { topics, reserved, remarks } =
+        let AutoCreatePlan { topics, reserved, remarks, on_other_links } =
             select_topics(&context.catalog.applied().catalog, link, filters, &source);
+        // This comes before the new mirrors, so that their first cut is not taken for a whole one.
+        let outside_cut = unmirrored::outside_cut_risk(link, &on_other_links);
+        if outside_cut.changes(link)
+            && let Err(error) = context.catalog.record_risks(&context.link, vec![outside_cut]).await
+        {
+            let message = format!("the selected topics that other links have are not recorded: {error}");
+            report.add_general_error(TaskError::internal(message));
+            return report;
+        }
         report.remarks = remarks.into_iter().map(|(topic, remark)| (Some(topic), remark)).collect();
         let id_of = |topic: &str| Some(source.topics.get(topic)?.as_ref().ok()?.topic_id);
         self.attempts

@@ -1,8 +1,10 @@
 //! The selected topics that have no mirror: why, when each is tried again, and the risk that they are to the link.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::Link;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use data_path::status::registry::TaskError;
 use runtime::backoff::ExponentialBackoff;
@@ -114,6 +116,18 @@ pub fn reserved_risk(topics: &[String]) -> RiskChange {
         ObservedRisk { topics: topics.iter().collect(), ..ObservedRisk::new(detail) }
     });
     RiskChange::of_link(RiskKind::TopicSkipped, observed)
+}
+
+/// Returns the risk of a transactional link whose cut lacks selected topics, because other links have them.
+pub fn outside_cut_risk(link: &Link, owners: &BTreeMap<String, Arc<str>>) -> RiskChange {
+    let observed = match owners.first_key_value() {
+        Some((topic, other)) if link.is_transactional() => Some(ObservedRisk {
+            topics: owners.keys().collect(),
+            ..ObservedRisk::new(format!("the link selects topic '{topic}', which link '{other}' mirrors"))
+        }),
+        _ => None,
+    };
+    RiskChange::of_link(RiskKind::NotConsistent, observed)
 }
 
 /// Returns a cause that stays the same from round to round, unlike the error's message.

@@ -216,7 +216,12 @@ impl NewMirrors<'_> {
         let Self { destination, catalog, link, .. } = *self;
         let name = self.destination_name();
         let mut advice = "choose another name for the mirror, or leave the topic out".to_owned();
-        if !request.adopt {
+        let owner = catalog.links.values().find(|other| {
+            other.destination == link.destination && other.mirrors.contains_key(plan.mirror_topic.as_str())
+        });
+        if let Some(other) = owner {
+            advice.insert_str(0, &format!("it belongs to link '{}', so ", other.name));
+        } else if !request.adopt {
             advice.push_str("; if it holds the source's records, adopt it with 'mirror create --adopt'");
         }
         let next_step = failback::failback_hint(catalog, link, plan).unwrap_or(advice);

@@ -68,8 +68,9 @@ async fn upcoming_mirrors(
     // The list may be large, and must not delay other requests.
     let source = clusters.source.with_own_connections(clusters.source.request_timeout());
     let at_source = source.metadata(asks_by_name.then_some(&named[..])).await?;
-    let selected = select_topics(catalog, link, filters, &at_source).topics;
-    let selected: BTreeSet<Arc<str>> = selected.iter().map(|topic| link.mirror_name(topic).into()).collect();
+    let plan = select_topics(catalog, link, filters, &at_source);
+    let selected = plan.topics.iter().chain(plan.on_other_links.keys());
+    let selected: BTreeSet<Arc<str>> = selected.map(|topic| link.mirror_name(topic).into()).collect();
     let mut upcoming: BTreeSet<Arc<str>> =
         grants.iter().flat_map(|acl| matching(&selected, acl)).cloned().collect();
     // Auto-create takes over no topic that the destination already has.

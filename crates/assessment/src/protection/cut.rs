@@ -52,9 +52,8 @@ pub(super) fn of_link(facts: Facts<'_>, findings: &[Finding], is_whole_link: boo
         if !is_whole_link {
             return inconsistent(PARTIAL_FAILOVER.to_owned());
         }
-        let reason = facts
-            .catalog
-            .cut_defect(link)
+        let reason = link::on_other_link(link)
+            .or_else(|| facts.catalog.cut_defect(link))
             .or_else(|| unmirrored(findings))
             .or_else(|| unsynced_group(link))
             .or_else(|| any_difference(link))
@@ -90,6 +89,7 @@ pub(super) fn of_stopped(mirror: &MirrorTopic, link: Option<&Link>) -> Option<Cu
         Verdict::Consistent { as_of_ms } => {
             let reason = difference(mirror, false)
                 .or_else(|| lost_topic(link?))
+                .or_else(|| link::on_other_link(link?))
                 .or_else(|| unsynced_group(link?))
                 .or_else(|| any_difference(link?));
             row(reason, Some(*as_of_ms), mirror.stop.as_ref()?.requested_at_ms)

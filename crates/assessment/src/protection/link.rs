@@ -9,6 +9,7 @@ use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Feature, Link, MirrorStatus};
 use data_path::clusters::registry_topic::has_default_name;
+use data_path::config::auto_create::parallel_mirror;
 use settings::filters::Filters;
 use settings::link_keys::{AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
 
@@ -25,6 +26,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
             kind,
             RiskKind::TopicNotMirrored
                 | RiskKind::TopicSkipped
+                | RiskKind::NotConsistent
                 | RiskKind::GroupWithoutOffset
                 | RiskKind::ShareGroupsNotSynced
         )
@@ -99,6 +101,14 @@ fn topic_filters(configs: &Configs) -> Filters {
         .unwrap_or_default()
 }
 
+/// Names a selected topic that is outside the link's cut, because another link has it. The record outlasts a failover.
+pub(super) fn on_other_link(link: &Link) -> Option<String> {
+    let risk = link.risks.get(&RiskKind::NotConsistent)?;
+    let selects_topics =
+        AUTO_CREATE_ENABLE.is_enabled(&link.configs) && !topic_filters(&link.configs).is_empty();
+    selects_topics.then(|| risk.observed.detail.to_string())
+}
+
 /// Returns the topics that the link's filters select and that have no mirror.
 fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
     if !link.auto_creates_mirrors() {
@@ -154,6 +164,7 @@ pub(super) fn skipped_by(Facts { catalog, link, .. }: Facts<'_>, operation: &Lin
 
 /// Returns the topics that lack a mirror and that auto-create skips on purpose.
 fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) -> Vec<Finding> {
+    let lacks_mirror = |topic: &str| lacks_mirror(topic) && parallel_mirror(catalog, link, topic).is_none();
     let mut found = Vec::new();
     let deleted = catalog.deleted_mirrors.get(&link.id).into_iter().flat_map(|topics| topics.iter());
     let by_choice =
@@ -172,7 +183,7 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
     found.push(Finding { topics: chosen.into_iter().collect(), ..by_choice });
     let detail = "the topic has no mirror, and may be newer than the one whose mirror was deleted";
     found.push(Finding { topics: doubtful.into_iter().collect(), ..Finding::new(PossibleSuccessor, detail) });
-    found.extend(still_unmirrored(link, RiskKind::TopicSkipped, &lacks_mirror));
+    found.extend(still_unmirrored(link, RiskKind::TopicSkipped, lacks_mirror));
     let from_third_cluster = catalog.links.values().filter(|other| {
         other.destination_cluster_id == link.source_cluster_id
             && other.source_cluster_id != link.destination_cluster_id

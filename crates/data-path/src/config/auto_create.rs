@@ -22,6 +22,8 @@ pub struct AutoCreatePlan {
     pub remarks: BTreeMap<Arc<str>, String>,
     /// The topics that only their reserved prefix keeps from being mirrored, and that belong to no known tool.
     pub reserved: Vec<String>,
+    /// The topics that another link between the same clusters has, or is about to mirror, each with that link's name.
+    pub on_other_links: BTreeMap<String, Arc<str>>,
 }
 
 /// Returns the link's topic filters, or `None` if auto-create is disabled.
@@ -41,12 +43,44 @@ pub fn superseded_copies(link: &Link) -> impl Iterator<Item = &Arc<MirrorTopic>>
     })
 }
 
+/// Returns the mirror that this link would create for a source topic, if another link between the same clusters has it.
+/// That link reports the topic's protection, also after a stop.
+pub fn parallel_mirror<'a>(
+    catalog: &'a Catalog,
+    link: &'a Link,
+    topic: &str,
+) -> Option<(&'a Link, &'a MirrorTopic)> {
+    catalog.parallel_links(link).find_map(|other| {
+        let mirror = other.mirrors.get(link.mirror_name(topic).as_str())?;
+        (*mirror.source_topic == *topic && mirror.source_deletion.is_none()).then_some((other, &**mirror))
+    })
+}
+
+/// Describes a [`parallel_mirror`], as a clause that can follow "the topic".
+pub fn describe_owner(other: &Link, mirror: &MirrorTopic) -> String {
+    let state = if mirror.is_fenced() { "has stopped its mirror" } else { "mirrors it" };
+    format!("belongs to link '{}', which {state}", other.name)
+}
+
+/// Returns the links that get a new topic before this one, with their filters. A cut needs all topics of its
+/// applications, so they must not go to the link that happens to see them first.
+fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, Filters)> {
+    if link.is_transactional() {
+        return Vec::new();
+    }
+    let others = catalog
+        .parallel_links(link)
+        .filter(|other| other.is_transactional() && other.prefix() == link.prefix());
+    others.filter_map(|other| Some((other, filters_of(other)?))).collect()
+}
+
 /// Selects the topics to mirror. `source` must list all topics of the source cluster.
 pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: &Metadata) -> AutoCreatePlan {
     let mirrored: BTreeSet<&str> = link.mirrors_with_source().map(|mirror| &*mirror.source_topic).collect();
     let named: BTreeSet<&str> = filters.literal_names().collect();
     let at_source = mirrors_at(catalog, &link.source_cluster_id);
     let detects_tools = AUTO_CREATE_DETECT_TOOLS.is_enabled(&link.configs);
+    let preferred = preferred_links(catalog, link);
     let mut plan = AutoCreatePlan::default();
     for (topic, found) in &source.topics {
         // A topic that has no leader yet exists. The attempt to mirror it reports the cause.
@@ -69,7 +103,12 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
             other.source_cluster_id == link.destination_cluster_id
                 && *mirror.source_topic == link.mirror_name(topic)
         });
-        if let Some((other, _)) = upstream
+        if let Some((other, mirror)) = parallel_mirror(catalog, link, topic)
+            && mirror.source_topic_id.may_match(&topic_id.0)
+        {
+            plan.remarks.insert(topic.as_str().into(), describe_owner(other, mirror));
+            plan.on_other_links.insert(topic.clone(), other.name.clone());
+        } else if let Some((other, _)) = upstream
             && comes_from_here
         {
             let remark = format!(
@@ -95,6 +134,16 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
                 "is not mirrored: its name starts with '__'; name it in a LITERAL filter, or exclude it";
             plan.remarks.insert(topic.as_str().into(), remark.to_owned());
             plan.reserved.push(topic.clone());
+        } else if !is_named
+            && !topic.starts_with(RESERVED)
+            && let Some((other, _)) = preferred.iter().find(|(other, filters)| {
+                filters.includes(topic) && !catalog.skips_topic(other, topic, topic_id)
+            })
+        {
+            let remark =
+                format!("belongs to link '{}', which is transactional and selects it too", other.name);
+            plan.remarks.insert(topic.as_str().into(), remark);
+            plan.on_other_links.insert(topic.clone(), other.name.clone());
         } else {
             plan.topics.push(topic.clone());
         }
@@ -151,6 +200,42 @@ mod tests {
         assert_eq!(
             select_topics(&Catalog::default(), &link, &Filters::default(), &found),
             AutoCreatePlan::default()
+        );
+    }
+
+    #[test]
+    fn a_parallel_link_keeps_its_mirrors_and_a_transactional_one_gets_its_new_topics() {
+        fn mirror(link: &mut Link) -> &mut MirrorTopic {
+            Arc::make_mut(link.mirrors.get_mut("old").expect("there"))
+        }
+        let selected = |change: fn(&mut Link, &mut Link)| {
+            let mut link = fixture::link(&[]);
+            let mut other = fixture::link(&[("old", vec![Default::default()])]);
+            other.id = catalog::LinkId("other".into());
+            mirror(&mut other).source_topic_id = TopicId([7; 16]);
+            let filters =
+                r#"{"topicFilters":[{"name":"n","patternType":"PREFIXED","filterType":"INCLUDE"}]}"#;
+            other.configs.insert(AUTO_CREATE_FILTERS.name.into(), filters.into());
+            other.configs.insert(Link::AUTO_CREATE_KEY.into(), "true".into());
+            other.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
+            change(&mut link, &mut other);
+            let mut catalog = Catalog::default();
+            catalog.links.insert(other.id.clone(), Arc::new(other));
+            let found = source(&[("new", false), ("old", false), ("rest", false)]);
+            let plan = select_topics(&catalog, &link, &named(EVERY_TOPIC), &found);
+            assert_eq!(plan.topics.len() + plan.on_other_links.len(), 3, "{plan:?}");
+            plan.topics.join(" ")
+        };
+        assert_eq!(selected(|_, _| {}), "rest");
+        assert_eq!(selected(|_, other| other.operations.has_ended_auto_create = true), "new rest");
+        assert_eq!(selected(|_, other| drop(other.configs.remove(Link::CONSISTENCY_KEY))), "new rest");
+        assert_eq!(selected(|link, other| link.configs.clone_from(&other.configs)), "new rest");
+        assert_eq!(selected(|_, other| mirror(other).source_topic = "renamed".into()), "old rest");
+        assert_eq!(selected(|_, other| mirror(other).source_topic_id = TopicId([8; 16])), "old rest");
+        assert_eq!(selected(|_, other| other.source_cluster_id = "third".into()), "new old rest");
+        assert_eq!(
+            selected(|link, _| drop(link.configs.insert(Link::PREFIX_KEY.into(), "a.".into()))),
+            "new old rest"
         );
     }
 

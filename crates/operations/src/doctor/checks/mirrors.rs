@@ -10,6 +10,7 @@ use api_model::{Finding, MirrorRow, ProblemKind, Subject};
 use assessment::protection::{BEHIND_FROM_MS, is_stop_final, standby_for};
 use assessment::snapshot::ObservedLink;
 use catalog::{MirrorError, MirrorTopic, NodeState};
+use data_path::config::auto_create::{describe_owner, parallel_mirror};
 use kafka::PartitionMetadata;
 use settings::filters::Filters;
 
@@ -63,6 +64,11 @@ pub fn why_unmirrored(
 
 pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let Some(topic) = scope.unmirrored() else { return Vec::new() };
+    if let Some((other, mirror)) = parallel_mirror(scope.catalog, scope.link, topic) {
+        let command = Scope::new(scope.catalog, other, None).topic_command("doctor", topic, "");
+        let message = format!("topic '{topic}' {}", describe_owner(other, mirror));
+        return vec![NotChecked.of(MIRRORS, message).fix("Check it on that link.", [command])];
+    }
     let why = why_unmirrored(scope.link, scope.topic_filters().as_ref(), facts.observed.as_ref(), topic);
     let finding = |why: &str| Error.of(MIRRORS, format!("topic '{topic}' has no mirror: {why}"));
     let create = |flags| [scope.topic_command("mirror create", topic, flags)];

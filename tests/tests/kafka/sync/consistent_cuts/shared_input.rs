@@ -116,6 +116,31 @@ fn check_all(assess: impl Fn(&str) -> Result<Value>) -> Result<()> {
     Ok(())
 }
 
+/// A transactional link gets its new topics before a wider link, but has no whole cut while that link has an older one.
+fn check_beside_wide_link(operator: &Operator, east: &str) -> Result<()> {
+    let old = ["pay-old".to_owned()];
+    let new = ["pay-new".to_owned()];
+    let often = "--config metadata.max.age.ms=1000";
+    create_topics(east, &old, 1, &[])?;
+    operator.run(&format!("link create wide --source east --destination west --topics p* {often}"))?;
+    operator.wait_active("wide", &old)?;
+    operator.create_link("pay", TRANSACTIONAL)?;
+    create_topics(east, &new, 1, &[])?;
+    operator.wait_active("pay", &new)?;
+    let protection = operator.protection("pay")?;
+    let reason = "the link selects topic 'pay-old', which link 'wide' mirrors";
+    ensure!(
+        protection["cut"]["reason"] == reason && !has_risk(&protection, "TOPIC_NOT_MIRRORED"),
+        "{protection:#}"
+    );
+    operator.run("mirror delete pay-old --link wide --delete-topic --yes")?;
+    operator.wait_active("pay", &old)?;
+    operator.wait_cut_since("pay", Instant::now())?;
+    let protection = operator.protection("wide")?;
+    ensure!(!has_risk(&protection, "TOPIC_NOT_MIRRORED"), "{protection:#}");
+    Ok(())
+}
+
 #[test]
 fn an_offset_outside_the_cut_makes_the_link_not_consistent() {
     Scenario::share("shared-input", |scenario| {
@@ -166,6 +191,8 @@ fn an_offset_outside_the_cut_makes_the_link_not_consistent() {
                 Ok(())
             })?;
         }
+
+        check_beside_wide_link(&operator, &east)?;
 
         source.kill(1)?;
         for link in ["shared"].into_iter().chain(applications().map(|application| application.link)) {

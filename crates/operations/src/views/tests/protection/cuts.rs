@@ -69,7 +69,11 @@ fn an_old_cut_stays_consistent_and_hides_the_loss() {
 
 #[test]
 fn nothing_is_consistent_while_any_topic_is_known_to_lack_something() {
-    let changes: [fn(&mut Case); 3] = [
+    let changes: [fn(&mut Case); 4] = [
+        |case| {
+            let risk = ObservedRisk::new("another link has a selected topic");
+            case.link.record_risks([RiskChange::of_link(RiskKind::NotConsistent, Some(risk))], 1);
+        },
         |case| case.record(RiskKind::MissingPartitions, false),
         |case| case.first().partitions[0].deleted_early = Some(EarlyDeletion { from: 0, to: 1 }),
         |case| {
