@@ -117,6 +117,22 @@ async fn a_stop_waits_for_its_gate_to_open() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_link_without_the_sync_reports_what_a_parallel_link_withholds() {
+    let world = world(1, &[(link_keys::ACL_SYNC_ENABLE.name, "false")]);
+    world.begin_stop(StopKind::FailOver);
+    world.change(|catalog| {
+        let own = catalog.links.values().next().expect("a link");
+        let id = catalog::LinkId("other".into());
+        let other = Link { id: id.clone(), mirrors: Default::default(), ..Link::clone(own) };
+        let acls = [(record::binding(&acl(WRITE)), Withheld)].into();
+        catalog.acls.insert(id.clone(), Arc::new(AclRecord { acls, ..AclRecord::default() }));
+        catalog.links.insert(id, Arc::new(other));
+    });
+    let remarks = world.stop(None, &open()).await.expect("nothing to wait for");
+    assert!(remarks.concat().ends_with(&acl(WRITE).to_string()), "{remarks:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn withheld_acls_are_reported_if_the_sync_was_disabled() {
     let world = world(1, &[(link_keys::ACL_SYNC_ENABLE.name, "false")]);
     world.record(&[(WRITE, Withheld), (EVERY, Withheld), (READ, Written)]);
