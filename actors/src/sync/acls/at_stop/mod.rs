@@ -257,12 +257,18 @@ async fn without_sync(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
         }
     }
     let applied = set.context.catalog.applied();
+    // A parallel link withholds the grants of this link's mirrors too, and leaves stopped topics alone.
+    let mut links = vec![&set.context.link];
+    if let Some(link) = applied.catalog.links.get(&set.context.link) {
+        links.extend(applied.catalog.parallel_links(link).map(|other| &other.id));
+    }
     let outcome = |mirror: &MirrorTopic| {
         let mut outcome = StepOutcome::default();
         outcome.risks.extend(denies.iter().map(|denies| denies.risk(mirror, |_| false)));
-        let recorded = record::recorded_for(&applied.catalog, &set.context.link, &mirror.name);
-        let withheld = recorded.iter().filter(|(_, state)| **state != AclState::Written);
-        let withheld: BTreeSet<Acl> = withheld.filter_map(|(acl, _)| narrowed(acl, &mirror.name)).collect();
+        let recorded =
+            links.iter().flat_map(|link| record::recorded_for(&applied.catalog, link, &mirror.name));
+        let withheld = recorded.filter(|(_, state)| *state != AclState::Written);
+        let withheld: BTreeSet<Acl> = withheld.filter_map(|(acl, _)| narrowed(&acl, &mirror.name)).collect();
         if !withheld.is_empty() {
             let text = format!(
                 "{ACL_SYNC_ENABLE} is off, so withheld ACLs were not written; create those that clients need manually: {}",
