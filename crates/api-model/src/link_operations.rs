@@ -109,6 +109,10 @@ pub struct LinkOperationRow {
     pub outcomes: Vec<OutcomeGroup>,
     /// In the dry run of a failback, the topics with records that only the former source holds.
     pub deletions: Vec<TopicDeletion>,
+    /// Present once a failover or promotion has ended. It lacks the topics that have not stopped, and deleted mirrors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub ends: Option<Vec<TopicEnds>>,
     /// Present in a plan that fills offsets for a second or longer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -151,6 +155,24 @@ pub struct OperationSummary {
     /// The time at which the block timeout cancels the promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancels_at: Option<String>,
+}
+
+/// The offsets at which a topic has stopped. Later writes do not change them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TopicEnds {
+    pub mirror_topic_name: String,
+    pub source_topic_name: String,
+    pub partitions: Vec<PartitionEnd>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PartitionEnd {
+    pub partition: u32,
+    /// The offset after the last mirrored one. A consumer with a higher position would skip new records.
+    pub end_offset: i64,
+    /// The first offset below the end whose record a failover has left out of its cut.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_left_out_offset: Option<i64>,
 }
 
 /// Topics with the same outcome.

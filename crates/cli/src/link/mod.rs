@@ -114,7 +114,7 @@ enum Verb {
     /// Stop every mirror of a link now, also without the source. Records that are not mirrored yet are left behind
     #[command(after_help = "Examples:\n  lockstep link failover east-west --dry-run\n  \
                             lockstep link failover east-west --wait")]
-    Failover(operation::OperationFlags),
+    Failover(operation::Failover),
     /// Stop every mirror of a link once all have caught up
     #[command(after_help = "Examples:\n  lockstep link promote east-west --block-writes --wait=10m\n  \
                             lockstep link promote east-west-back --block-writes --reverse --wait=10m\n  \
@@ -239,7 +239,7 @@ impl LinkCommand {
             Verb::SyncOffsets(sync) => sync.run(&remote, &client),
             Verb::Pause(pause) => pause.run(&remote, &client, true),
             Verb::Resume(resume) => resume.run(&remote, &client, false),
-            Verb::Failover(flags) => flags.fail_over(&remote, &client),
+            Verb::Failover(failover) => failover.run(&remote, &client),
             Verb::Promote(promote) => promote.run(&remote, &client),
             Verb::Failback(failback) => failback.run(&remote, &client),
             Verb::Delete(delete) => delete.run(&remote, &client),

@@ -1,6 +1,6 @@
 //! Describes what a stopped topic holds and how it ends. The functions are pure.
 
-use api_model::StopResult;
+use api_model::{PartitionEnd, StopResult, TopicEnds};
 use assessment::protection::{self, Finding};
 use assessment::wording::format_partition_list;
 use catalog::model::MirrorPartition;
@@ -86,6 +86,21 @@ pub fn of(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<StopRe
         partitions_maybe_inside_transaction: maybe_inside,
         left_out,
     })
+}
+
+/// Returns the ends of a stopped mirror's partitions.
+pub fn ends(mirror: &MirrorTopic) -> TopicEnds {
+    let stopped = mirror.stop.iter().flat_map(|stop| &stop.ends);
+    let partitions = stopped.enumerate().map(|(index, end)| PartitionEnd {
+        partition: index as u32,
+        end_offset: end.records_end,
+        first_left_out_offset: mirror.left_out(index).first().map(|range| range.start),
+    });
+    TopicEnds {
+        mirror_topic_name: mirror.name.to_string(),
+        source_topic_name: mirror.source_topic.to_string(),
+        partitions: partitions.collect(),
+    }
 }
 
 /// Filled gaps are the only lasting sign that the source has transactions.

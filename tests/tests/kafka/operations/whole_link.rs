@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tests::kafka::client::write_keyed;
 use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::lockstep::node::{CliOutput, Node};
@@ -67,6 +67,35 @@ fn stopped_and_reversed_topics_share_lines_and_the_total_is_last() {
                     .stderr;
             ensure!(text.contains(&format!("Each of 5 topics (t1, t2, t3, t4, t5) {result}")), "{text}");
             ensure!(text.trim_end().ends_with(" of 5 mirror topics has finished."), "{text}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn a_stop_gives_the_end_of_every_partition() {
+    Scenario::share("stop-ends", |scenario| {
+        let (node, clusters) = start(scenario)?;
+        let file = scenario.directory().join("ends.json");
+        let flags = format!("--yes --wait=4m -o json --ends {}", file.display());
+        run(&node, 2, &format!("link failover east-west --yes --ends {}", file.display()))?;
+        run(&node, 2, &format!("link failover east-west {flags}/missing/file"))?;
+        run(&node, 0, &format!("link failover east-west {flags} --dry-run"))?;
+        ensure!(!file.exists(), "the file was written without a stop");
+        write_keyed(&clusters.east.bootstrap, "t2", 0, 3)?;
+        let expected = json!(TOPICS.map(|topic| {
+            let end = if topic == "t2" { 13 } else { 10 };
+            let partitions = json!([{"partition": 0, "end_offset": end}]);
+            json!({"mirror_topic_name": topic, "source_topic_name": topic, "partitions": partitions})
+        }));
+        // Neither the reversal nor later records change the ends.
+        for _ in 0..2 {
+            let output = run(&node, 0, &format!("link promote east-west --reverse {flags}"))?;
+            for text in [output.stdout, fs::read_to_string(&file)?] {
+                ensure!(serde_json::from_str::<Value>(&text)?["ends"] == expected, "{text}");
+            }
+            fs::remove_file(&file)?;
+            write_keyed(&clusters.west.bootstrap, "t1", 0, 1)?;
         }
         Ok(())
     });

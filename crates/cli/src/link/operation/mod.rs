@@ -2,6 +2,7 @@
 //! starts the operation, which then runs in the fleet. `report` formats it, and `wait` follows it.
 
 pub mod block;
+mod ends;
 mod export;
 mod report;
 #[cfg(test)]
@@ -15,6 +16,7 @@ use api_model::text::printable;
 use api_model::{FailBackLink, LinkOperationRow, OperationState, PromoteLink};
 use clap::Args;
 
+use self::ends::EndsFile;
 use self::report::Report;
 pub use self::report::fields;
 use crate::client::{Client, LinkName, LinkOperation, Received};
@@ -47,9 +49,19 @@ pub struct OperationFlags {
 }
 
 #[derive(Debug, Args)]
+pub struct Failover {
+    #[command(flatten)]
+    flags: OperationFlags,
+    #[command(flatten)]
+    ends: EndsFile,
+}
+
+#[derive(Debug, Args)]
 pub struct Promote {
     #[command(flatten)]
     flags: OperationFlags,
+    #[command(flatten)]
+    ends: EndsFile,
     /// First deny all writes to the source topics with an ACL. The ACL stays, unless you reverse, cancel or fail back
     #[arg(long)]
     block_writes: bool,
@@ -63,7 +75,7 @@ pub struct Promote {
     #[arg(long, value_name = "LINK", requires = "reverse")]
     back_link: Option<String>,
     /// Cancel the promotion, and allow writes at the source again. Topics that have stopped stay stopped
-    #[arg(long, conflicts_with_all = ["block_writes", "reverse", "back_link", "skip_topics"])]
+    #[arg(long, conflicts_with_all = ["ends", "block_writes", "reverse", "back_link", "skip_topics"])]
     cancel: bool,
     /// Leave these topics out this once, for example because of a conflict. No setting changes
     #[arg(long, value_name = "TOPIC,…", value_delimiter = ',')]
@@ -93,15 +105,15 @@ pub struct Failback {
     prepare: bool,
 }
 
-impl OperationFlags {
-    pub fn fail_over(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        Invocation::new(self, remote, client)?.stop(&LinkOperation::Failover)
+impl Failover {
+    pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        Invocation::new(self.flags, remote, client)?.stop(&LinkOperation::Failover, self.ends)
     }
 }
 
 impl Promote {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { flags, block_writes, block_timeout, reverse, back_link, cancel, skip_topics } = self;
+        let Self { flags, ends, block_writes, block_timeout, reverse, back_link, cancel, skip_topics } = self;
         let block_timeout_ms = block_timeout.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let operation = LinkOperation::Promote(PromoteLink {
             block_writes,
@@ -118,7 +130,7 @@ impl Promote {
         if cancel && !invocation.flags.dry_run {
             invocation.start(&operation)
         } else {
-            invocation.stop(&operation)
+            invocation.stop(&operation, ends)
         }
     }
 }
@@ -185,6 +197,7 @@ struct Invocation<'a> {
     goal: OperationState,
     /// True if it also counts as success that only topics remain which wait for `link prepare`.
     expects_preparation: bool,
+    ends: EndsFile,
     report: Report,
 }
 
@@ -199,12 +212,15 @@ impl<'a> Invocation<'a> {
             format: remote.output,
             goal: OperationState::Done,
             expects_preparation: false,
+            ends: EndsFile::default(),
             report,
         })
     }
 
     /// Plans, confirms and starts a failover or promotion.
-    fn stop(mut self, operation: &LinkOperation) -> Result<(), Failure> {
+    fn stop(mut self, operation: &LinkOperation, ends: EndsFile) -> Result<(), Failure> {
+        ends.check()?;
+        self.ends = ends;
         let plan = self.client.plan_operation(&self.link, operation)?;
         if self.ends_with(&plan) {
             return self.finish(&plan);
@@ -247,7 +263,14 @@ impl<'a> Invocation<'a> {
                 self.client.operation(&self.link)
             })?;
         }
-        self.finish(&row)
+        let saved = self.ends.save(&self.link.name, &row);
+        match &saved {
+            Ok(message) => print(message.as_slice()),
+            // The operation's own failure ends the command, and would hide this one.
+            Err(failure) if row.operation.state != self.goal => print_message(&failure.message),
+            Err(_) => {}
+        }
+        self.finish(&row).and(saved.map(drop))
     }
 
     /// Prints the plan or the result. The long form ends with the total, also as an error.

@@ -206,6 +206,7 @@ impl Plan {
             outcomes: self.topics.groups(),
             fill: self.fill,
             deletions: self.deletions,
+            ends: None,
             protection: self.protection,
             clients: self.clients,
             warnings: truncate_list(warnings, |count| format!("and {count} more warnings")),

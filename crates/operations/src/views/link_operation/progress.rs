@@ -111,6 +111,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         awaits_preparation: counts.get(&TopicOutcome::Pending) == Some(&unprepared),
         outcomes: topics.groups(),
         deletions: Vec::new(),
+        ends: is_stop_result.then(|| stopped.iter().copied().map(stop_result::ends).collect()),
         fill: None,
         clients: None,
         protection: assessed.map(|assessed| assessed.to_row(link)).and_then(|row| match operation.back {

@@ -106,6 +106,8 @@ fn a_result_counts_the_ranges_as_lost_and_waits_for_all_mirrors() {
         (Some(4), Some(4), "RECORDS_LEFT_OUT")
     );
     assert_eq!(json!(result.left_out[1]), json!({"partition": 0, "first_offset": 6, "last_offset": 7}));
+    let end = views::stop_result::ends(&case.link.mirrors["b"]).partitions[0];
+    assert_eq!(end.first_left_out_offset, Some(2));
     assert!(
         !result.complete
             && result.summary.contains("consistent as of")
