@@ -29,6 +29,12 @@ const MIRROR_MAKER: [&str; 2] = ["connect-mirror", "connect-runtime"];
 const CONNECT: [&str; 2] = ["connect-runtime", "connect-file"];
 const TOOLS: [&str; 1] = ["kafka-tools"];
 const STREAMS: [&str; 1] = ["kafka-streams"];
+const FLINK: [&str; 3] = [
+    "org.apache.flink:flink-clients",
+    "org.apache.flink:flink-connector-base",
+    "org.apache.flink:flink-connector-kafka@5.0.0-2.2",
+];
+const FLINK_VERSION: &str = "2.2.1";
 /// AWS's client library for MSK, which brings the signer of the AWS SDK.
 const AWS_IAM: [&str; 1] = ["software.amazon.msk:aws-msk-iam-auth"];
 const AWS_IAM_VERSION: &str = "2.4.0";
@@ -76,6 +82,11 @@ impl Artifacts {
     /// Like [`ensure`](Self::ensure), for Kafka Connect and its file connectors, in the version of MirrorMaker 2.
     pub fn ensure_connect() -> Result<Artifacts> {
         Self::ensure_modules(MIRROR_MAKER_DEFAULT, &format!("connect-{MIRROR_MAKER_DEFAULT}"), &CONNECT)
+    }
+
+    /// Like [`ensure`](Self::ensure), for Apache Flink and its Kafka connector.
+    pub fn ensure_flink() -> Result<Artifacts> {
+        Self::ensure_modules(FLINK_VERSION, &format!("flink-{FLINK_VERSION}"), &FLINK)
     }
 
     /// Like [`ensure`](Self::ensure), for AWS's IAM library.
@@ -159,7 +170,8 @@ fn download(version: &str, modules: &[&str], directory: &Path) -> Result<()> {
     let what = format!("{} {version}", modules.join(" and "));
     maven(&what, directory, "copy-dependencies", "-DincludeScope=runtime")?;
     for module in modules {
-        let jar = jars.join(format!("{}-{version}.jar", coordinates(module).1));
+        let [_, artifact, version] = coordinates(module, version);
+        let jar = jars.join(format!("{artifact}-{version}.jar"));
         if !jar.exists() {
             bail!("Maven succeeded without {}", jar.display());
         }
@@ -189,14 +201,16 @@ fn maven(what: &str, directory: &Path, goal: &str, property: &str) -> Result<()>
     Ok(())
 }
 
-/// Returns the group and the artifact of a module. A module without a group is one of Apache Kafka's.
-fn coordinates(module: &str) -> (&str, &str) {
-    module.split_once(':').unwrap_or(("org.apache.kafka", module))
+/// Returns the parts of `[GROUP:]ARTIFACT[@VERSION]`. A module without a group is one of Apache Kafka's.
+fn coordinates<'a>(module: &'a str, default_version: &'a str) -> [&'a str; 3] {
+    let (module, version) = module.split_once('@').unwrap_or((module, default_version));
+    let (group, artifact) = module.split_once(':').unwrap_or(("org.apache.kafka", module));
+    [group, artifact, version]
 }
 
 fn pom_text(version: &str, modules: &[&str]) -> String {
     let dependency = |module: &&str| {
-        let (group, module) = coordinates(module);
+        let [group, module, version] = coordinates(module, version);
         format!(
             r#"
     <dependency>

@@ -11,6 +11,7 @@ pub mod artifacts;
 #[cfg(feature = "witness")]
 pub mod client;
 pub mod cluster;
+pub mod flink;
 #[cfg(feature = "witness")]
 pub mod groups;
 pub mod hosted_logins;

@@ -7,7 +7,7 @@ use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
 use harness::kafka::artifacts::{Artifacts, KAFKA_VERSIONS};
-use harness::kafka::kfake;
+use harness::kafka::{flink, kfake};
 use harness::workspace_root;
 
 use crate::dist::TemporaryDirectory;
@@ -88,8 +88,12 @@ fn lint(root: &Path, file: &Path) -> Result<()> {
             let [.., newest] = KAFKA_VERSIONS;
             let classes = TemporaryDirectory::new("lint-classes")?;
             let mut javac = Command::new("javac");
-            // The two lints that are off only concern Kafka's jars.
+            // The two lints that are off only concern the libraries' jars.
             javac.args(["-Xlint:all,-path,-classfile", "-Werror", "-proc:none", "-d"]).arg(classes.path());
+            if file.parent().is_some_and(|folder| folder.ends_with("flink")) {
+                javac.arg("-sourcepath").arg(root.join(flink::SHARED_SOURCES));
+                return run(javac.arg("-cp").arg(Artifacts::ensure_flink()?.class_path()).arg(&path));
+            }
             let jars = [Artifacts::ensure(newest)?, Artifacts::ensure_streams(newest)?];
             run(javac.arg("-cp").arg(jars.map(|jars| jars.class_path()).join(":")).arg(&path))
         }

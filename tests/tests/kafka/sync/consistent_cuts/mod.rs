@@ -3,6 +3,7 @@
 mod application;
 mod cut_permissions;
 mod disasters;
+mod flink;
 mod interleaved;
 mod left_out;
 mod operator;
