@@ -12,6 +12,7 @@ mod high_latency;
 mod ignored_configs;
 mod large_clusters;
 mod many_topics;
+mod ownership;
 mod panics;
 mod prefix_readers;
 mod preparation;

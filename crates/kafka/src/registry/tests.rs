@@ -1,5 +1,6 @@
 //! Tests the registry client against servers that exist only in memory.
 
+use futures_util::future::BoxFuture;
 use runtime::stream::BoxedStream;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
@@ -8,10 +9,11 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::LoginContext;
-use crate::auth::dial::DialFuture;
+use crate::auth::dial::{DialFuture, GuardedDial};
 use crate::auth::machine::fakes::FakeEndpoints;
 use crate::config::access::{Decrypt, Restrictions, SecretAccess};
 use crate::config::secret::{KeyId, Secret, StoredSecret};
+use crate::net::connection::{Gate, WriteGuard};
 
 /// Parses a URL and other entries, which are separated by `|`.
 fn config(entries: &str) -> Result<RegistryConfig, String> {
@@ -276,5 +278,24 @@ async fn the_end_of_the_urls_names_the_context() {
     ] {
         let (_, registry) = Servers::default().client(urls);
         assert_eq!(registry.context().await.as_ref().map(Option::as_deref).map_err(drop), wanted, "{urls}");
+    }
+}
+
+struct RefusingGuard;
+
+impl WriteGuard for RefusingGuard {
+    fn admit(&self, _: WriteKind, _: Duration) -> BoxFuture<'_, Gate> {
+        Box::pin(async { Arc::new(|| false) as Gate })
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_holds_back_every_request_but_a_read() {
+    let dial = GuardedDial { dial: Arc::new(Servers::default()), guard: Arc::new(RefusingGuard) };
+    let registry = RegistryHttp::new(config("http://registry:8081").unwrap(), Arc::new(dial));
+    assert_eq!(get(&registry, "/subjects").await.unwrap(), 200);
+    for method in [Method::POST, Method::PUT, Method::DELETE] {
+        let error = registry.send(method, "/mode", None).await.map(|response| response.status).unwrap_err();
+        assert!(error.is_transient && error.message.contains("another fleet"), "{error}");
     }
 }
