@@ -42,7 +42,6 @@ use clap::{Parser, Subcommand};
 use crate::runner::reserved::Runs;
 use crate::runner::scene::Scene;
 use crate::runner::swarm::SeedLimit;
-use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::RUNS_PER_ROUND;
 use crate::scenarios::transitions::steps::{FaultTarget, StepFault};
 use crate::scenarios::transitions::{Transition, TransitionScenario};
@@ -143,6 +142,8 @@ enum Command {
     Relays(Runs),
     /// Fail a whole link over and bring it back twice, each run in its own process
     RoundTrips(Runs),
+    /// Recover a link from a fleet that is not dead, each run in its own process
+    TwoFleets(Runs),
     /// Run an application over a link with ordered offsets, each run in its own process
     Ordered(Runs),
     /// Run an exactly-once application over a link with consistent cuts, each run in its own process
@@ -159,7 +160,7 @@ enum Command {
 fn main() -> ExitCode {
     let processors = || std::thread::available_parallelism().map_or(1, usize::from);
     let outcome = match Arguments::parse().command {
-        Command::One { seed } => runner::seed::run(SimOptions::from_seed(seed)),
+        Command::One { seed } => runner::seed::run_numbered(seed),
         Command::Transition { transition, seed, step, fault } => {
             let target = step.zip(fault).map(|(step, fault)| FaultTarget { step, fault });
             runner::seed::run(TransitionScenario { transition, target }.to_options(seed))
@@ -187,6 +188,9 @@ fn main() -> ExitCode {
         }
         Command::RoundTrips(runs) => {
             runner::reserved::run("round trip", scenarios::round_trip::seed_of, &runs, processors())
+        }
+        Command::TwoFleets(runs) => {
+            runner::reserved::run("second fleet", runner::two_fleets::seed_of, &runs, processors())
         }
         Command::Ordered(runs) => runner::reserved::run(
             "link with ordered offsets",

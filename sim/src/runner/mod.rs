@@ -6,4 +6,5 @@ pub(crate) mod scene;
 pub(crate) mod seed;
 pub(crate) mod swarm;
 pub(crate) mod sweep;
+pub(crate) mod two_fleets;
 pub(crate) mod world;

@@ -11,6 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::env::disk::Fnv;
 use crate::env::time::SimTime;
+use crate::runner::two_fleets::{self, TwoFleets};
 use crate::runner::world::World;
 use crate::scenarios::options::SimOptions;
 use crate::trace::Trace;
@@ -24,17 +25,53 @@ const CPU_LIMIT: Duration = Duration::from_secs(300);
 const WALL_LIMIT: Duration = Duration::from_secs(3_600);
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A simulated world.
+pub trait Steps {
+    /// Runs one step. Returns false when the run is over.
+    fn step(&mut self) -> Result<bool>;
+    fn elapsed(&self) -> Duration;
+}
+
+impl Steps for World<'_> {
+    fn step(&mut self) -> Result<bool> {
+        World::step(self)
+    }
+
+    fn elapsed(&self) -> Duration {
+        World::elapsed(self)
+    }
+}
+
+/// Runs whatever the seed stands for.
+pub fn run_numbered(seed: u64) -> Result<()> {
+    if two_fleets::SEEDS.contains(&seed) {
+        return run_world(seed, &format!("seed {seed}: two fleets\n"), false, |time| {
+            TwoFleets::new(seed, time)
+        });
+    }
+    run(SimOptions::from_seed(seed))
+}
+
 /// # Errors
 /// Returns an error if the seed fails.
 pub fn run(options: SimOptions) -> Result<()> {
-    let (seed, time) = (options.seed, SimTime::default());
+    run_world(options.seed, &options.to_string(), options.damages_a_disk(), |time| World::new(options, time))
+}
+
+fn run_world<W: Steps>(
+    seed: u64,
+    heading: &str,
+    damages_a_disk: bool,
+    build: impl FnOnce(SimTime) -> W,
+) -> Result<()> {
+    let time = SimTime::default();
     let trace = Trace::install(time.clone())?;
-    let has_panicked = install_panic_hook(options.damages_a_disk());
+    let has_panicked = install_panic_hook(damages_a_disk);
     start_watchdog(seed, trace.clone());
     let mut out = Printer { out: BufWriter::new(std::io::stdout().lock()), hash: Fnv::default(), lines: 0 };
-    out.print(&options.to_string())?;
+    out.print(heading)?;
     out.out.flush()?;
-    let mut world = World::new(options, time);
+    let mut world = build(time);
     let outcome = loop {
         let steps = catch_unwind(AssertUnwindSafe(|| {
             (0..PRINT_EVERY_STEPS).try_fold(true, |more, _| if more { world.step() } else { Ok(false) })

@@ -19,9 +19,10 @@ pub const SHORT: [&str; 4] = [
     "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
 /// The second tier adds these runs while its tests wait for brokers.
-pub const BESIDE_KAFKA: [&str; 5] = [
+pub const BESIDE_KAFKA: [&str; 6] = [
     "seeds --seed=14 --count=3",
     "relays --count=1 --twice",
+    "two-fleets --count=2",
     "ordered --count=1",
     "cuts --first=4 --count=1",
     "transitions --seed=9 --sample=5",
@@ -39,10 +40,11 @@ const RUN_LIMIT: Duration = Duration::from_secs(90 * 60);
 pub const FULL_SEEDS: [&str; 4] = ["replay", "meta --seed=9", "seeds --seed=14 --count=25", SCRIPTS];
 /// The full check's runs of single features. The first three runs of a profile are its scripts and a run with random
 /// faults.
-pub const FULL_FEATURES: [&str; 10] = [
+pub const FULL_FEATURES: [&str; 11] = [
     "profiles --count=3",
     "relays --count=12",
     "relays --first=12 --count=1 --twice",
+    "two-fleets --count=10",
     "round-trips --count=4",
     "round-trips --first=4 --count=1 --twice",
     "ordered --count=6",
@@ -83,6 +85,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("transitions --seed={seed}"),
         format!("profiles --first={seed} --count=12"),
         format!("relays --first={seed} --count=100"),
+        format!("two-fleets --first={seed} --count=40"),
         format!("round-trips --first={seed} --count=40"),
         format!("ordered --first={seed} --count=60"),
         format!("cuts --first={seed} --count=85"),

@@ -30,6 +30,7 @@ mod lv1_mirrors_converge;
 mod lv2_transitions_finish;
 mod lv3_no_starvation;
 mod ow1_healthy_owners_keep_partitions;
+mod ow2_one_fleet_writes;
 mod rl1_reads_only;
 mod rl2_allowed_routes;
 mod rl3_deletion_cuts_off;
@@ -39,6 +40,7 @@ mod tests;
 
 pub use dp5_within_credit::{in_flight, in_flight_by_link};
 pub use lv1_mirrors_converge::check_converged;
+pub use ow2_one_fleet_writes::OneFleetWrites;
 
 use log_scan::PerPartition;
 

@@ -89,7 +89,7 @@ pub struct World<'a> {
     steps: u64,
 }
 
-fn network<'a>(options: &SimOptions) -> Sim<'a> {
+pub(super) fn network<'a>(options: &SimOptions) -> Sim<'a> {
     turmoil::Builder::new()
         .rng_seed(SeededRng::new(options.seed, "network").next())
         .enable_random_order()
