@@ -210,6 +210,7 @@ mod tests {
             ends: Vec::new(),
             remarks: Vec::new(),
             reversal: None,
+            is_wave: false,
         }
     }
 

@@ -278,6 +278,7 @@ mod tests {
                 ends: Vec::new(),
                 remarks: Vec::new(),
                 reversal: None,
+                is_wave: false,
             };
             Arc::make_mut(link.mirrors.get_mut("orders").expect("there")).stop = Some(stop);
             assert_eq!(found(&link).len(), inactive);

@@ -395,6 +395,7 @@ impl MirrorTopic {
             ends: Vec::new(),
             remarks: Vec::new(),
             reversal: None,
+            is_wave: false,
         });
         self.set_status(MirrorStatus::PendingStopped, at_ms);
     }

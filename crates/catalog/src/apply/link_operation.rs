@@ -33,7 +33,12 @@ impl Catalog {
         Ok(outcome)
     }
 
-    fn apply_request(&mut self, link: &Link, request: OperationRequest, cause: &Cause) -> ApplyResult {
+    pub(super) fn apply_request(
+        &mut self,
+        link: &Link,
+        request: OperationRequest,
+        cause: &Cause,
+    ) -> ApplyResult {
         match request {
             OperationRequest::FailOver => self.fail_over_link(link, cause),
             OperationRequest::Promote { blocks_writes, back } => {
@@ -57,6 +62,7 @@ impl Catalog {
             }
             OperationRequest::CancelPromotion => self.cancel_link_promotion(link, cause),
             OperationRequest::Failback { back, topics } => self.failback_link(link, back, topics, cause),
+            OperationRequest::Wave { topics, request } => self.promote_wave(link, &topics, *request, cause),
             OperationRequest::Skipping { topics, request } => {
                 let outcome = self.apply_request(&link.skipping(&topics)?, *request, cause)?;
                 if outcome == Outcome::Done {
@@ -134,7 +140,9 @@ impl Catalog {
             return Ok(Outcome::Unchanged);
         }
         self.check_operation_start(link, kind)?;
-        if back.is_none() || link.mirrors.is_empty() {
+        // After the last wave, a promotion of the whole link still has to end auto-create.
+        let ends_waves = link.latest_wave().is_some() && link.auto_creates_mirrors();
+        if !ends_waves && (back.is_none() || link.mirrors.is_empty()) {
             self.check_is_not_reversed(link)?;
         }
         let mut topics = Topics::new();
@@ -263,6 +271,7 @@ impl Catalog {
             had_ended_auto_create: link.operations.has_ended_auto_create,
             block_timeout: None,
             skipped: Default::default(),
+            is_wave: false,
         };
         if kind == (OperationKind::Promotion { blocks_writes: true })
             && self.supports(Feature::ReadOnlyMirrors)
@@ -409,7 +418,7 @@ impl Catalog {
                     self.link_mut(id)?.risks.remove(&RiskKind::ActiveAtSource);
                 }
                 if let Some(back) = &operation.back {
-                    self.activate_reverse_link(back);
+                    self.activate_reverse_link(back, operation);
                 }
             }
             _ => return Err(stale(&link)),
@@ -464,11 +473,12 @@ impl Catalog {
     }
 
     /// Lets a reverse link protect its topics as it did before it was stopped.
-    fn activate_reverse_link(&mut self, id: &LinkId) {
+    fn activate_reverse_link(&mut self, id: &LinkId, operation: &LinkOperation) {
         let Some(back) = self.links.get_mut(id).map(Arc::make_mut) else { return };
         back.operations.latest = None;
         back.is_preparing = false;
-        back.operations.has_ended_auto_create = false;
+        // After a wave, new topics still go in the forward direction.
+        back.operations.has_ended_auto_create &= operation.is_wave;
         if let Some(deleted) = self.deleted_mirrors.get_mut(id).map(Arc::make_mut) {
             for mirror in back.mirrors.values() {
                 deleted.remove(&mirror.source_topic);
@@ -495,7 +505,7 @@ impl Catalog {
         Ok(operation)
     }
 
-    fn operation_mut(&mut self, link: &Link) -> Result<&mut LinkOperation, CommandError> {
+    pub(super) fn operation_mut(&mut self, link: &Link) -> Result<&mut LinkOperation, CommandError> {
         self.link_mut(&link.id)?.operations.latest.as_mut().map(Arc::make_mut).ok_or_else(|| stale(link))
     }
 

@@ -29,6 +29,7 @@ mod risks;
 mod schemas;
 mod takeover;
 mod unfinished;
+mod wave;
 mod write_blocks;
 mod writers;
 

@@ -121,6 +121,8 @@ pub enum Feature {
     ReadOnlyMirrors,
     /// The topics of foreign-key joins count as repartition topics, and a link can follow only the purges of such topics.
     RepartitionPurges,
+    /// A promotion can take a part of its link, and a promoted mirror keeps its saved positions.
+    Waves,
     /// A link can leave out the topics of known tools, and records other skipped topics. An operation can skip topics.
     SkippedTopics,
 }
@@ -181,6 +183,7 @@ impl Feature {
             | Self::Preparation
             | Self::ReadOnlyMirrors
             | Self::ShareGroupRisks
+            | Self::Waves
             | Self::RepartitionPurges
             | Self::SkippedTopics
             | Self::UnfinishedStops => 20,

@@ -115,6 +115,7 @@ impl Action {
             | Self::AdvanceOperation { step: OperationStep::ExpireBlock, .. } => {
                 Feature::BlockTimeout.level()
             }
+            Self::RequestOperation { request: OperationRequest::Wave { .. }, .. } => Feature::Waves.level(),
             Self::AdvanceDeletion { .. } | Self::ForgetTopics { .. } => Feature::DeletedTopics.level(),
             Self::RequestOperation { request: OperationRequest::Skipping { .. }, .. } => {
                 Feature::SkippedTopics.level()

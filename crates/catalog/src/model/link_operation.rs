@@ -75,6 +75,8 @@ pub struct LinkOperation {
     pub block_timeout: Option<BlockTimeout>,
     /// The topics that the operator has left out of this operation only.
     pub skipped: BTreeSet<Arc<str>>,
+    /// True for a promotion of only some mirrors, during which the link and its auto-create go on.
+    pub is_wave: bool,
 }
 
 /// The time after which a promotion that blocks writes cancels itself, unless a mirror's stop is final.
@@ -187,6 +189,11 @@ pub enum OperationRequest {
         topics: BTreeSet<Arc<str>>,
         request: Box<OperationRequest>,
     },
+    /// A promotion of only these mirrors.
+    Wave {
+        topics: BTreeSet<Arc<str>>,
+        request: Box<OperationRequest>,
+    },
 }
 
 impl fmt::Display for OperationRequest {
@@ -196,6 +203,9 @@ impl fmt::Display for OperationRequest {
             Self::Skipping { topics, request } => {
                 let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
                 write!(f, "{request}, skipping {}", names.join(", "))
+            }
+            Self::Wave { topics, request } => {
+                write!(f, "{request}, for a wave of {} of the topics", topics.len())
             }
             Self::CancelPromotion => f.write_str("cancellation of the promotion"),
             Self::Promote { blocks_writes, back } => {
@@ -272,6 +282,50 @@ impl Link {
         Ok(rest)
     }
 
+    /// Returns the link with only these mirrors.
+    #[must_use]
+    pub fn only(&self, topics: &BTreeSet<Arc<str>>) -> Self {
+        let mut part = self.clone();
+        part.mirrors.retain(|name, _| topics.contains(name));
+        part
+    }
+
+    pub fn latest_wave(&self) -> Option<&Arc<LinkOperation>> {
+        self.operations.latest.as_ref().filter(|latest| latest.is_wave)
+    }
+
+    /// # Errors
+    /// Returns the reason why the link can be promoted only as a whole.
+    pub fn check_allows_waves(&self) -> Result<(), CommandError> {
+        if !self.is_transactional() {
+            return Ok(());
+        }
+        Err(CommandError::Illegal(format!(
+            "link '{}' has {}={}, and a wave would split its transactions between two clusters; promote the \
+             whole link, or first set that key to {}",
+            self.name,
+            Self::CONSISTENCY_KEY,
+            Self::TRANSACTIONAL,
+            Self::ORDERED
+        )))
+    }
+
+    /// Works like [`Self::has_operation`] for a wave of exactly these topics.
+    pub fn has_wave(&self, kind: OperationKind, reverses: bool, topics: &BTreeSet<Arc<str>>) -> bool {
+        let Some(latest) = self.latest_wave() else { return false };
+        if latest.kind != kind || latest.back.is_some() != reverses || !latest.topics.keys().eq(topics) {
+            return false;
+        }
+        let mut mirrors = topics.iter().filter_map(|name| self.mirrors.get(name));
+        match latest.phase {
+            Phase::Held | Phase::Running => true,
+            Phase::Ended { .. } => {
+                !latest.has_failed() && mirrors.all(|mirror| !reverses && mirror.is_fenced())
+            }
+            Phase::Cancelled { .. } => false,
+        }
+    }
+
     /// Returns true if the topic's promotion must wait for the other topics of the link.
     pub fn holds_promotion(&self, topic: &str) -> bool {
         self.running_operation()
@@ -292,9 +346,11 @@ impl Link {
         (!is_final).then_some(deadline_ms)
     }
 
-    /// Returns true if the latest operation is of this kind, and is running or has left nothing to do.
+    /// Returns true if the latest operation is of this kind and no wave, and is running or has left nothing to do.
     pub fn has_operation(&self, kind: OperationKind, reverses: bool) -> bool {
-        let Some(latest) = &self.operations.latest else { return false };
+        let Some(latest) = self.operations.latest.as_ref().filter(|latest| !latest.is_wave) else {
+            return false;
+        };
         let covers = |mirror: &Arc<MirrorTopic>| {
             (mirror.is_fenced() || mirror.is_landing()) && latest.topics.contains_key(&mirror.name)
         };

@@ -31,6 +31,8 @@ pub struct Stop {
     pub remarks: Vec<Arc<str>>,
     /// The reversal to start in the command that completes the promotion.
     pub reversal: Option<Arc<Failback>>,
+    /// True if the stop was requested as a part of a wave.
+    pub is_wave: bool,
 }
 
 /// The offsets at which mirroring of a partition ended.
@@ -63,6 +65,12 @@ pub fn total_lost(ends: &[StoppedPartition]) -> Option<i64> {
 }
 
 impl crate::MirrorTopic {
+    /// Returns true if a promotion has stopped the mirror.
+    pub fn is_promoted(&self) -> bool {
+        self.status == MirrorStatus::Stopped
+            && self.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote)
+    }
+
     /// Works like [`total_lost`], but counts only from the source's log start.
     pub fn lacking_at(&self, ends: &[StoppedPartition]) -> Option<i64> {
         let mut each = self.partitions.iter().zip(ends).map(|(partition, end)| partition.lacking_at(end));

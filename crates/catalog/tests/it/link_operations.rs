@@ -389,6 +389,63 @@ mod unfinished_steps {
     }
 }
 
+fn wave(topic: &str, promotion: OperationRequest) -> Action {
+    request(OperationRequest::Wave { topics: [topic.into()].into(), request: Box::new(promotion) })
+}
+
+#[test]
+fn a_wave_leaves_the_rest_running_and_is_never_taken_for_the_whole_link() {
+    let mut case = Case::new();
+    case.refused(wave("missing", CUT_OVER));
+    case.refused(wave("a", OperationRequest::FailOver));
+    case.ok(wave("a", CUT_OVER));
+    assert_eq!(case.blocks(), [Requested]);
+    assert!(case.link().mirrors["b"].stop.is_none() && case.link().auto_creates_mirrors());
+    assert_eq!(apply(&mut case.0, wave("a", CUT_OVER)), Ok(Outcome::Unchanged));
+    case.refused(wave("b", CUT_OVER));
+    case.refused(request(CUT_OVER));
+    case.fail("b");
+    assert!(case.link().holds_promotion("a"), "a failure outside the wave has cancelled it");
+    case.ok(request(OperationRequest::CancelPromotion));
+    assert!(case.blocks().is_empty() && case.link().mirrors["a"].stop.is_none());
+
+    let mut case = Case::new();
+    case.ok(request(CUT_OVER));
+    case.refused(wave("a", CUT_OVER));
+    assert!(founded(19, &[]).may_propose(&wave("a", CUT_OVER)).is_err());
+}
+
+#[test]
+fn auto_create_changes_direction_only_with_the_whole_link() {
+    let mut case = Case::new();
+    let reverse = |back| OperationRequest::Promote { blocks_writes: false, back: Some(back) };
+    let existing = || ReverseLink::Existing(back_link().id);
+    for (number, topic, back) in [(1, "a", ReverseLink::New(back_link())), (2, "b", existing())] {
+        case.ok(wave(topic, reverse(back)));
+        case.ok(step(number, OperationStep::Release));
+        case.ok(fence(topic));
+        case.stop(topic);
+        case.ok(step(number, reversal(topic, 10)));
+        case.set_up(back_key(topic));
+        case.ok(step(number, END));
+        assert_eq!(apply(&mut case.0, wave(topic, reverse(existing()))), Ok(Outcome::Unchanged));
+        assert!(case.link().auto_creates_mirrors() && !case.0.links[&back_link().id].auto_creates_mirrors());
+    }
+    case.ok(request(reverse(existing())));
+    case.ok(step(3, OperationStep::Release));
+    case.ok(step(3, END));
+    assert!(!case.link().auto_creates_mirrors() && case.0.links[&back_link().id].auto_creates_mirrors());
+}
+
+#[test]
+fn a_transactional_link_refuses_a_wave_by_name() {
+    let mut case = Case::new();
+    let link = std::sync::Arc::make_mut(case.0.links.get_mut(&new_link().id).expect("the link"));
+    link.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
+    let refusal = apply(&mut case.0, wave("a", CUT_OVER)).expect_err("refused").to_string();
+    assert!(refusal.contains("failover.consistency=transactional"), "{refusal}");
+}
+
 #[test]
 fn a_skipped_topic_fails_no_operation_and_stays_on_its_link() {
     let skipping = |topic: &str, inner| {

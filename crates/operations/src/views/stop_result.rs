@@ -138,6 +138,7 @@ mod tests {
             ends: vec![StoppedPartition { records_end: 10, log_end: 10, source_end }; 2],
             remarks: Vec::new(),
             reversal: None,
+            is_wave: false,
         };
         MirrorTopic {
             name: "orders".into(),

@@ -261,6 +261,7 @@ mod tests {
             ends: vec![ended; 2],
             remarks: Vec::new(),
             reversal: None,
+            is_wave: false,
         };
         let mut stopped =
             MirrorTopic { stop: Some(stop), partitions: vec![Default::default(); 2], ..Default::default() };

@@ -192,6 +192,7 @@ impl World {
                 ends: Vec::new(),
                 remarks: Vec::new(),
                 reversal: None,
+                is_wave: false,
             });
         });
     }

@@ -124,6 +124,7 @@ fn the_records_that_clients_write_to_a_stopped_mirror_do_not_count() {
         ends: vec![StoppedPartition { records_end: 10, log_end: 11, source_end: Some(10) }],
         remarks: Vec::new(),
         reversal: None,
+        is_wave: false,
     });
     assert_eq!(case.round(1, &[10], &[99]), (Some(1), Member));
     assert_eq!(case.round(2, &[11], &[99]), (Some(1), Outside));

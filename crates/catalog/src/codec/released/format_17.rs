@@ -197,6 +197,7 @@ impl From<LinkOperation> for link_operation::LinkOperation {
             had_ended_auto_create: old.had_ended_auto_create,
             block_timeout: None,
             skipped: Default::default(),
+            is_wave: false,
         }
     }
 }

@@ -264,6 +264,7 @@ impl From<Stop> for stop::Stop {
             ends: old.ends,
             remarks: old.remarks,
             reversal: None,
+            is_wave: false,
         }
     }
 }

@@ -149,6 +149,7 @@ fn mirror(format: u8, name: &str, kind: StopKind, failback_mode: FailbackMode) -
         ends: vec![StoppedPartition { records_end: 14, log_end: 15, source_end: Some(16) }],
         remarks: vec!["of the stop".into()],
         reversal: since(15, format, Some(Arc::new(reversal(failback_mode)))),
+        is_wave: false,
     };
     let former = FormerSource {
         mode: failback_mode,

@@ -204,6 +204,7 @@ fn operation(mut promoted: Option<Arc<MirrorTopic>>) -> LinkOperation {
         had_ended_auto_create: false,
         block_timeout: None,
         skipped: Default::default(),
+        is_wave: false,
     }
 }
 

@@ -90,6 +90,7 @@ impl World {
                 ends: vec![StoppedPartition { records_end: 10, log_end: 10, source_end: Some(10) }],
                 remarks: remarks.iter().map(|remark| (*remark).into()).collect(),
                 reversal: None,
+                is_wave: false,
             });
         });
         let done = |name: &Arc<str>| OperationTopic {
@@ -101,6 +102,7 @@ impl World {
         let operation = LinkOperation {
             block_timeout: None,
             skipped: Default::default(),
+            is_wave: false,
             kind: OperationKind::Failover,
             phase: Phase::Ended { at_ms: 2 },
             started_at_ms: 1,

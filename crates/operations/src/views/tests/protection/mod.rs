@@ -93,6 +93,7 @@ impl Case {
             ends: vec![StoppedPartition { records_end: 10, log_end: 10, source_end: Some(10) }],
             remarks: Vec::new(),
             reversal: None,
+            is_wave: false,
         });
         views::stop_result::of(&Catalog::default(), &Link::default(), mirror).unwrap().complete
     }
@@ -404,6 +405,7 @@ fn the_total_of_a_link_stop_names_what_its_count_leaves_out() {
         let operation = LinkOperation {
             block_timeout: None,
             skipped: Default::default(),
+            is_wave: false,
             kind: OperationKind::Promotion { blocks_writes: false },
             phase: Phase::Ended { at_ms: 2 },
             started_at_ms: 1,

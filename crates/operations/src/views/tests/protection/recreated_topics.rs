@@ -50,6 +50,7 @@ fn a_successor_makes_the_loss_of_a_failover_unknown() {
     let operation = LinkOperation {
         block_timeout: None,
         skipped: Default::default(),
+        is_wave: false,
         kind: OperationKind::Failover,
         phase: Phase::Ended { at_ms: 2 },
         started_at_ms: 1,
