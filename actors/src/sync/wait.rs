@@ -151,7 +151,7 @@ impl fmt::Display for Wait {
                  {OFFSET_SYNC_ENABLE} off"
             ),
             Self::GroupOffsets(why) => write!(f, "its consumer group offsets to be committed: {why}"),
-            Self::RestOfLink => f.write_str("the other topics and the groups of the link"),
+            Self::RestOfLink => f.write_str("the other topics and the groups of the promotion"),
             Self::WriteBlock => f.write_str("the writes at the source to be blocked"),
             Self::UnreadableGroups(why) => {
                 write!(f, "the groups at the source and their next records to be readable: {why}")

@@ -62,7 +62,7 @@ pub use group_offsets::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, ResetGrou
 pub use kept_copies::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 pub use link_operations::{
     FailBackLink, LinkOperationRow, OperationKind, OperationState, OperationSummary, OutcomeGroup,
-    PartitionEnd, PromoteLink, TopicDeletion, TopicEnds, TopicOutcome,
+    PartitionEnd, PromoteLink, SharedWithWave, TopicDeletion, TopicEnds, TopicOutcome,
 };
 pub use link_plan::{LinkPlan, PlannedMirror, TopicsWithReason};
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};

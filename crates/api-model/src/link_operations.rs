@@ -44,6 +44,11 @@ open_enums! {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PromoteLink {
+    /// Promotes one wave: the mirrors whose source topics match these names, in which `*` and `?` are wildcards. The
+    /// link goes on for the other topics.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub topics: Option<Vec<String>>,
     /// Denies all writes to the source topics first. The DENY stays after the promotion, unless `reverse` is set.
     pub block_writes: bool,
     /// With `block_writes`, cancels the promotion if no stop is final after this time, from 15 seconds to 24 hours.
@@ -124,6 +129,10 @@ pub struct LinkOperationRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub clients: Option<ClientComparison>,
+    /// In the plan of a wave, what it shares with the link's other topics. `warnings` sums it up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub shared: Option<SharedWithWave>,
     pub warnings: Vec<String>,
     /// What the operator does next, as sentences.
     pub next_steps: Vec<String>,
@@ -155,6 +164,22 @@ pub struct OperationSummary {
     /// The time at which the block timeout cancels the promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancels_at: Option<String>,
+    /// True if the promotion takes only a part of the link.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wave: bool,
+}
+
+/// What spans a wave and the link's other topics, by the names at the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SharedWithWave {
+    /// The consumer groups, apart from those of `applications`.
+    pub groups: Vec<String>,
+    /// The ids of Kafka Streams applications, which are recognised by their internal topics.
+    pub applications: Vec<String>,
+    /// The prefixed and wildcard ACLs that the link syncs.
+    pub grants: Vec<String>,
+    /// The reasons why a list may be incomplete.
+    pub not_checked: Vec<String>,
 }
 
 /// The offsets at which a topic has stopped. Later writes do not change them.

@@ -35,6 +35,7 @@
  * @property {string} kind
  * @property {string} state
  * @property {string | null} back_link
+ * @property {boolean} [wave]
  * @property {string | null} started_at
  * @property {string | null} ended_at
  */

@@ -73,6 +73,15 @@ pub(crate) enum FilterType {
 }
 
 impl Filters {
+    /// Returns filters that include the names which match one of the globs.
+    ///
+    /// # Errors
+    /// Returns the reason why a glob is invalid.
+    pub fn of_globs(globs: &[String]) -> Result<Self, String> {
+        let filters = globs.iter().map(|glob| Filter::of_glob(glob.trim(), FilterType::Include));
+        filters.collect::<Result<_, _>>().map(Self)
+    }
+
     /// Parses group filters.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ mod readers;
 mod replicas;
 mod schemas;
 mod tiered;
+pub mod wave;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -176,7 +176,7 @@ fn first_matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> Option<&'a A
 }
 
 /// Returns the topics that the ACL applies to.
-pub(super) fn matching<'a>(
+pub(crate) fn matching<'a>(
     topics: &'a BTreeSet<Arc<str>>,
     acl: &Acl,
 ) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {

@@ -106,6 +106,12 @@ impl Finding {
             return "The link is being reversed. Check whether the reverse link needs a step from you."
                 .to_owned();
         }
+        if self.kind == ProblemKind::Stopped && self.circumstances.is_chosen {
+            return format!(
+                "To protect these topics again, run 'lockstep link promote {} --topics NAMES --reverse'.",
+                link.name
+            );
+        }
         let fix = self.row().fix.replace("LINK", &link.name);
         // With a prefix, a new mirror and its source topic have different names.
         let is_ambiguous = matches!(self.kind, ProblemKind::MirrorDeleted | ProblemKind::PossibleSuccessor)

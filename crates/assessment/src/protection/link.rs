@@ -6,7 +6,7 @@ use api_model::ProblemKind::*;
 use api_model::states::LinkState;
 use catalog::link_operation::LinkOperation;
 use catalog::risks::RiskKind;
-use catalog::stop::StopKind;
+use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Feature, Link, MirrorStatus};
 use data_path::clusters::registry_topic::has_default_name;
 use data_path::config::auto_create::parallel_mirror;
@@ -112,6 +112,12 @@ pub(super) fn on_other_link(link: &Link) -> Option<String> {
 /// Returns the topics that the link's filters select and that have no mirror.
 fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
     if !link.auto_creates_mirrors() {
+        // The reverse link of a wave leaves new topics to the link that goes on.
+        if link.operations.latest.as_ref().is_none_or(|latest| latest.is_wave)
+            && catalog.links.values().any(|other| other.is_reverse_of(link) && other.auto_creates_mirrors())
+        {
+            return Vec::new();
+        }
         let is_in_use = link.mirrors.values().any(|mirror| mirror.stop.is_none());
         let detail = format!(
             "an operation on the whole link has ended auto-create; unless a failback is running, turn {AUTO_CREATE_ENABLE} \
@@ -203,8 +209,10 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
 }
 
 /// Returns the risk that a stopped mirror is to its link.
-pub(super) fn stopped(link: &Link, kind: StopKind) -> Finding {
-    let verb = match kind {
+pub(super) fn stopped(link: &Link, stop: &Stop) -> Finding {
+    let is_wave = stop.is_wave && stop.kind == StopKind::Promote;
+    let verb = match stop.kind {
+        StopKind::Promote if is_wave => "promoted in a wave",
         StopKind::Promote => "promoted",
         StopKind::FailOver => "failed over",
     };
@@ -212,5 +220,7 @@ pub(super) fn stopped(link: &Link, kind: StopKind) -> Finding {
         "the mirror was {verb}, so this link copies nothing that is written in '{}'",
         link.destination
     );
-    Finding::new(Stopped, detail)
+    let mut finding = Finding::new(Stopped, detail);
+    finding.circumstances.is_chosen = is_wave;
+    finding
 }

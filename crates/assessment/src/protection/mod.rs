@@ -117,6 +117,10 @@ pub fn of_link_stop(
     is_partial: bool,
 ) -> Assessment {
     let mut findings = link::skipped_by(facts, operation);
+    if operation.is_wave {
+        // The link goes on, so a topic without a mirror is no loss of this stop.
+        findings = findings.into_iter().map(Finding::elsewhere).collect();
+    }
     let mut loss = if is_partial || hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
     findings.extend(link::unsynced_offsets(facts.link));
     for kind in [RiskKind::ActiveAtSource, RiskKind::AccessNotCopied] {
@@ -277,7 +281,7 @@ impl Facts<'_> {
         let mut loss = if hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
         for mirror in mirrors {
             let own = match completed_stop(mirror) {
-                Some(stop) => vec![link::stopped(self.link, stop.kind)],
+                Some(stop) => vec![link::stopped(self.link, stop)],
                 None => {
                     let assessed = self.of_running(mirror, lands);
                     loss = loss.plus(assessed.loss);

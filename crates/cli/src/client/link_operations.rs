@@ -27,6 +27,9 @@ impl Client {
             Some(NOT_FOUND) => {
                 failure.hint("if the node runs an older version, use the 'lockstep mirror' commands")
             }
+            _ if failure.message.contains("unknown field `topics`") => {
+                failure.hint("the node runs an older version, which cannot promote a wave. Upgrade it first")
+            }
             _ => failure,
         })
     }

@@ -12,7 +12,7 @@ import { deletionConsent } from './deletions.js';
 import { ASSESS_EVERY_MS, openDialog } from './dialog.js';
 import { linkCommand } from './links.js';
 
-/** @typedef {{ blockWrites?: boolean, blockSeconds?: string, reverse?: boolean, back?: string, skip?: string }} Options */
+/** @typedef {{ wave?: string, blockWrites?: boolean, blockSeconds?: string, reverse?: boolean, back?: string, skip?: string }} Options */
 
 /** The node compares every topic for a failback, and gives up after nine minutes. */
 const PLAN_TIMEOUT_MS = 600_000;
@@ -20,6 +20,8 @@ const BLOCK_TIMEOUT = { name: 'blockSeconds', type: 'number', min: 15, max: 86_4
   hint: 'If no topic has stopped by then, Lockstep cancels the promotion and allows writes again. By default, there is no limit.' };
 const BACK_LINK = { name: 'back', label: 'Name of the reverse link (optional)',
   hint: 'By default, Lockstep uses the only link in the opposite direction, or creates one with the same syncs.' };
+const WAVE = { name: 'wave', label: 'Only this wave of topics (optional)',
+  hint: 'Enter source topics or patterns, such as shop-*, payments. The link goes on for the others. By default, the whole link moves.' };
 const SKIPPED = { name: 'skip', label: 'Topics to skip this once (optional)', hint: 'Use this for topics in conflict. No setting changes.' };
 
 const parseNames = (text = '') => text.split(',').map(name => name.trim()).filter(Boolean);
@@ -57,6 +59,7 @@ function afterwards({ operation, outcomes: groups, source_cluster: source, desti
   const restored = sum(groups.filter(group => group.outcome === 'RESTORED').map(group => group.topics.length));
   return facts([
     ['Clients then write to', destination],
+    operation.wave && ['Other topics', `Still mirrored from ${source} to ${destination}`],
     ['Mirrored afterwards', operation.back_link ? `From ${destination} to ${source}, by the link ${operation.back_link}` : 'Nothing, until you fail back'],
     operation.kind === 'FAILBACK' && [`Deleted on ${source}`, restored > 0 ? `${count(restored, 'topic')}, to be copied again from ${destination}` : 'Nothing'],
   ]);
@@ -98,6 +101,7 @@ export function promoteLink(link, values) {
     values,
     /** @param {Options} options */
     fields: ({ blockWrites, reverse }) => [
+      WAVE,
       { name: 'blockWrites', type: 'checkbox', label: `Block writes on ${source} first`,
         hint: `An ACL denies all writes to the topics, so ${source} needs an authorizer. Sends fail until the producers restart on ${at.cluster}.` },
       ...(blockWrites ? [BLOCK_TIMEOUT] : []),
@@ -106,21 +110,23 @@ export function promoteLink(link, values) {
       SKIPPED,
     ],
     /** @param {Options} options */
-    plan({ blockWrites, blockSeconds, reverse, back, skip }) {
+    plan({ wave, blockWrites, blockSeconds, reverse, back, skip }) {
+      const topics = wave ? parseNames(wave) : undefined;
       const skip_topics = parseNames(skip);
       const block_timeout_ms = blockWrites && blockSeconds ? Math.round(Number(blockSeconds) * 1_000) : undefined;
       const back_link = (reverse && back) || undefined;
-      const { dryRun, run } = requests(link, 'promote', { block_writes: blockWrites, block_timeout_ms, reverse, back_link, skip_topics });
+      const { dryRun, run } = requests(link, 'promote', { topics, block_writes: blockWrites, block_timeout_ms, reverse, back_link, skip_topics });
       return {
-        about: `${blockWrites ? `Lockstep blocks writes on ${source}.` : `Stop the producers on ${source} first.`} When all mirrors of ${at.name} `
+        about: `${blockWrites ? `Lockstep blocks writes on ${source}.` : `Stop the producers on ${source} first.`} When all mirrors of ${topics ? 'the wave' : at.name} `
           + `and the synced groups have caught up, the mirrors become ordinary topics on ${at.cluster}. You then restart the clients there.`,
-        command: linkCommand('promote', at, blockWrites && '--block-writes', block_timeout_ms !== undefined && ['--block-timeout', `${blockSeconds}s`],
+        command: linkCommand('promote', at, topics && ['--topics', topics.join(',')],
+          blockWrites && '--block-writes', block_timeout_ms !== undefined && ['--block-timeout', `${blockSeconds}s`],
           reverse && '--reverse', back_link && ['--back-link', back_link], skipFlag(skip_topics)),
         dryRun,
         /** @param {Operation} row */
         review: row => [assessment(row.protection), afterwards(row), outcomes(row)],
         confirm: at.name,
-        button: 'Promote',
+        button: topics ? 'Promote wave' : 'Promote',
         run,
       };
     },

@@ -53,7 +53,7 @@ export function operationButtons(link, successor) {
  */
 function describeStage(link, successor) {
   const { link_name: name, destination_cluster: destination, operation } = link;
-  const [source, kind] = [sourceOf(link), operation?.kind.toLowerCase()];
+  const [source, kind] = [sourceOf(link), operation?.wave ? 'wave' : operation?.kind.toLowerCase()];
   const stop = operation?.state === 'DONE' && { FAILOVER: 'has failed over', PROMOTION: 'was promoted' }[operation.kind];
   switch (stageOf(link, successor)) {
     case 'outage':
@@ -105,7 +105,7 @@ export function operationCard(link) {
     const warnings = row.warnings.filter(text => !row.routine?.includes(text));
     const notes = [...row.protection?.notes ?? [], ...row.warnings.filter(text => !warnings.includes(text))];
     return h('details.card.operation', { open: state !== 'CANCELLED' },
-      h('summary', h('h2', words(kind)), badge(state === 'RUNNING' ? 'PENDING' : state, words(state)), muted(time)),
+      h('summary', h('h2', row.operation.wave ? 'Wave' : words(kind)), badge(state === 'RUNNING' ? 'PENDING' : state, words(state)), muted(time)),
       h('div.padded.stack', progressBar(row), outcomes({ ...row, warnings }), riskNotices({ risks, notes }), nextSteps(row)));
   };
   return link.operation && loaded(pollOperation(link), view);

@@ -15,8 +15,9 @@ pub fn notice(link: &str, destination: &str, operation: &OperationSummary) -> Op
         .as_ref()
         .map(|time| format!(" Its timeout ends {}.", crate::times::when(time)))
         .unwrap_or_default();
+    let noun = if operation.wave { "a wave" } else { "the promotion" };
     let notice = format!(
-        "Production is blocked: the promotion of link '{link}' refuses writes at its source.{timeout} To allow them \
+        "Production is blocked: {noun} of link '{link}' refuses writes at its source.{timeout} To allow them \
          again before the mirrors stop, run: lockstep link promote {link} --cluster {destination} --cancel"
     );
     operation.blocks_writes.then(|| printable(&notice))

@@ -62,6 +62,9 @@ pub struct Promote {
     flags: OperationFlags,
     #[command(flatten)]
     ends: EndsFile,
+    /// Promote only one wave: the mirrors of these source topics, such as 'shop-*'. The link goes on for the others
+    #[arg(long, value_name = "GLOB,…", value_delimiter = ',', conflicts_with = "cancel")]
+    topics: Option<Vec<String>>,
     /// First deny all writes to the source topics with an ACL. The ACL stays, unless you reverse, cancel or fail back
     #[arg(long)]
     block_writes: bool,
@@ -113,9 +116,10 @@ impl Failover {
 
 impl Promote {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { flags, ends, block_writes, block_timeout, reverse, back_link, cancel, skip_topics } = self;
+        let Self { flags, ends, topics, block_writes, block_timeout, reverse, back_link, cancel, skip_topics } = self;
         let block_timeout_ms = block_timeout.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let operation = LinkOperation::Promote(PromoteLink {
+            topics,
             block_writes,
             block_timeout_ms,
             reverse,

@@ -147,7 +147,8 @@ fn writable(row: &LinkOperationRow) -> String {
             row.destination_cluster
         ),
     };
-    format!("The {} is done: {share}{topics} {verb} {state}.", row.operation.kind.name().to_lowercase())
+    let noun = if row.operation.wave { "wave".to_owned() } else { row.operation.kind.name().to_lowercase() };
+    format!("The {noun} is done: {share}{topics} {verb} {state}.")
 }
 
 fn loss(row: &LinkOperationRow) -> String {
@@ -230,6 +231,11 @@ pub fn prompt(operation: &LinkOperation, link: &str, plan: &LinkOperationRow) ->
         plan.operation.back_link.as_ref().map(|name| format!(" over link '{name}'")).unwrap_or_default();
     let sentences = match operation {
         LinkOperation::Failover => vec![Some(format!("Fail over {route}? This cannot be undone."))],
+        LinkOperation::Promote(body) if plan.operation.wave => vec![
+            Some(format!("Promote a wave of {} of {route}?", counted(plan.topics_total, "topic"))),
+            body.block_writes.then(|| format!("Writes to these topics on '{from}' will fail from now on.")),
+            body.reverse.then(|| format!("Afterwards they follow '{to}'{back}.")),
+        ],
         LinkOperation::Promote(body) => vec![
             Some(format!("Promote {route}?")),
             body.block_writes.then(|| format!("Writes to its topics on '{from}' will fail from now on.")),
@@ -254,7 +260,7 @@ pub fn prompt(operation: &LinkOperation, link: &str, plan: &LinkOperationRow) ->
 /// Returns the fields that `link describe` shows after an operation.
 pub fn fields(operation: Option<&OperationSummary>, auto_create_ended: bool) -> Vec<(&'static str, String)> {
     let operation =
-        operation.map(|OperationSummary { kind, state, back_link, started_at, ended_at, .. }| {
+        operation.map(|OperationSummary { kind, state, back_link, started_at, ended_at, wave, .. }| {
             let details = [
                 ("started", started_at.as_deref().map(times::when)),
                 ("ended", ended_at.as_deref().map(times::when)),
@@ -262,7 +268,8 @@ pub fn fields(operation: Option<&OperationSummary>, auto_create_ended: bool) -> 
             ];
             let details =
                 details.into_iter().filter_map(|(name, value)| Some(format!(", {name} {}", value?)));
-            ("Operation", format!("{kind} {state}{}", details.collect::<String>()))
+            let scope = if *wave { " of a wave" } else { "" };
+            ("Operation", format!("{kind}{scope} {state}{}", details.collect::<String>()))
         });
     let ended = "ended by a failover or promotion; to restart it, set auto.create.mirror.topics.enable to false and \
          then to true";

@@ -160,6 +160,7 @@ pub(super) async fn start(
     let mut row = repeat(api, link, false).await?;
     row.warnings.extend(plan.warnings);
     row.clients = plan.clients;
+    row.shared = plan.shared;
     Ok(row)
 }
 

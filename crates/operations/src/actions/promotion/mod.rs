@@ -1,6 +1,7 @@
-//! Checks, starts and cancels the promotion of a whole link.
+//! Checks, starts and cancels the promotion of a whole link or of a wave.
 
 mod obstacles;
+mod wave;
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -18,6 +19,7 @@ use data_path::config::client::client_configs;
 use futures_util::future::BoxFuture;
 use kafka::Client;
 
+use self::wave::Wave;
 use crate::actions::failback::{reverse_link, whole_link};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{check_each, find_supported_link, repeat, skipping, start};
@@ -46,13 +48,14 @@ pub fn promote<'a>(
             back_link,
             cancel: cancels,
             skip_topics,
+            topics,
         } = body.clone();
         let block_timeout_ms =
             block_timeout_ms.map(|ms| check_block_timeout(ms, blocks_writes)).transpose()?;
-        if cancels && (blocks_writes || reverse || !skip_topics.is_empty()) {
+        if cancels && (blocks_writes || reverse || topics.is_some() || !skip_topics.is_empty()) {
             return Err(ApiError::invalid(
                 "cancel",
-                "excludes block_writes, reverse and skip_topics; set it alone",
+                "excludes block_writes, reverse, topics and skip_topics; set it alone",
             ));
         }
         if back_link.is_some() && !reverse {
@@ -69,7 +72,13 @@ pub fn promote<'a>(
         }
         let kind = OperationKind::Promotion { blocks_writes };
         let skipped = skipping::parse(catalog, &skip_topics)?;
-        if link.skipping(&skipped)?.has_operation(kind, reverse) {
+        let unskipped = link.skipping(&skipped)?;
+        let wave = topics.map(|globs| Wave::select(catalog, &unskipped, &globs)).transpose()?;
+        let is_repeated = |kind| match &wave {
+            Some(wave) => link.has_wave(kind, reverse, &wave.topics),
+            None => unskipped.has_operation(kind, reverse),
+        };
+        if is_repeated(kind) {
             let running_ms =
                 link.running_operation().map(|running| running.block_timeout.map(|timeout| timeout.ms));
             if block_timeout_ms.is_some() && running_ms.is_some_and(|ms| ms != block_timeout_ms) {
@@ -82,10 +91,7 @@ pub fn promote<'a>(
         }
         // The block makes no difference to the steps that an ended promotion still owes.
         let other_kind = OperationKind::Promotion { blocks_writes: !blocks_writes };
-        if link.running_operation().is_none()
-            && link.has_operation(other_kind, reverse)
-            && has_refusal(catalog, link)
-        {
+        if link.running_operation().is_none() && is_repeated(other_kind) && has_refusal(catalog, link) {
             return repeat(api, link, validate_only).await;
         }
         catalog.check_operation_start(link, kind)?;
@@ -95,28 +101,37 @@ pub fn promote<'a>(
         let is_affected = |mirror: &MirrorTopic| {
             let is_stuck =
                 mirror.producer.is_none() || mirror.first_failure().is_some() || !link.is_mirroring(mirror);
-            reverse || (!is_stop_final(mirror) && (blocks_writes || is_stuck))
+            wave.as_ref().is_none_or(|wave| wave.topics.contains(&mirror.name))
+                && (reverse || (!is_stop_final(mirror) && (blocks_writes || is_stuck)))
         };
         let rest = WithoutRegistryMirrors::find(api, catalog, link, is_affected).await?;
         let catalog = &rest.catalog;
-        let link = &rest.link.skipping(&skipped)?;
+        let whole = &rest.link.skipping(&skipped)?;
+        let promoted_part =
+            |link: &Link| wave.as_ref().map_or_else(|| link.clone(), |wave| link.only(&wave.topics));
+        let link = &promoted_part(whole);
         let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
         let (observed, snapshot) =
-            stop_forecast::gather(api, catalog, link, &mirrors, StopKind::Promote).await;
+            stop_forecast::gather(api, catalog, whole, &mirrors, StopKind::Promote).await;
         if Box::pin(kept_copies::await_retirements(api, link, &snapshot)).await {
             return promote(api, cluster, name, body, validate_only).await;
         }
         let facts = Facts { catalog, link: &observed, snapshot: &snapshot };
         let mut plan = Plan::new(kind);
         plan.closes_source = blocks_writes && catalog.supports(catalog::Feature::ReadOnlyMirrors);
-        plan.add_stops(facts, StopKind::Promote);
+        match &wave {
+            Some(wave) => wave.add_stops(api, &mut plan, facts, reverse).await?,
+            None => plan.add_stops(facts, StopKind::Promote),
+        }
+        let observed_part = promoted_part(&observed);
+        let part = Facts { link: &observed_part, ..facts };
         let skipped = plan.skip(&rest.link, skipped);
         check_each(&mut plan, catalog, link, |mirror| Action::PromoteMirror { mirror });
-        check_sources(&mut plan, facts);
+        check_sources(&mut plan, part);
         plan.clients =
             clients::before_stop(api, facts, &mirrors, StopKind::Promote, &mut plan.warnings).await;
         if blocks_writes && plan.refusal().is_none() {
-            check_block(api, &mut plan, facts).await?;
+            check_block(api, &mut plan, part).await?;
         }
         if let Some(back) = &back
             && plan.refusal().is_none()
@@ -129,10 +144,16 @@ pub fn promote<'a>(
             }
             plan.deletions.clear();
         }
-        let request = match block_timeout_ms {
+        let mut request = match block_timeout_ms {
             Some(block_timeout_ms) => OperationRequest::PromoteWithin { block_timeout_ms, back },
             None => OperationRequest::Promote { blocks_writes, back },
         };
+        if wave.is_some() {
+            request = OperationRequest::Wave {
+                topics: link.mirrors.keys().cloned().collect(),
+                request: Box::new(request),
+            };
+        }
         rest.start(api, plan, skipping::request(request, skipped), validate_only).await
     })
 }
@@ -154,6 +175,9 @@ async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOp
     let mut plan = Plan::new(OperationKind::Promotion { blocks_writes: false });
     plan.is_cancellation = true;
     for (name, mirror) in &link.mirrors {
+        if link.latest_wave().is_some_and(|wave| !wave.topics.contains_key(name)) {
+            continue;
+        }
         match is_stop_final(mirror) {
             true => plan.topics.set(name, TopicOutcome::Stopped, "the stop is final"),
             false => plan.topics.set(name, TopicOutcome::Unchanged, "mirroring continues"),

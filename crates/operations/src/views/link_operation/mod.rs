@@ -52,6 +52,7 @@ pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> Ope
             && operation.is_running()
             && catalog.count_blocks(link, &[BlockState::Requested, BlockState::Intended, BlockState::Placed])
                 > 0,
+        wave: operation.is_wave,
         cancels_at: link.block_deadline_ms().and_then(rfc3339),
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use api_model::{
     ClientComparison, FillForecast, LinkOperationRow, OperationState, OperationSummary, Protection,
-    RiskSeverity, TopicDeletion, TopicOutcome, text,
+    RiskSeverity, SharedWithWave, TopicDeletion, TopicOutcome, text,
 };
 use assessment::protection::{Facts, Finding, RESTART_ADVICE, is_stop_final};
 use catalog::link_operation::OperationKind;
 use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Link, MirrorTopic};
 use data_path::config::fill_rates::LONG_FILL;
 use settings::link_keys::ACL_SYNC_ENABLE;
 
@@ -25,6 +25,8 @@ const PREPARED_DIRECTORIES: &str = "the mirrors that wait for prepared directori
 pub struct Plan {
     pub kind: OperationKind,
     pub is_cancellation: bool,
+    /// Only the plan of a wave has this.
+    pub shared: Option<SharedWithWave>,
     /// The name of the reverse link, and whether the operation creates it.
     pub back_link: Option<(String, bool)>,
     /// True if the source's topics stay closed when they become mirrors.
@@ -47,6 +49,7 @@ impl Plan {
             is_cancellation: false,
             closes_source: false,
             precedes_block: false,
+            shared: None,
             fill: None,
             clients: None,
             back_link,
@@ -60,7 +63,18 @@ impl Plan {
     /// Adds the stop of every mirror, and its assessment. A topic without a mirror refuses a promotion.
     pub fn add_stops(&mut self, facts: Facts<'_>, kind: StopKind) {
         let mirrors: Vec<_> = facts.link.mirrors.values().map(|mirror| &**mirror).collect();
-        for mirror in &mirrors {
+        self.add_some_stops(facts, &mirrors, kind, |_| true);
+    }
+
+    /// Works like [`Self::add_stops`] for these mirrors, and for the source topics without a mirror that `selects` accepts.
+    pub fn add_some_stops(
+        &mut self,
+        facts: Facts<'_>,
+        mirrors: &[&MirrorTopic],
+        kind: StopKind,
+        selects: impl Fn(&str) -> bool,
+    ) {
+        for mirror in mirrors {
             let (outcome, message) = match kind {
                 _ if is_stop_final(mirror) => (TopicOutcome::Unchanged, "the mirror was stopped before"),
                 _ if mirror.producer.is_none() => (
@@ -91,16 +105,21 @@ impl Plan {
                 );
             }
         }
-        let assessed = facts.of_stop(&mirrors, kind);
+        let assessed = facts.of_stop(mirrors, kind);
         for found in assessed
             .findings
             .iter()
             .filter(|found| found.is(RiskKind::TopicNotMirrored) && found.severity() == RiskSeverity::Error)
         {
+            let mut found = found.clone();
+            found.topics.retain(&selects);
+            if found.topics.first.is_empty() && self.shared.is_some() {
+                continue;
+            }
             self.topics.remove_copies(facts.link, &found.topics);
             match kind {
                 StopKind::FailOver => self.topics.set_all(&found.topics, TopicOutcome::Lost, &found.detail),
-                StopKind::Promote => self.refuse_unmirrored(facts.link, found),
+                StopKind::Promote => self.refuse_unmirrored(facts.link, &found),
             }
         }
         self.warnings.extend(assessed.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
@@ -164,7 +183,13 @@ impl Plan {
     pub fn into_row(self, catalog: &Catalog, link: &Link) -> LinkOperationRow {
         let source = source_name(catalog, link);
         let is_refused = self.refusal().is_some();
-        let name = if self.is_cancellation { "cancellation" } else { self.kind.name() };
+        let name = if self.is_cancellation {
+            "cancellation"
+        } else if self.shared.is_some() {
+            "wave"
+        } else {
+            self.kind.name()
+        };
         let mut total = match is_refused {
             true => {
                 format!(
@@ -198,6 +223,7 @@ impl Plan {
                 kind: kind_row(self.kind),
                 state: if is_refused { OperationState::Refused } else { OperationState::Planned },
                 back_link: self.back_link.map(|(name, _)| name),
+                wave: self.shared.is_some(),
                 ..OperationSummary::default()
             },
             source_cluster: source,
@@ -209,6 +235,7 @@ impl Plan {
             ends: None,
             protection: self.protection,
             clients: self.clients,
+            shared: self.shared,
             warnings: truncate_list(warnings, |count| format!("and {count} more warnings")),
             routine: limits,
             total,
@@ -226,11 +253,12 @@ impl Plan {
             ));
         }
         if self.back_link.is_some() {
+            let clients = if self.shared.is_some() { "the wave's clients" } else { "all clients" };
             limits.push(if self.closes_source { format!(
-                "stop all clients of '{source}': the topics there become read-only mirrors, but no ACL stops a super \
+                "stop {clients} of '{source}': the topics there become read-only mirrors, but no ACL stops a super \
                  user, or a consumer's commits"
             ) } else { format!(
-                "stop all clients of '{source}' first: the topics there become mirrors and lose any \
+                "stop {clients} of '{source}' first: the topics there become mirrors and lose any \
                  write block, and a later write fails the mirror or is deleted with a restored topic"
             ) });
             if ACL_SYNC_ENABLE.is_enabled(&link.configs) {

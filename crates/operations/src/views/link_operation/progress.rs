@@ -82,8 +82,8 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         operation.unmirrored.first.iter().any(|topic| link.copy_in_place_of(topic).is_some());
     let is_partial = operation.may_miss_topics || lacks_successor || (stopped.len() as u64) < topics_total;
     let assessed = is_stop_result.then(|| protection::of_link_stop(facts, operation, &stopped, is_partial));
-    let mut total =
-        format!("The {} {} with {}.", operation.kind.name(), state_phrase(&summary.state), topics.total());
+    let noun = if operation.is_wave { "wave" } else { operation.kind.name() };
+    let mut total = format!("The {} {} with {}.", noun, state_phrase(&summary.state), topics.total());
     total.extend(
         assessed
             .iter()
@@ -114,6 +114,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         ends: is_stop_result.then(|| stopped.iter().copied().map(stop_result::ends).collect()),
         fill: None,
         clients: None,
+        shared: None,
         protection: assessed.map(|assessed| assessed.to_row(link)).and_then(|row| match operation.back {
             // The reverse link protects the topics now, so only the risks of the stop remain to be shown.
             Some(_) => {
@@ -213,6 +214,9 @@ fn describe_wait(
     state: &TopicState,
 ) -> String {
     let (step, key) = match state {
+        _ if operation.phase == Phase::Held && operation.is_wave => {
+            ("the mirror runs until the whole wave can stop", None)
+        }
         _ if operation.phase == Phase::Held => ("the mirror runs until the whole link can stop", None),
         TopicState::Stopping => ("the mirror is stopping", Some(key.clone())),
         TopicState::SettingUp => (
@@ -268,6 +272,28 @@ fn warnings(operation: &LinkOperation) -> Vec<String> {
     warnings
 }
 
+fn after_wave(link: &Link, summary: &OperationSummary, source: &str) -> [String; 3] {
+    let Link { name, destination, .. } = link;
+    let restart = format!(
+        "Stop the clients of these topics, then point them at '{destination}', then start them. Without a \
+         restart, they can lose or repeat records."
+    );
+    let afterwards = match &summary.back_link {
+        Some(back) => {
+            format!("Link '{back}' now copies these topics to '{source}', and may still be catching up.")
+        }
+        None => format!(
+            "Nothing protects these topics now. If a group still reads them on '{source}', stop it when it has \
+             finished, and run: lockstep link sync-offsets {name} --cluster {destination} --late GROUP"
+        ),
+    };
+    let rest = format!(
+        "The link goes on for its other topics. To move all that are left and end it, run: lockstep link promote \
+         {name} --cluster {destination}"
+    );
+    [restart, afterwards, rest]
+}
+
 fn next_steps(
     Facts { catalog, link, .. }: Facts<'_>,
     operation: &LinkOperation,
@@ -302,6 +328,10 @@ fn next_steps(
         }
         OperationState::Done => {}
         _ => return steps,
+    }
+    if operation.is_wave {
+        steps.extend(after_wave(link, summary, source));
+        return steps;
     }
     if operation.kind == OperationKind::Failover && link.is_transactional() {
         steps.push(format!("First {}.", protection::RESTART_ADVICE));

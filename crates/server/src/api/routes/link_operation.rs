@@ -44,7 +44,7 @@ pub async fn fail_over(
     Ok(Json(link_operation::fail_over(&api, &cluster, &link, query.validate_only).await?))
 }
 
-/// Stops all mirrors of a link once they and their groups have caught up, or cancels that.
+/// Stops all mirrors of a link or of a wave once they and their groups have caught up, or cancels that.
 ///
 /// If any topic cannot be promoted, the response is 409 and nothing changes.
 #[utoipa::path(

@@ -20,6 +20,7 @@ mod schemas;
 mod secrets;
 mod selection;
 mod unfinished;
+mod waves;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -148,6 +148,20 @@ fn a_selected_topic_without_a_mirror_makes_the_loss_of_the_whole_link_unknown() 
 }
 
 #[test]
+fn a_finished_wave_is_no_alarm() {
+    for (kind, is_wave, level) in [
+        (StopKind::Promote, true, Protected),
+        (StopKind::Promote, false, Partial),
+        (StopKind::FailOver, true, Partial),
+    ] {
+        let mut case = Case::new(&["a", "b"], &AUTO_CREATE);
+        case.stop(kind);
+        case.first().stop.as_mut().expect("stopped").is_wave = is_wave;
+        case.check(level, "OK", Some(0));
+    }
+}
+
+#[test]
 fn a_selected_mirror_of_a_third_cluster_is_named() {
     let mut case = Case::new(&["a"], &AUTO_CREATE);
     case.link.destination_cluster_id = "west".into();

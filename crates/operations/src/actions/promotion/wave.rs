@@ -1,0 +1,116 @@
+//! Selects the topics of a wave, and warns of what they share with the link's other topics.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use actors::lifecycle::preflight::{PreflightError, wave};
+use api_model::{SharedWithWave, text};
+use assessment::protection::Facts;
+use catalog::risks::RiskKind;
+use catalog::stop::StopKind;
+use catalog::{Catalog, Feature, Link};
+use data_path::config::client::client_configs;
+use kafka::Client;
+use settings::filters::Filters;
+use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
+
+use crate::api::Api;
+use crate::error::{ApiError, ApiResult};
+use crate::views::link_operation::{NAMED_MAX, Plan};
+
+const FIELD: &str = "topics";
+/// Each pattern is compared with every mirror.
+const GLOBS_MAX: usize = 1_000;
+
+pub(super) struct Wave {
+    globs: Filters,
+    /// The names at the destination. They include the topics that the latest wave has reversed, so that a repeated
+    /// request is recognised.
+    pub topics: BTreeSet<Arc<str>>,
+}
+
+impl Wave {
+    /// A pattern without a match is refused, because a misspelt name would leave a team's topic behind.
+    pub fn select(catalog: &Catalog, link: &Link, globs: &[String]) -> ApiResult<Self> {
+        if !catalog.supports(Feature::Waves) {
+            let message = "a node runs a version of lockstep that cannot promote a wave; finish the upgrade of all \
+                 nodes first";
+            return Err(ApiError::invalid(FIELD, message));
+        }
+        link.check_allows_waves()?;
+        if !(1..=GLOBS_MAX).contains(&globs.len()) {
+            return Err(ApiError::invalid(FIELD, format!("must have 1 to {GLOBS_MAX} names or patterns")));
+        }
+        let parse = |globs: &[String]| Filters::of_globs(globs).map_err(|why| ApiError::invalid(FIELD, why));
+        let mut known: Vec<_> =
+            link.mirrors.iter().map(|(name, mirror)| (name, &mirror.source_topic)).collect();
+        if let Some(latest) = link.latest_wave() {
+            known.extend(latest.topics.iter().map(|(name, topic)| (name, &topic.source_topic)));
+        }
+        for glob in globs {
+            let filter = parse(std::slice::from_ref(glob))?;
+            if !known.iter().any(|(_, source_topic)| filter.includes(source_topic)) {
+                let message = format!(
+                    "'{}' matches no source topic that link '{}' mirrors",
+                    text::printable(glob),
+                    link.name
+                );
+                return Err(ApiError::invalid(FIELD, message));
+            }
+        }
+        let globs = parse(globs)?;
+        known.retain(|(_, source_topic)| globs.includes(source_topic));
+        Ok(Self { globs, topics: known.into_iter().map(|(name, _)| name.clone()).collect() })
+    }
+
+    /// Adds the wave to the plan. `facts` has the whole link.
+    pub async fn add_stops(
+        &self,
+        api: &Api,
+        plan: &mut Plan,
+        facts: Facts<'_>,
+        reverses: bool,
+    ) -> ApiResult<()> {
+        let Facts { catalog, link, .. } = facts;
+        let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
+        let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+        let shared = wave::shared(&source, catalog, link, &self.topics).await;
+        plan.warnings.extend(warnings(link, &shared, reverses));
+        plan.shared = Some(shared);
+        let mirrors: Vec<_> =
+            self.topics.iter().filter_map(|name| link.mirrors.get(name)).map(Arc::as_ref).collect();
+        plan.add_some_stops(facts, &mirrors, StopKind::Promote, |topic| self.globs.includes(topic));
+        Ok(())
+    }
+}
+
+fn warnings(link: &Link, shared: &SharedWithWave, reverses: bool) -> Vec<String> {
+    let cure = if reverses {
+        format!("set {OFFSET_SYNC_BACK_ENABLE}=true on the reverse link meanwhile")
+    } else {
+        format!("run 'lockstep link sync-offsets {} --late GROUP' before it starts there", link.name)
+    };
+    let of_groups = format!(
+        "A group gets no offsets while it has members on '{}', so move it with its last topic, and {cure}",
+        link.destination
+    );
+    let of_applications = "An application uses one cluster, so put all its topics into one wave";
+    let of_grants = "A stopped topic gets no later change of an ACL, so make such changes in both clusters";
+    let mut warnings = shared.not_checked.clone();
+    for (noun, names, advice) in [
+        ("group", &shared.groups, of_groups.as_str()),
+        ("Kafka Streams application", &shared.applications, of_applications),
+        ("ACL", &shared.grants, of_grants),
+    ] {
+        if !names.is_empty() {
+            let named = text::named(noun, names.iter(), NAMED_MAX);
+            warnings.push(format!("the wave shares {named} with other topics. {advice}"));
+        }
+    }
+    let unmirrored = link.risks.get(&RiskKind::TopicNotMirrored).map(|risk| &risk.observed.topics);
+    if unmirrored.is_some_and(|topics| topics.count > topics.first.len() as u64) {
+        warnings
+            .push("too many topics have no mirror to check whether one of them belongs to the wave".into());
+    }
+    warnings
+}
