@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::states::GroupOffsetState;
+use crate::open_enum::open_enums;
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffsets {
@@ -24,6 +25,9 @@ pub struct GroupOffsets {
     /// What the sync leaves out although it matches the filters, such as share groups. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// The number of promoted topics, which the comparison leaves out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promoted_topics: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -63,4 +67,41 @@ pub struct GroupOffsetRow {
 #[serde(deny_unknown_fields)]
 pub struct ResetGroup {
     pub consumer_group_id: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SyncLateGroup {
+    /// The group's id at the destination.
+    pub consumer_group_id: String,
+}
+
+open_enums! {
+    /// `KEPT` is an offset behind the source's that Lockstep is not known to have committed. `AHEAD` stays too.
+    LateOutcome {
+        Moved = "MOVED",
+        InStep = "IN_STEP",
+        Ahead = "AHEAD",
+        Kept = "KEPT",
+    }
+}
+
+/// What a request has done with a group's offsets in promoted topics or, in a dry run, would do.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct LateOffsets {
+    pub offsets: Vec<LateOffsetRow>,
+    /// The reasons why the group may still lack an offset.
+    pub problems: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LateOffsetRow {
+    pub mirror_topic_name: String,
+    pub partition: i32,
+    /// The group's committed offset at the source, limited to the mirrored records.
+    pub source_offset: i64,
+    /// The group's committed offset at the destination before the request.
+    #[schema(required = true)]
+    pub destination_offset: Option<i64>,
+    pub outcome: LateOutcome,
 }

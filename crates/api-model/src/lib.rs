@@ -58,7 +58,10 @@ pub use fleet::{
 };
 pub use forecasts::{CopyProgress, FillForecast, TopicFill};
 pub use gaps::{EstimatedGaps, FillersRow};
-pub use group_offsets::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, ResetGroup};
+pub use group_offsets::{
+    GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsetRow, LateOffsets, LateOutcome, ResetGroup,
+    SyncLateGroup,
+};
 pub use kept_copies::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 pub use link_operations::{
     FailBackLink, LinkOperationRow, OperationKind, OperationState, OperationSummary, OutcomeGroup,

@@ -126,6 +126,7 @@ def call_every_operation():
     call("setLinkConfig", {"value": "3000"})
     call("deleteLinkConfig")
     call("resetConsumerOffsets", {"consumer_group_id": "readers"})
+    call("syncLateOffsets", {"consumer_group_id": "readers"})
     call("changeNode", node=node + ":undrain")
     call("createJoinToken", {})
     call("rotateSecretKey")

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use catalog::positions::UPDATES_MAX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::unfinished::Unfinished;
 use catalog::writers::FenceDecision;
@@ -21,8 +22,9 @@ pub(super) async fn stops(
     reports: &StopReports,
     topics: &mut [Stopping],
 ) -> ByTopic<StepOutcome> {
-    submit(context, context.catalog.risk_commands(&context.link, topics.iter().flat_map(risks).collect()))
-        .await;
+    let mut findings = context.catalog.risk_commands(&context.link, topics.iter().flat_map(risks).collect());
+    findings.extend(last_positions(context, topics));
+    submit(context, findings).await;
     let owed = topics.iter().map(|topic| (topic.mirror.clone(), unfinished(topic))).collect();
     let unstored = store_unfinished(context, owed).await;
     let mut results = ByTopic::new();
@@ -42,6 +44,20 @@ pub(super) async fn stops(
         Some(()) => results,
         None => ByTopic::new(),
     }
+}
+
+/// Saves the last commits of promotions, because a late group's offsets replace only a position that is known as Lockstep's.
+fn last_positions(context: &LinkContext, topics: &[Stopping]) -> Vec<Action> {
+    let promoted: BTreeSet<&str> =
+        topics.iter().filter(|topic| is_promotion(&topic.mirror)).map(|topic| &*topic.mirror.name).collect();
+    if promoted.is_empty() || !context.catalog.applied().catalog.supports(Feature::Waves) {
+        return Vec::new();
+    }
+    let unsaved = context.locks.commit_ledger().unsaved_at_stop(&promoted);
+    unsaved
+        .chunks(UPDATES_MAX)
+        .map(|updates| Action::SavePositions { link: context.link.clone(), updates: updates.to_vec() })
+        .collect()
 }
 
 /// Waits until the catalog has accepted or rejected each command. A stop could not end without the catalog either.

@@ -4,7 +4,7 @@
 //! lasts as long as this node owns the mirror. Positions that have stopped changing are also saved in the
 //! catalog ([`catalog::positions`]) for the next owner.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -416,17 +416,33 @@ impl Ledger {
 
     /// Returns the positions for one save: rewinds first, then those that have not moved for the longest time.
     pub fn updates(&mut self, now: Instant) -> Vec<PositionUpdate> {
-        self.oldest_updates(now, SAVED_AT_ONCE)
+        self.oldest_updates(now, SAVED_AT_ONCE, |_| true)
     }
 
     /// Returns the positions for the next manager, including those that still move.
     pub fn unsaved(&mut self) -> Vec<PositionUpdate> {
-        self.oldest_updates(Instant::now() + SAVE_AFTER, HANDED_OVER_MAX)
+        self.oldest_updates(Instant::now() + SAVE_AFTER, HANDED_OVER_MAX, |_| true)
     }
 
-    fn oldest_updates(&mut self, now: Instant, count_max: usize) -> Vec<PositionUpdate> {
+    /// Works like [`Self::unsaved`] for these mirrors.
+    pub fn unsaved_at_stop(&mut self, topics: &BTreeSet<&str>) -> Vec<PositionUpdate> {
+        let was_urgent = self.has_urgent_update;
+        let updates =
+            self.oldest_updates(Instant::now() + SAVE_AFTER, HANDED_OVER_MAX, |topic| topics.contains(topic));
+        self.has_urgent_update = was_urgent;
+        updates
+    }
+
+    fn oldest_updates(
+        &mut self,
+        now: Instant,
+        count_max: usize,
+        is_selected: impl Fn(&str) -> bool,
+    ) -> Vec<PositionUpdate> {
         let mut due = Vec::new();
-        for (topic, MirrorEntries { ownership, groups, .. }) in &self.mirrors {
+        for (topic, MirrorEntries { ownership, groups, .. }) in
+            self.mirrors.iter().filter(|(topic, _)| is_selected(topic))
+        {
             for (group, entries) in groups.iter().filter(|(group, _)| group.len() <= GROUP_ID_BYTES_MAX) {
                 for (partition, entry) in entries {
                     let Some(own) = entry.own.as_ref().filter(|own| !own.is_saved) else { continue };

@@ -35,6 +35,7 @@
 //! - `maintenance`: the work between rounds.
 //! - `legacy_marks`: replaces the commit metadata of earlier versions.
 //! - [`report`]: compares the offsets of both clusters on request.
+//! - [`late`]: brings a group forward on promoted topics, on request.
 //! - [`reset`]: makes a group that is ahead follow the source again.
 
 mod affected;
@@ -47,6 +48,7 @@ pub(crate) mod cut;
 mod findings;
 mod job;
 pub mod kept;
+pub mod late;
 pub(crate) mod ledger;
 mod legacy_marks;
 mod maintenance;

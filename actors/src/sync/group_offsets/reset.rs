@@ -151,7 +151,7 @@ async fn targets(
 }
 
 /// Returns a connection to the group's coordinator, and the group's positions in `partitions` (`None`: in all).
-async fn fetch(
+pub(super) async fn fetch(
     client: &Client,
     group: &str,
     partitions: Option<Vec<&TopicPartition>>,
@@ -170,7 +170,7 @@ async fn fetch(
     Ok((connection, offsets))
 }
 
-fn destination_error(link: &Link, group: &str, error: &Error) -> PreflightError {
+pub(super) fn destination_error(link: &Link, group: &str, error: &Error) -> PreflightError {
     let (cluster, message) = (format!("cluster '{}'", link.destination), format!("group '{group}': {error}"));
     match error.code() {
         Some(code) if IN_USE.contains(&code) => {

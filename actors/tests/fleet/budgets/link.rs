@@ -35,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 // These are Kafka's codes for the fields of an ACL.
 const TOPIC_RESOURCE: i8 = 2;
 const LITERAL: i8 = 3;
-const PREFIXED: i8 = 4;
+pub const PREFIXED: i8 = 4;
 const ALL: i8 = 2;
 pub const READ: i8 = 3;
 pub const WRITE: i8 = 4;

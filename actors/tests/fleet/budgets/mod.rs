@@ -13,4 +13,5 @@ mod offsets;
 mod read_only;
 mod set_up;
 mod stops;
+mod waves;
 mod wire;

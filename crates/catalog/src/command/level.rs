@@ -152,6 +152,7 @@ impl Action {
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),
             Self::AuditedRequest { action, .. } => action.level().max(Feature::AuditTrail.level()),
             Self::RecordChange(Change::TrialRequested { .. }) => Feature::Capabilities.level(),
+            Self::RecordChange(Change::LateGroupSynced { .. }) => Feature::Waves.level(),
             Self::RecordChange(_) | Self::RecordRefusals { .. } => Feature::AuditTrail.level(),
         }
     }

@@ -108,6 +108,11 @@ pub enum Change {
         topic: Arc<str>,
         key: Option<String>,
     },
+    /// An operator has asked for the offsets that a group committed at the source after a promotion.
+    LateGroupSynced {
+        link: LinkName,
+        group: Arc<str>,
+    },
 }
 
 impl Change {
@@ -115,6 +120,9 @@ impl Change {
     pub(crate) fn bounded(self) -> Self {
         match self {
             Self::GroupReset { link, group } => Self::GroupReset { link, group: truncate_message(&group) },
+            Self::LateGroupSynced { link, group } => {
+                Self::LateGroupSynced { link, group: truncate_message(&group) }
+            }
             other => other,
         }
     }

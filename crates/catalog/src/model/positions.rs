@@ -124,11 +124,19 @@ fn is_current(mirror: &MirrorTopic, producer: ProducerIdentity) -> bool {
 }
 
 impl Catalog {
+    /// A promoted mirror keeps its records, because they show which positions a late group's offsets may replace.
+    fn keeps_positions(&self, mirror: &MirrorTopic, producer: ProducerIdentity) -> bool {
+        is_current(mirror, producer)
+            || (mirror.producer == Some(producer)
+                && mirror.is_promoted()
+                && self.supports(crate::Feature::Waves))
+    }
+
     /// Returns the position of `group` in a mirror partition that was last saved as Lockstep's own.
     pub fn saved_position(&self, key: &MirrorKey, group: &str, partition: i32) -> Option<SavedPosition> {
         let saved = self.positions.0.get(key)?;
         let position = saved.groups.get(group)?.get(&partition)?;
-        is_current(self.mirror(key)?, saved.producer).then_some(*position)
+        self.keeps_positions(self.mirror(key)?, saved.producer).then_some(*position)
     }
 
     /// Returns each group and partition of a mirror whose record describes a commit of Lockstep.
@@ -142,8 +150,8 @@ impl Catalog {
         })
     }
 
-    /// Skips updates for a mirror that has stopped, was deleted or has changed owner, and drops the records of
-    /// mirrors that have stopped or were deleted.
+    /// Skips updates for a mirror that was failed over, was deleted or has changed owner, and drops the records of
+    /// mirrors that were failed over or deleted.
     pub(crate) fn save_positions(
         &mut self,
         link: &LinkId,
@@ -168,7 +176,7 @@ impl Catalog {
             self.mirror(&key(update)).is_some_and(|mirror| {
                 let epoch = mirror.manager_assignment().map(|assignment| assignment.epoch);
                 let is_owner = update.assignment_epoch.is_none() || update.assignment_epoch == epoch;
-                is_current(mirror, update.producer) && is_owner
+                self.keeps_positions(mirror, update.producer) && is_owner
             })
         });
         if updates.is_empty() {
@@ -176,7 +184,7 @@ impl Catalog {
         }
         let mut saved = SavedPositions::clone(&self.positions);
         saved.0.retain(|key, positions| {
-            self.mirror(key).is_some_and(|mirror| is_current(mirror, positions.producer))
+            self.mirror(key).is_some_and(|mirror| self.keeps_positions(mirror, positions.producer))
         });
         for update in updates {
             let new = || Arc::new(MirrorPositions { producer: update.producer, groups: BTreeMap::new() });

@@ -12,7 +12,7 @@ use super::{Client, Method, json};
 use crate::failure::Failure;
 
 /// The code for a route or an operation that a node does not have. A missing link has its own code.
-const NOT_FOUND: u32 = 404;
+pub(super) const NOT_FOUND: u32 = 404;
 
 #[derive(Clone, Debug)]
 pub enum LinkOperation {

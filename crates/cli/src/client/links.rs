@@ -1,8 +1,8 @@
 //! The routes for links, their configs and their committed offsets.
 
 use api_model::{
-    AlterConfigs, AlteredConfigs, CreateLink, DoctorReport, GroupOffsets, LinkConfigRow, LinkRow, ResetGroup,
-    TaskRow,
+    AlterConfigs, AlteredConfigs, CreateLink, DoctorReport, GroupOffsets, LateOffsets, LinkConfigRow,
+    LinkRow, ResetGroup, SyncLateGroup, TaskRow,
 };
 
 use super::paths::{self, ALL, LinkName, Query};
@@ -79,6 +79,21 @@ impl Client {
 
     pub fn reset_group(&self, link: &LinkName, body: &ResetGroup) -> Result<(), Failure> {
         self.post(&format!("{}/consumer-offsets:reset", link.own_path()), body).map(drop)
+    }
+
+    pub fn sync_late_group(
+        &self,
+        link: &LinkName,
+        body: &SyncLateGroup,
+        dry_run: bool,
+    ) -> Response<LateOffsets> {
+        let path = format!("{}/consumer-offsets:sync-late{}", link.own_path(), Query::dry_run(dry_run));
+        parse(self.post(&path, body).map_err(|failure| match failure.error_code {
+            Some(super::link_operations::NOT_FOUND) => {
+                failure.hint("the node may run an older version, which cannot sync a late group")
+            }
+            _ => failure,
+        })?)
     }
 
     pub fn check_link(&self, link: &LinkName, topic: Option<&str>) -> Response<DoctorReport> {

@@ -3,6 +3,7 @@
 mod copy_progress;
 mod create;
 pub mod delete;
+mod late_offsets;
 pub(crate) mod operation;
 mod pause;
 mod plan;

@@ -31,12 +31,22 @@ pub struct SyncOffsets {
     /// several groups
     #[arg(long, value_name = "GROUP")]
     reset: Vec<String>,
+    /// Instead, copy what this group has committed at the source since its topics were promoted. Stop the group
+    /// first. Its own commits at the destination stay
+    #[arg(long, value_name = "GROUP", conflicts_with = "reset")]
+    late: Option<String>,
+    /// With --late, show the offsets without changing anything
+    #[arg(long, requires = "late", conflicts_with = "reset")]
+    dry_run: bool,
 }
 
 impl SyncOffsets {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { name, scope, reset } = self;
+        let Self { name, scope, reset, late, dry_run } = self;
         let link = find(client, &name, &scope)?;
+        if let Some(group) = late {
+            return super::late_offsets::run(remote, client, &link, group, dry_run);
+        }
         for group in reset {
             client.reset_group(&link, &ResetGroup { consumer_group_id: group.clone() })?;
             let group = printable(&group);
@@ -155,6 +165,13 @@ fn table(rows: &[GroupOffsetRow]) -> String {
 fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
     let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors, remarks, .. } = status;
     output::warn(remarks);
+    if let Some(count) = status.promoted_topics {
+        print_message(&format!(
+            "This leaves out {}. For a group that has read on at the source, run 'lockstep link sync-offsets {link} \
+             --late GROUP'.",
+            output::counted(count, "promoted topic")
+        ));
+    }
     let (lasting, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| stays(row));
     if !errors.is_empty() || !pending.is_empty() || *more_out_of_step > 0 {
         let count = pending.len() + more_out_of_step;
@@ -250,6 +267,7 @@ mod tests {
                 more_in_step: None,
                 errors,
                 remarks: Vec::new(),
+                promoted_topics: None,
             };
             outcome("l", &status).err().map(|failure| (failure.message, failure.hint.unwrap_or_default()))
         };

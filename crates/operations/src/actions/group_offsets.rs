@@ -4,16 +4,17 @@
 //! commits at the destination. A reset makes the task sync that group again.
 
 use actors::lifecycle::preflight::PreflightError;
-use actors::sync::group_offsets::moved;
 use actors::sync::group_offsets::report::OffsetReport;
+use actors::sync::group_offsets::{late, moved};
+use api_model::LateOffsets;
 use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
 use catalog::risks::RISK_CHANGES_MAX;
-use catalog::{Action, Catalog, Link};
+use catalog::{Action, Catalog, Feature, Link};
 
 use crate::api::{Api, find_link};
-use crate::error::ApiResult;
+use crate::error::{ApiError, ApiResult};
 
 /// Makes a group follow the source again after its own commits at the destination.
 pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResult<()> {
@@ -32,6 +33,38 @@ pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResu
         api.record_change(change).await?;
     }
     Ok(())
+}
+
+/// Copies the offsets that a group has committed at the source since its topics were promoted.
+pub async fn sync_late(
+    api: &Api,
+    cluster: &str,
+    link: &str,
+    group: &str,
+    validate_only: bool,
+) -> ApiResult<LateOffsets> {
+    let applied = api.catalog();
+    let catalog = &applied.catalog;
+    let link = find_link(catalog, cluster, link)?;
+    if !catalog.supports(Feature::Waves) {
+        return Err(ApiError::conflict(
+            "a node runs a version of lockstep that cannot sync a late group; finish the upgrade of all nodes first",
+        ));
+    }
+    if validate_only {
+        return Ok(late::sync(api.preflight.dial(), catalog, link, group, true).await?.result);
+    }
+    // This entry comes first, so that a node without a majority commits nothing.
+    api.record_change(Change::LateGroupSynced { link: LinkName::of(link), group: group.into() }).await?;
+    let synced = late::sync(api.preflight.dial(), catalog, link, group, false).await?;
+    for updates in synced.positions.chunks(UPDATES_MAX) {
+        api.submit(Action::SavePositions { link: link.id.clone(), updates: updates.to_vec() }, false).await?;
+    }
+    // A stop that could not give the group its offsets stays unfinished until it has looked again.
+    if catalog.unfinished_stops(&link.id).any(|(_, stop)| stop.steps.groups.contains_key(group)) {
+        api.submit(Action::RetryUnfinished { link: link.id.clone(), topic: None }, false).await?;
+    }
+    Ok(synced.result)
 }
 
 /// Compares the offsets of both clusters, with the help of the nodes that sync them.

@@ -15,7 +15,7 @@ pub(crate) fn change_kind(change: &Change) -> EventKind {
         Change::ClusterUpdated { .. } => EventKind::ClusterUpdated,
         Change::ClusterDeleted { .. } => EventKind::ClusterDeleted,
         Change::LinkConfigsChanged { .. } => EventKind::LinkConfigsChanged,
-        Change::GroupReset { .. } => EventKind::GroupOffsetsReset,
+        Change::GroupReset { .. } | Change::LateGroupSynced { .. } => EventKind::GroupOffsetsReset,
         Change::TopicDeletionRequested { .. } => EventKind::TopicDeletionAsked,
         Change::ForeignConfigDismissed { .. } => EventKind::ForeignConfigDismissed,
         Change::OverridesCleared { .. } => EventKind::OverridesCleared,
@@ -40,6 +40,10 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
             EventRow { cluster: Some(cluster.to_string()), ..row }
         }
         Change::LinkConfigsChanged { link, configs } => with_configs(with_link(row, link), configs),
+        Change::LateGroupSynced { link, group } => {
+            let message = format!("consumer group '{}', forward on promoted topics", group.escape_debug());
+            with_message(with_link(row, link), message)
+        }
         Change::GroupReset { link, group } => {
             with_message(with_link(row, link), format!("consumer group '{}'", group.escape_debug()))
         }

@@ -133,6 +133,7 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::doctor::trial))
         .routes(routes!(routes::group_offsets::show))
         .routes(routes!(routes::group_offsets::reset))
+        .routes(routes!(routes::group_offsets::sync_late))
         .routes(routes!(routes::mirrors::list, routes::mirrors::create))
         .routes(routes!(routes::mirrors::create_all))
         .routes(routes!(routes::mirrors::show, routes::mirror_deletion::delete))

@@ -90,6 +90,7 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("DELETE", "/kafka/v3/clusters/{cluster}/links/{link}/configs/{name}", Key(Operator, Cluster)),
     ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:reset", Key(Operator, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:sync-late", Key(Operator, Cluster)),
     ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/operation", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:failover", Key(Operator, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/links/{link}/operation:promote", Key(Operator, Cluster)),

@@ -3,7 +3,7 @@
 
 use actors::sync::group_offsets::report::{CommitsBelowStart, InSyncOffset, OffsetReport, OutOfSyncOffset};
 use actors::sync::group_offsets::reset::NO_OFFSET;
-use api_model::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, ResetGroup};
+use api_model::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsets, ResetGroup, SyncLateGroup};
 use axum::Json;
 use axum::http::StatusCode;
 use operations::actions::group_offsets;
@@ -11,6 +11,7 @@ use operations::api::find_link;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
+use super::mirror_actions::ActionQuery;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, Authenticated, LinkPath};
 use crate::api::response::HttpResult;
 
@@ -48,7 +49,9 @@ pub async fn show(
         errors,
         remarks,
     } = group_offsets::compare(&api, &applied.catalog, link).await?;
+    let promoted = link.mirrors.values().filter(|mirror| mirror.is_promoted()).count();
     Ok(Json(GroupOffsets {
+        promoted_topics: (promoted > 0).then_some(promoted),
         consumer_groups: groups,
         out_of_step: out_of_step.into_iter().map(|found| row(found, &commits_below_start)).collect(),
         more_out_of_step: more,
@@ -83,6 +86,29 @@ pub async fn reset(
 ) -> HttpResult<StatusCode> {
     group_offsets::reset(&api, &cluster, &link, &body.consumer_group_id).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+/// Copies the offsets that a group has committed at the source since its topics were promoted.
+///
+/// The group's own commits at the destination stay. The group must have no members there.
+#[utoipa::path(
+    post,
+    path = "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:sync-late",
+    operation_id = "syncLateOffsets",
+    tag = "links",
+    params(LinkPath, ActionQuery),
+    request_body = SyncLateGroup,
+    responses((status = 200, description = "The outcome in each promoted partition in which the source has an offset.", body = LateOffsets))
+)]
+pub async fn sync_late(
+    Authenticated(api): Authenticated,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<SyncLateGroup>,
+) -> HttpResult<Json<LateOffsets>> {
+    Ok(Json(
+        group_offsets::sync_late(&api, &cluster, &link, &body.consumer_group_id, query.validate_only).await?,
+    ))
 }
 
 fn in_step_row(

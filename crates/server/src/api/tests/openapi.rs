@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 69] = [
+const ROUTES: [&str; 70] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -61,6 +61,7 @@ const ROUTES: [&str; 69] = [
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/divergent-records",
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:reset",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:sync-late",
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/operation",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failover",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:promote",

@@ -14,7 +14,7 @@ const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes
      listClusters showCluster listLinks showLink listLinkConfigs showLinkConfig listConsumerOffsets \
      listMirrors showMirror checkLink checkCluster listRelays showKafkaCluster listLinkLags showLinkHistory listLinkTopics \
      listUnmirroredTopics showLinkOperation showPreparation showCodes";
-const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig \
+const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig syncLateOffsets \
      resetConsumerOffsets createMirror createMirrors deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
      listDivergentRecords tryCluster deleteMirrorTopic dismissForeignConfigs failOverLink promoteLink \

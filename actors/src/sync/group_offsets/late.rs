@@ -1,0 +1,171 @@
+//! `link sync-offsets --late`: copies the offsets that a group has committed at the source since its topics were
+//! promoted (ADR 9). This is an exception of CT-3, and it never replaces another client's commit.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use api_model::{LateOffsetRow, LateOffsets, LateOutcome};
+use catalog::positions::{GROUP_ID_BYTES_MAX, PositionUpdate, SavedPosition};
+use catalog::{Catalog, Link, MirrorTopic};
+use data_path::clusters::log::topic_partition;
+use data_path::clusters::preflight_error::PreflightError;
+use futures_util::future::BoxFuture;
+use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use kafka::client::{Client, Dial};
+
+use super::affected::consumers_among;
+use super::ledger::{fingerprint, recorded_author};
+use super::plan::{self, Author, Targets};
+use super::read::{self, Side, Wanted};
+use super::report::{clients, unreachable};
+use super::reset::{destination_error, fetch};
+
+#[derive(Debug, Default)]
+pub struct LateSync {
+    pub result: LateOffsets,
+    /// The commits. The caller saves them in the catalog, so that a later request may replace them.
+    pub positions: Vec<PositionUpdate>,
+}
+
+/// Brings the group forward, whether or not the link's filters select it.
+///
+/// # Errors
+/// Returns an error if the group has members at the destination, or if a cluster does not respond.
+pub fn sync<'a>(
+    dial: Arc<dyn Dial>,
+    catalog: &'a Catalog,
+    link: &'a Link,
+    group: &'a str,
+    is_dry_run: bool,
+) -> BoxFuture<'a, Result<LateSync, PreflightError>> {
+    Box::pin(async move {
+        let source_group = id_at_source(link, group)?;
+        let (source, destination) = clients(dial, catalog, link)?;
+        let mut result = LateOffsets::default();
+        let targets = read_targets(&source, &destination, link, source_group, &mut result.problems).await;
+        let targets = targets.map_err(|message| unreachable(link, message))?;
+        if targets.is_empty() {
+            return Ok(LateSync { result, positions: Vec::new() });
+        }
+        let failed = |error| destination_error(link, group, &error);
+        let (connection, current) =
+            fetch(&destination, group, Some(targets.keys().collect())).await.map_err(failed)?;
+        let mut commits = GroupOffsets::new();
+        for (at, target) in &targets {
+            let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
+            let outcome = decide(target.offset, current.get(at), record);
+            if outcome == LateOutcome::Moved && !is_dry_run {
+                commits.insert(at.clone(), target.clone());
+            }
+            result.offsets.push(LateOffsetRow {
+                mirror_topic_name: at.topic.to_string(),
+                partition: at.partition,
+                source_offset: target.offset,
+                destination_offset: current.get(at).map(|found| found.offset),
+                outcome,
+            });
+        }
+        if !commits.is_empty() {
+            groups::commit(&connection, group, &commits, None).await.map_err(failed)?;
+        }
+        let positions = commits.iter().filter_map(|(at, position)| {
+            Some(PositionUpdate {
+                topic: at.topic.clone(),
+                producer: link.mirrors.get(&at.topic)?.producer?,
+                assignment_epoch: None,
+                group: group.into(),
+                partition: at.partition,
+                fingerprint: fingerprint(position),
+            })
+        });
+        Ok(LateSync { result, positions: positions.collect() })
+    })
+}
+
+fn id_at_source<'a>(link: &Link, group: &'a str) -> Result<&'a str, PreflightError> {
+    let invalid = |message| PreflightError::Invalid { field: "consumer_group_id".into(), message };
+    if !(1..=GROUP_ID_BYTES_MAX).contains(&group.len()) {
+        return Err(invalid(format!("must have 1 to {GROUP_ID_BYTES_MAX} bytes")));
+    }
+    let prefix = Link::group_prefix(&link.configs);
+    group
+        .strip_prefix(prefix)
+        .ok_or_else(|| invalid(format!("use the group's name at the destination: '{prefix}{group}'")))
+}
+
+/// Returns the group's positions at the source, by the partitions of the promoted topics.
+async fn read_targets(
+    source: &Client,
+    destination: &Client,
+    link: &Link,
+    group: &str,
+    problems: &mut Vec<String>,
+) -> Result<Targets, String> {
+    let mut mirrors: Vec<_> = link.mirrors.values().filter(|mirror| mirror.is_promoted()).cloned().collect();
+    if mirrors.is_empty() {
+        return Ok(Targets::new());
+    }
+    // The members are read first, so that the offsets include the last commit of one that has left.
+    let consumed = consumers_among(source, |id| id == group).await?;
+    if mirrors.iter().any(|mirror| consumed.contains_key(&mirror.source_topic)) {
+        problems.push("the group still consumes at the source; stop it, and repeat the request".into());
+    }
+    let mut wanted = Wanted::new();
+    let partitions = wanted.entry(group.to_owned()).or_default();
+    for mirror in &mirrors {
+        partitions.extend(
+            (0..mirror.partitions.len() as u32).map(|index| topic_partition(&mirror.source_topic, index)),
+        );
+    }
+    let (mut found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
+    if let Some(error) = errors.into_values().next() {
+        return Err(error.message);
+    }
+    let at_source = found.remove(group).unwrap_or_default();
+    mirrors.retain(|mirror| !targets_in(mirror, &at_source).is_empty());
+    let (_, _, unchanged, errors) =
+        read::verify_topics(source, destination, &mirrors).await.map_err(|error| error.message)?;
+    problems.extend(errors.into_values().map(|error| error.message));
+    Ok(unchanged.into_iter().flat_map(|mirror| targets_in(mirror, &at_source)).collect())
+}
+
+/// A target never passes the mirrored records, because the two clusters have different records after them.
+fn targets_in(mirror: &MirrorTopic, at_source: &GroupOffsets) -> Targets {
+    let mut targets = Targets::new();
+    for (index, end) in (0..).zip(mirror.stop.iter().flat_map(|stop| &stop.ends)) {
+        if let Some(position) = at_source.get(&topic_partition(&mirror.source_topic, index)) {
+            let target = plan::target(position, mirror.start_offset(index as usize), end.records_end);
+            targets.insert(topic_partition(&mirror.name, index), target);
+        }
+    }
+    targets
+}
+
+fn decide(target: i64, found: Option<&GroupOffset>, record: Option<SavedPosition>) -> LateOutcome {
+    let Some(found) = found else { return LateOutcome::Moved };
+    match found.offset.cmp(&target) {
+        Ordering::Equal => LateOutcome::InStep,
+        Ordering::Greater => LateOutcome::Ahead,
+        Ordering::Less if recorded_author(found, record) == Author::Lockstep => LateOutcome::Moved,
+        Ordering::Less => LateOutcome::Kept,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_offset_or_a_lower_one_of_lockstep_is_replaced() {
+        let synced = GroupOffset::new(40, "");
+        let record = Some(SavedPosition { fingerprint: fingerprint(&synced), saved_at_ms: 1 });
+        assert_eq!(decide(500, None, None), LateOutcome::Moved);
+        assert_eq!(decide(500, Some(&synced), record), LateOutcome::Moved);
+        assert_eq!(decide(30, Some(&synced), record), LateOutcome::Ahead);
+        assert_eq!(decide(500, Some(&synced), None), LateOutcome::Kept);
+        for own in [GroupOffset::new(41, ""), GroupOffset { has_leader_epoch: true, ..synced }] {
+            assert_eq!(decide(500, Some(&own), record), LateOutcome::Kept, "{own:?}");
+        }
+    }
+}
