@@ -142,6 +142,8 @@ enum Command {
     Relays(Runs),
     /// Fail a whole link over and bring it back twice, each run in its own process
     RoundTrips(Runs),
+    /// Move a link in three waves, each run in its own process
+    Waves(Runs),
     /// Recover a link from a fleet that is not dead, each run in its own process
     TwoFleets(Runs),
     /// Run an application over a link with ordered offsets, each run in its own process
@@ -192,6 +194,12 @@ fn main() -> ExitCode {
         Command::TwoFleets(runs) => {
             runner::reserved::run("second fleet", runner::two_fleets::seed_of, &runs, processors())
         }
+        Command::Waves(runs) => runner::reserved::run(
+            "migration in waves",
+            scenarios::round_trip::waves::seed_of,
+            &runs,
+            processors(),
+        ),
         Command::Ordered(runs) => runner::reserved::run(
             "link with ordered offsets",
             scenarios::ordered::seed_of,

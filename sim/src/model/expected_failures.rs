@@ -20,6 +20,8 @@ pub enum Excuse {
     BatchAfterStop { key: TopicPartition, payload: Bytes },
     /// This synced offset may follow the stop and rewind the group (CT-3, CT-5).
     Commit { group: String, key: TopicPartition, offset: i64 },
+    /// An operator has asked to bring this group forward on promoted topics (CT-3).
+    LateGroup(String),
     /// A stopped topic may get this config value (CT-3).
     Config { topic: String, key: String, value: String },
     /// This ACL may be created after the stop of its topic (CT-3).

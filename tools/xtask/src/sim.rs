@@ -29,7 +29,7 @@ pub const BESIDE_KAFKA: [&str; 6] = [
 ];
 /// The first of the reserved seeds that restart the Raft leader, refuse a stop, or have prepared logs.
 const SCRIPTS: &str =
-    "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002";
+    "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002 23000000000";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
 /// The longest run of the suite takes minutes, but in the second tier its low priority can make it wait until the tests
@@ -87,6 +87,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("relays --first={seed} --count=100"),
         format!("two-fleets --first={seed} --count=40"),
         format!("round-trips --first={seed} --count=40"),
+        format!("waves --first={seed} --count=30"),
         format!("ordered --first={seed} --count=60"),
         format!("cuts --first={seed} --count=85"),
     ];

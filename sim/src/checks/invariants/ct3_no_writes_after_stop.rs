@@ -5,6 +5,8 @@
 //!   clients sent.
 //! - Configs, ACLs and committed offsets do not change once in-flight requests must have arrived (ADR 8). That time
 //!   counts, for each of the three, from the end of its last step that the catalog lists as pending (ADR 28).
+//! - On an operator's request, a group may move forward within the mirrored records of a promoted topic, unless it has
+//!   a commit of its own there.
 //! - If a mirror was deleted without its topic, none of its batches follows the fence marker, if there is
 //!   one.
 //! - A stop that skipped its fence follows the same rules, starting at the log end that it recorded.
@@ -41,6 +43,7 @@ pub struct NoWritesAfterStop {
 }
 
 struct FencedTopic {
+    is_promoted: bool,
     producer_id: i64,
     /// The fill state, indexed by partition.
     fills: Vec<Option<Fill>>,
@@ -90,6 +93,8 @@ struct FrozenState {
     acls: BTreeSet<Acl>,
     /// The offset and commit time, by group and partition.
     committed_offsets: BTreeMap<(String, i32), (i64, i64)>,
+    /// The groups and partitions whose last commit is a client's.
+    own_commits: BTreeSet<(String, i32)>,
 }
 
 /// A write pattern and its literal copy grant the same on the topic, and Lockstep may exchange them (ADR 10).
@@ -128,6 +133,22 @@ impl FrozenState {
             }
         }
         Ok(())
+    }
+
+    /// Takes over the commits in `now` that an operator's request for a late group allows.
+    fn accept_late(&mut self, now: &Self, ends: &[(StoppedPartition, bool)], excuses: &[Excuse]) {
+        for (place, commit) in &now.committed_offsets {
+            let (group, partition) = place;
+            let (offset, _) = commit;
+            let is_requested =
+                excuses.iter().any(|excuse| matches!(excuse, Excuse::LateGroup(late) if late == group));
+            let is_forward = self.committed_offsets.get(place).is_none_or(|(before, _)| before <= offset);
+            let is_mirrored =
+                ends.get(*partition as usize).is_some_and(|(end, _)| *offset <= end.records_end);
+            if is_requested && is_forward && is_mirrored && !self.own_commits.contains(place) {
+                self.committed_offsets.insert(place.clone(), *commit);
+            }
+        }
     }
 
     /// Returns true if nothing changed. Synced offsets may disappear, because the clients' commits replace them.
@@ -183,6 +204,7 @@ impl NoWritesAfterStop {
             let fenced = self.fenced.entry(name).or_insert(new);
             if mirror.status == MirrorStatus::Stopped && fenced.ends.is_none() {
                 fenced.ends = ends(mirror);
+                fenced.is_promoted = mirror.is_promoted();
                 // The logs are scanned again, now that their ends are known.
                 fenced.scans.clear();
             }
@@ -217,6 +239,7 @@ impl FencedTopic {
             producer_id: mirror.producer?.producer_id,
             fills: mirror.partitions.iter().map(|partition| partition.fill.clone()).collect(),
             ends: None,
+            is_promoted: false,
             pending: BTreeSet::new(),
             since: BTreeMap::new(),
             scans: BTreeMap::new(),
@@ -251,9 +274,17 @@ impl FencedTopic {
             configs: found.configs.clone(),
             acls: about.map(|acl| with_literal_writes(acl, topic)).collect(),
             committed_offsets: positions(logs.destination, topic),
+            own_commits: own_commits(logs.destination, topic),
         };
         if let Some(before) = &mut self.frozen {
             changing.into_iter().for_each(|part| before.accept(&now, part));
+            if self.is_promoted {
+                before.accept_late(
+                    &now,
+                    self.ends.as_deref().unwrap_or_default(),
+                    logs.expected_failures.excuses(),
+                );
+            }
             before.accept_excused(&now, topic, logs.expected_failures.excuses())?;
         }
         match &self.frozen {
@@ -329,6 +360,15 @@ impl FencedTopic {
     }
 }
 
+fn own_commits(state: &State, topic: &str) -> BTreeSet<(String, i32)> {
+    let mut places = BTreeSet::new();
+    for (group, found) in state.groups.iter() {
+        let own = found.offsets.iter().filter(|((of, _), at)| of == topic && !is_synced(at));
+        places.extend(own.map(|((_, partition), _)| (group.to_owned(), *partition)));
+    }
+    places
+}
+
 fn positions(state: &State, topic: &str) -> BTreeMap<(String, i32), (i64, i64)> {
     let of_group = |(group, found): (&str, &broker::Group)| {
         let ours = found.offsets.iter().filter(|((of, _), at)| of == topic && is_synced(at));
@@ -361,6 +401,7 @@ mod tests {
         FencedTopic {
             pending: BTreeSet::new(),
             producer_id: MIRROR_PRODUCER,
+            is_promoted: false,
             fills: vec![Some(Fill { producer_id: GAP_PRODUCER, next_epoch: 1, earlier: Vec::new() })],
             ends: ends_at.map(|at| vec![(end(at), false)]),
             since: BTreeMap::new(),

@@ -2,10 +2,12 @@
 //! reserved range of seeds, so they change no other seed.
 //!
 //! - `script` holds the steps and their faults.
+//! - `waves` moves the same applications in waves instead, with seeds of its own.
 //! - `applications` writes records, commits offsets and changes ACLs, and checks that a cluster holds them.
 
 pub mod applications;
 pub mod script;
+pub mod waves;
 
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::scripted::ScriptedScene;
@@ -21,7 +23,7 @@ pub fn seed_of(run: u64) -> u64 {
 
 /// Returns the options of a reserved seed, or `None` for any other seed.
 pub fn options_of(seed: u64) -> Option<SimOptions> {
-    let is_reserved = (FIRST_SEED..FIRST_SEED + SEEDS).contains(&seed);
+    let is_reserved = (FIRST_SEED..FIRST_SEED + SEEDS).contains(&seed) || waves::SEEDS.contains(&seed);
     is_reserved.then(|| ScriptedScene::RoundTrip.apply(SimOptions::without_scene(seed)))
 }
 

@@ -23,8 +23,8 @@ use crate::scenarios::scripted::steps::{FORWARD, LIMIT, eventually, items};
 use crate::workload::acl_admin::EVERY_ACL;
 use crate::workload::promotions::random_trigger;
 
-const HOME: Side = Side::Source;
-const AWAY: Side = Side::Destination;
+pub(super) const HOME: Side = Side::Source;
+pub(super) const AWAY: Side = Side::Destination;
 /// The API path of the reverse link, below its version.
 const BACK: &str = "clusters/north/links/north-south-back";
 /// This topic takes writes while the nodes cannot reach it, so it must be restored.
@@ -37,8 +37,8 @@ const OUTAGE_MS: RangeInclusive<u64> = 5_000..=20_000;
 const LEADER_DOWN_MS: RangeInclusive<u64> = 100..=8_000;
 const FAULTS_PER_STEP: RangeInclusive<u64> = 0..=3;
 /// A step's faults begin within this time after its request. A promotion first waits for a quiet source.
-const AT_ONCE_MS: RangeInclusive<u64> = 0..=2_500;
-const AFTER_QUIET_MS: RangeInclusive<u64> = 10_000..=18_000;
+pub(super) const AT_ONCE_MS: RangeInclusive<u64> = 0..=2_500;
+pub(super) const AFTER_QUIET_MS: RangeInclusive<u64> = 10_000..=18_000;
 pub const APIS: [ApiKey; 14] = [
     ApiKey::CreateAcls,
     ApiKey::CreateTopics,
@@ -75,6 +75,9 @@ pub fn configure(options: &mut SimOptions) {
 pub async fn run(stage: &Stage) -> Result<()> {
     let rng = SeededRng::new(stage.producers.options.seed, "round trip");
     let mut script = Script { stage, applications: Applications::new(stage), rng };
+    if super::waves::SEEDS.contains(&stage.producers.options.seed) {
+        return script.move_in_waves().await;
+    }
     let is_copied = || !blocked_topics(stage, HOME).is_empty();
     tokio::select! {
         biased;
@@ -83,10 +86,10 @@ pub async fn run(stage: &Stage) -> Result<()> {
     }
 }
 
-struct Script<'a> {
-    stage: &'a Stage,
-    applications: Applications<'a>,
-    rng: SeededRng,
+pub(super) struct Script<'a> {
+    pub(super) stage: &'a Stage,
+    pub(super) applications: Applications<'a>,
+    pub(super) rng: SeededRng,
 }
 
 impl Script<'_> {
@@ -186,7 +189,7 @@ impl Script<'_> {
     }
 
     /// Schedules a crash of the node that drives the operation, and some other faults.
-    fn schedule_faults(&mut self, within_ms: RangeInclusive<u64>) {
+    pub(super) fn schedule_faults(&mut self, within_ms: RangeInclusive<u64>) {
         let crash = *self.rng.pick(&[Crash::Kill, Crash::PowerCut]);
         let mut effects = vec![Effect::CrashManager { crash, down_for: self.milliseconds(LEADER_DOWN_MS) }];
         for _ in 0..self.rng.between(FAULTS_PER_STEP) {
@@ -205,7 +208,7 @@ impl Script<'_> {
     }
 
     /// Waits until `link` mirrors every topic from the cluster `from`, and both clusters hold what was acknowledged.
-    async fn wait_in_step(&self, link: &str, from: Side) -> Result<()> {
+    pub(super) async fn wait_in_step(&self, link: &str, from: Side) -> Result<()> {
         eventually("both clusters are in step", async || {
             Side::BOTH.into_iter().try_for_each(|side| self.applications.check(side, side == from))?;
             self.applications.check_same_records()?;
@@ -218,7 +221,7 @@ impl Script<'_> {
     }
 }
 
-fn check_outcome(row: &Value, outcome: &str, topics: BTreeSet<String>) -> Result<()> {
+pub(super) fn check_outcome(row: &Value, outcome: &str, topics: BTreeSet<String>) -> Result<()> {
     let groups = items(&row["outcomes"]).filter(|group| group["outcome"] == outcome);
     let found = groups.flat_map(|group| items(&group["topics"])).filter_map(Value::as_str);
     ensure!(topics == found.map(str::to_owned).collect(), "{topics:?} should be {outcome}: {row}");
