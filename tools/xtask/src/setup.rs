@@ -12,9 +12,9 @@ use crate::deploy::tools::on_path;
 use crate::exec;
 use crate::suite::Tier;
 
-/// librdkafka is built from source. Its CMake build needs curl's headers even though curl is not used.
-const BUILD_PACKAGES: [&str; 7] =
-    ["cmake", "g++", "libcurl4-openssl-dev", "libssl-dev", "make", "pkg-config", "zlib1g-dev"];
+/// librdkafka is built from source, and its CMake build needs curl's headers. The migration guide runs curl.
+const BUILD_PACKAGES: [&str; 8] =
+    ["cmake", "curl", "g++", "libcurl4-openssl-dev", "libssl-dev", "make", "pkg-config", "zlib1g-dev"];
 /// The programs that the tests on Kafka need, each with the Debian packages that provide it.
 const PROGRAMS: [(&str, &str); 4] = [
     ("javac", "default-jdk-headless"),

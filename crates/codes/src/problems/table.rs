@@ -203,7 +203,8 @@ table! {
     GroupActiveAtSource(Warning, Incomplete) in GroupActiveAtSource:
         "A group consumes at the source when the mirror stops.",
         "It repeats that work at the destination.",
-        "Stop these consumers before the mirror stops. Their later commits are not synced.";
+        "Stop these consumers before the mirror stops. After a promotion, copy their later commits with \
+         'lockstep link sync-offsets LINK --late GROUP'.";
     GroupWithoutOffset(Warning, Incomplete) in GroupWithoutOffset:
         "A group has an offset at the source and cannot get it at the destination.",
         "It starts at its auto.offset.reset.",

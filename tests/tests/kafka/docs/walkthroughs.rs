@@ -8,6 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use rand::seq::IndexedRandom;
+use test_registry::{Flavor, Registry, Server};
 use tests::kafka::artifacts::{Artifacts, KAFKA_DEFAULT};
 use tests::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster, KafkaConfig};
 use tests::lockstep::node::{Node, find_binary};
@@ -27,7 +28,7 @@ const TOOLS: [(&str, &str); 7] = [
 ];
 
 /// The name of each walkthrough, with the page that contains it.
-const WALKTHROUGHS: [(&str, &str); 9] = [
+const WALKTHROUGHS: [(&str, &str); 10] = [
     ("aggregation", "../docs/layouts.md"),
     ("data-sharing", "../docs/layouts.md"),
     ("disaster-recovery", "../docs/come-back.md"),
@@ -37,6 +38,7 @@ const WALKTHROUGHS: [(&str, &str); 9] = [
     ("quick-start", "../docs/get-started.md"),
     ("read-replica", "../docs/layouts.md"),
     ("staging-copy", "../docs/layouts.md"),
+    ("waves", "../docs/migrate.md"),
 ];
 
 /// The number of walkthroughs that the seed selects in a normal run.
@@ -120,12 +122,17 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
     node.start(&["--bootstrap"])?;
     let bootstrap =
         |cluster: &Option<KafkaCluster>| cluster.as_ref().map(KafkaCluster::bootstrap).unwrap_or_default();
+    let east_registry = Server::start(Registry::new(Flavor::Confluent))?;
+    let west_registry = Server::start(Registry::new(Flavor::Confluent))?;
     let environment: BTreeMap<&str, String> = BTreeMap::from([
         ("EAST", bootstrap(&east)),
         ("WEST", west.bootstrap()),
         ("SOUTH", bootstrap(&south)),
         ("SITES", sites.iter().map(KafkaCluster::bootstrap).collect::<Vec<_>>().join(" ")),
         ("RELAY_LISTEN", relay_listen),
+        ("EAST_REGISTRY", east_registry.url()),
+        ("WEST_REGISTRY", west_registry.url()),
+        ("no_proxy", "localhost,127.0.0.1".to_owned()),
         ("LOCKSTEP_URL", node.url()),
         ("PATH", path(&tools(&parent)?)?),
     ]);
