@@ -19,17 +19,18 @@ pub const SHORT: [&str; 4] = [
     "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
 /// The second tier adds these runs while its tests wait for brokers.
-pub const BESIDE_KAFKA: [&str; 6] = [
+pub const BESIDE_KAFKA: [&str; 7] = [
     "seeds --seed=14 --count=3",
     "relays --count=1 --twice",
     "two-fleets --count=2",
     "ordered --count=1",
+    "waves --count=1",
     "cuts --first=4 --count=1",
     "transitions --seed=9 --sample=5",
 ];
 /// The first of the reserved seeds that restart the Raft leader, refuse a stop, or have prepared logs.
 const SCRIPTS: &str =
-    "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002 23000000000";
+    "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
 /// The longest run of the suite takes minutes, but in the second tier its low priority can make it wait until the tests
@@ -40,7 +41,7 @@ const RUN_LIMIT: Duration = Duration::from_secs(90 * 60);
 pub const FULL_SEEDS: [&str; 4] = ["replay", "meta --seed=9", "seeds --seed=14 --count=25", SCRIPTS];
 /// The full check's runs of single features. The first three runs of a profile are its scripts and a run with random
 /// faults.
-pub const FULL_FEATURES: [&str; 11] = [
+pub const FULL_FEATURES: [&str; 12] = [
     "profiles --count=3",
     "relays --count=12",
     "relays --first=12 --count=1 --twice",
@@ -51,6 +52,7 @@ pub const FULL_FEATURES: [&str; 11] = [
     "ordered --first=6 --count=1 --twice",
     "cuts --count=17",
     "company --count=6",
+    "waves --count=4",
     "cuts --first=48 --count=1 --twice",
 ];
 

@@ -116,7 +116,17 @@ impl Failover {
 
 impl Promote {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { flags, ends, topics, block_writes, block_timeout, reverse, back_link, cancel, skip_topics } = self;
+        let Self {
+            flags,
+            ends,
+            topics,
+            block_writes,
+            block_timeout,
+            reverse,
+            back_link,
+            cancel,
+            skip_topics,
+        } = self;
         let block_timeout_ms = block_timeout.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         let operation = LinkOperation::Promote(PromoteLink {
             topics,
