@@ -99,11 +99,12 @@ impl BackSync {
         mirrors: &[Arc<MirrorTopic>],
     ) -> Findings {
         let mut findings = Findings::default();
+        let round = BackRound { context, link, settings };
         if !settings.syncs_back || mirrors.is_empty() {
+            round.observe_former_sources(mirrors, &mut findings).await;
             findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &GroupsByTopic::new());
             return findings;
         }
-        let round = BackRound { context, link, settings };
         match round.run(self, mirrors, &mut findings).await {
             Ok(left) if findings.is_complete() => {
                 findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &left);
@@ -122,6 +123,21 @@ struct BackRound<'a> {
 }
 
 impl BackRound<'_> {
+    /// Enters the positions that groups have left on reversed topics into the ledger. A round reads only those that the
+    /// source has too, so any other would later count as a new commit, and would stay ahead of the source.
+    async fn observe_former_sources(&self, mirrors: &[Arc<MirrorTopic>], findings: &mut Findings) {
+        let is_unread = |mirror: &&Arc<MirrorTopic>| {
+            mirror.former_source.is_some() && !self.context.locks.commit_ledger().is_watched(&mirror.name)
+        };
+        let unread: Vec<_> = mirrors.iter().filter(is_unread).cloned().collect();
+        if unread.is_empty() {
+            return;
+        }
+        if let Err(error) = self.read_mirrors(&mut BackSync::default(), &unread, findings).await {
+            findings.report.add_general_error(error);
+        }
+    }
+
     /// Returns the groups whose positions were refused.
     async fn run(
         &self,

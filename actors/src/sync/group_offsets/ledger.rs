@@ -231,6 +231,10 @@ impl Ledger {
         }
     }
 
+    pub fn is_watched(&self, topic: &str) -> bool {
+        self.mirrors.get(topic).is_some_and(|mirror| mirror.is_watched)
+    }
+
     pub(super) fn moves(&mut self, topic: &str) -> Option<&mut ForwardMoves> {
         self.mirrors.get_mut(topic).map(|mirror| &mut mirror.moves)
     }
