@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::judge::messages;
-use super::names::{ADMIN_GRANT, LOCAL_GRANT, LOCKSTEP, Name};
+use super::names::{ADMIN_GRANT, LOCAL_GRANT, LOCKSTEP, Name, SHIPPING};
 use super::operator::{items, text};
 use super::script::Authorizer;
 use super::{Company, WEST};
@@ -28,6 +28,10 @@ impl Company {
             if self.ledger.has_lost_node && message.contains("of unknown author") {
                 self.reset_as_advised(risk)?;
             }
+            let is_shop_moved = risk["kind"] == "GROUP_MOVED_FORWARD" && risk["groups"] == json!([SHIPPING]);
+            if is_shop_moved && std::mem::take(&mut self.ledger.has_abandoned_shop) {
+                self.reset_as_advised(risk)?;
+            }
         }
         Ok(())
     }
@@ -36,7 +40,7 @@ impl Company {
         let advice = text(&risk["fix"]).split('\'').find_map(|part| part.strip_prefix("lockstep "));
         let Some(advice) = advice else { return Ok(()) };
         for group in items(&risk["groups"]) {
-            let command = advice.replace("GROUP", text(group));
+            let command = advice.replace("LINK", self.link()).replace("GROUP", text(group));
             // The command exits with 1 while another group differs.
             let result = self.ask(&command)?;
             eprintln!("    $ lockstep {command}\n      {result}");

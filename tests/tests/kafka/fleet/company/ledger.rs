@@ -72,6 +72,8 @@ pub struct Topic {
 pub struct Ledger {
     /// A node was killed, so Lockstep may not know its own last commits.
     pub has_lost_node: bool,
+    /// The shop was left behind in an outage, so its last commit may arrive when that cluster is a mirror.
+    pub has_abandoned_shop: bool,
     pub topics: BTreeMap<Name, Topic>,
     /// Records that only one cluster has. They must stay until they are exported, counted or deleted by their owner.
     pub single_copies: Vec<Record>,

@@ -40,6 +40,7 @@ impl Company {
         };
         let result = self.operate(&command)?;
         if let Some(shop) = self.shop.take() {
+            self.ledger.has_abandoned_shop = true;
             self.ledger.add_report(shop.report());
         }
         let loss = result.pointer("/protection/loss/offsets").context("the result states no loss")?.as_u64();
