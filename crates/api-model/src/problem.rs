@@ -99,6 +99,7 @@ kinds! {
     SchemaMinorConflict = "SCHEMA_MINOR_CONFLICT",
     SchemaReleaseFailed = "SCHEMA_RELEASE_FAILED",
     SchemaRegistryNotWritable = "SCHEMA_REGISTRY_NOT_WRITABLE",
+    OutdatedAcls = "OUTDATED_ACLS",
     AccessNotCopied = "ACCESS_NOT_COPIED",
     StopNote = "STOP_NOTE",
     Remark = "TASK_REMARK",

@@ -8,13 +8,14 @@ use actors::lifecycle::preflight::{MirrorPlanner, MirrorRequest, SET_MAX};
 use broker::{ApiKey, Caller, Fault, TopicConfigs};
 use catalog::command::NewLink;
 use catalog::link_operation::{OperationRequest, ReverseLink};
+use catalog::risks::RiskKind;
 use catalog::{Action, Command, LinkId, MirrorStatus, MirrorTopic};
 use kafka_protocol::messages as m;
 use tokio::time::{Instant, sleep};
 
 use super::acls::write_pattern;
 use super::cost::Budget;
-use super::link::{LinkFleet, RECORDS, RETENTION_MS, Shape, new_link, topic};
+use super::link::{LinkFleet, READ, RECORDS, RETENTION_MS, Shape, committed, grant, new_link, topic};
 use crate::SECOND;
 use crate::clusters::mirror;
 use crate::fake_consensus::FakeCatalogPort;
@@ -92,6 +93,41 @@ async fn protecting_a_link_stays_within_its_budget() {
         cost.assert_within(Budget::PROTECT);
         assert!(cost.requests_of(ApiKey::CreateTopics) <= 30, "{cost}");
     }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_offset_left_at_a_former_source_follows_a_group_that_starts_later() {
+    let world = failed_over(Shape::of(2)).await;
+    world.commit(&world.east, "late", &topic(1), 7);
+    submit(&world, request_failback(&world).await).await;
+    sleep(60 * SECOND).await;
+    assert_eq!(committed(&world.east, "late", &topic(1)), Some(7));
+    world.commit(&world.west, "late", &topic(1), 2);
+    sleep(15 * SECOND).await;
+    assert_eq!(committed(&world.east, "late", &topic(1)), Some(2));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_grant_that_is_revoked_while_away_is_recorded_until_it_is_deleted_at_home() {
+    let world = failed_over(Shape::of(2)).await;
+    submit(&world, request_failback(&world).await).await;
+    until_failed_back(&world).await;
+    let notice = || {
+        let catalog = world.consensus.catalog();
+        let risk = catalog.links[&reverse_link().id].risks.get(&RiskKind::OutdatedAcls);
+        risk.map(|risk| risk.observed.detail.clone())
+    };
+    let revoke = |cluster: &broker::Cluster| {
+        assert!(cluster.with(|state| state.acls.get_or_insert_default().remove(&grant(&topic(1), READ))));
+    };
+    sleep(15 * SECOND).await;
+    assert_eq!(notice(), None);
+    revoke(&world.west);
+    sleep(15 * SECOND).await;
+    let detail = notice().expect("a notice");
+    assert!(detail.contains("lacks 1 of") && detail.contains(&topic(1)), "{detail}");
+    revoke(&world.east);
+    world.wait_until("the notice has ended", || notice().is_none()).await;
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

@@ -123,7 +123,7 @@ pub fn of_link_stop(
     }
     let mut loss = if is_partial || hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
     findings.extend(link::unsynced_offsets(facts.link));
-    for kind in [RiskKind::ActiveAtSource, RiskKind::AccessNotCopied] {
+    for kind in [RiskKind::ActiveAtSource, RiskKind::AccessNotCopied, RiskKind::OutdatedAcls] {
         findings.extend(facts.link.risks.get(&kind).map(|risk| Finding::recorded(kind, risk)));
     }
     findings.extend(facts.link.kept_copies.values().map(|copy| deleted_topics::notice(copy)));

@@ -103,6 +103,8 @@ pub enum Feature {
     LargeAclRecords,
     /// The catalog keeps more than 50,000 positions.
     ManyPositions,
+    /// The catalog records which ACLs of a former source the new source lacks.
+    OutdatedAcls,
     /// The limit of deleted mirrors does not apply to a failback.
     LargeFailbacks,
     /// A new mirror can wait for prepared directories.
@@ -172,6 +174,7 @@ impl Feature {
             | Self::EmptyLogs
             | Self::LargeAclRecords
             | Self::ManyPositions
+            | Self::OutdatedAcls
             | Self::BlockTimeout
             | Self::DeletedTopics
             | Self::Managers

@@ -147,6 +147,11 @@ impl Action {
             {
                 Feature::SkippedTopics.level()
             }
+            Self::RecordRisks { changes, .. }
+                if changes.iter().any(|change| change.kind == RiskKind::OutdatedAcls) =>
+            {
+                Feature::OutdatedAcls.level()
+            }
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
             Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),

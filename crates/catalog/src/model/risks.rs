@@ -104,6 +104,8 @@ pub enum RiskKind {
     ShareGroupsNotSynced,
     /// Auto-create skips a topic because of its name. Only [`crate::Feature::SkippedTopics`] allows this kind.
     TopicSkipped,
+    /// A former source keeps ACLs that the new source lacks. Only [`crate::Feature::OutdatedAcls`] allows this kind.
+    OutdatedAcls,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

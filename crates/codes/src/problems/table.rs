@@ -380,6 +380,12 @@ table! {
         "Producers cannot register new schemas.",
         "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' shows the \
          sync as RELEASED.";
+    OutdatedAcls(Notice, None) in OutdatedAcls:
+        "A former source has ACLs that the new source lacks, usually because they were deleted while the clients \
+         were away.",
+        "They apply again when the clients return.",
+        "Lockstep did not create these ACLs, so delete the unwanted ones with kafka-acls.sh. While the source \
+         responds, 'lockstep doctor --link LINK' prints the commands.";
     AccessNotCopied(Warning, Incomplete) in AccessNotCopied:
         "An ACL is held back, because copying it would do harm at the destination. Or a write pattern stays \
          expanded into single topics.",

@@ -25,6 +25,8 @@ const NAMED_MAX: usize = 3;
 /// Each text is a message for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessFindings {
+    /// The description of the ACLs that only a former source still has.
+    pub outdated: Option<String>,
     /// Users whom the source refuses can read records at the destination.
     pub exposures: Vec<String>,
     /// The resources that stay without an ACL until Lockstep has a grant on them.

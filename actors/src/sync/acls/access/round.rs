@@ -12,7 +12,7 @@ use super::findings::AccessFindings;
 use crate::sync::acls::plan::{AclPlan, RecordedAcls};
 use crate::sync::acls::read::{AclSnapshot, plan_with_local, request_error};
 use crate::sync::acls::settings::AclSettings;
-use crate::sync::acls::{AclSync, record};
+use crate::sync::acls::{AclSync, after_move, record};
 use crate::sync::link_task_owner;
 use crate::sync::round_report::RoundReport;
 
@@ -42,6 +42,7 @@ impl AclSync {
         } else if probes.contains(&probe) {
             acls::delete(connection, &[probe], gate.clone()).await.map_err(failed)?;
         }
+        plan.findings.outdated = after_move::outdated_acls(catalog, link, settings, lists);
         Ok(Some((plan, record::recorded(catalog, &self.context.link))))
     }
 
@@ -72,8 +73,12 @@ impl AclSync {
             return;
         }
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
-        let change = RiskChange::of_link(RiskKind::AccessNotCopied, risk);
-        if let Err(error) = self.context.catalog.record_risks(&self.context.link, vec![change]).await {
+        let mut changes = vec![RiskChange::of_link(RiskKind::AccessNotCopied, risk)];
+        if applied.catalog.supports(Feature::OutdatedAcls) {
+            let risk = findings.outdated.as_ref().map(ObservedRisk::new);
+            changes.push(RiskChange::of_link(RiskKind::OutdatedAcls, risk));
+        }
+        if let Err(error) = self.context.catalog.record_risks(&self.context.link, changes).await {
             found.add_general_error(TaskError::internal(format!(
                 "cannot record which ACLs are held back: {error}"
             )));

@@ -80,7 +80,8 @@ impl Move<'_> {
         let source = Authorizer::new(self.source.rules, self.source.acls);
         let translated_source = Authorizer::new(self.source.rules, &translated);
         let destination = Authorizer::new(self.destination.rules, self.destination.acls);
-        let revoked = self.revoked(&translated);
+        let mut revoked = outdated(self.exported, &translated, self.destination.acls);
+        revoked.retain(|acl| acl.permission == Permission::Allow);
         let of_mirrors = self.mirrors.iter().flat_map(|mirror| {
             let origin = Resource::literal(ResourceType::Topic, &mirror.source_topic);
             let copy = Resource::literal(ResourceType::Topic, &mirror.name);
@@ -111,20 +112,6 @@ impl Move<'_> {
             }
         }
         harmful.into_iter().chain(gains).take(CHANGES_MAX).collect()
-    }
-
-    /// Returns the exported grants of which the source has no part left, so that no client needs them.
-    fn revoked(&self, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        let mut by_principal: BTreeMap<&str, Vec<&Acl>> = BTreeMap::new();
-        for acl in at_source {
-            by_principal.entry(&acl.principal).or_default().push(acl);
-        }
-        let is_used = |grant: &Acl| {
-            let mut of_user = by_principal.get(&*grant.principal).into_iter().flatten();
-            of_user.any(|part| is_part_of(part, grant) && !self.destination.acls.contains(*part))
-        };
-        let missing = self.exported.difference(at_source);
-        missing.filter(|acl| acl.permission == Permission::Allow && !is_used(acl)).cloned().collect()
     }
 
     /// `is_selected` says whether the link's filters select an ACL of `before`.
@@ -177,6 +164,23 @@ impl Move<'_> {
         let to_remove = grants.into_iter().filter(|acl| revoked.contains(*acl)).cloned().collect();
         AccessChange { to_remove, ..AccessChange::new(Kind::AccessReturns, user, after.resource, operation) }
     }
+}
+
+/// Returns the exported ACLs of which the source has no part left, so that no client needs them.
+pub(super) fn outdated(
+    exported: &BTreeSet<Acl>,
+    at_source: &BTreeSet<Acl>,
+    at_destination: &BTreeSet<Acl>,
+) -> BTreeSet<Acl> {
+    let mut by_principal: BTreeMap<&str, Vec<&Acl>> = BTreeMap::new();
+    for acl in at_source.difference(at_destination) {
+        by_principal.entry(&acl.principal).or_default().push(acl);
+    }
+    let is_used = |acl: &Acl| {
+        let mut of_user = by_principal.get(&*acl.principal).into_iter().flatten();
+        of_user.any(|part| is_part_of(part, acl))
+    };
+    exported.difference(at_source).filter(|acl| !is_used(acl)).cloned().collect()
 }
 
 fn lost(

@@ -24,7 +24,7 @@ use super::access::facts::Clusters;
 use super::mirrors::{grants_write, narrowed};
 use super::plan::AclPlan;
 use super::preview::plan_now;
-use super::read::{acls_from_destination, reverse_links};
+use super::read::{AclLists, acls_from_destination, reverse_links, written_by_others};
 use super::settings::AclSettings;
 use super::{record, write_block};
 
@@ -101,6 +101,40 @@ fn after_stop(
         }
     }
     after
+}
+
+/// Describes the ACLs that a former source keeps although the new source lacks them. A round records the result, because
+/// a failover cannot read the source.
+pub(super) fn outdated_acls(
+    catalog: &Catalog,
+    link: &Link,
+    settings: &AclSettings,
+    lists: &AclLists,
+) -> Option<String> {
+    if !link.mirrors.values().any(|mirror| mirror.former_source.is_some() && !mirror.is_fenced()) {
+        return None;
+    }
+    let at_source = settings.prefix.at_destination(&lists.source.acls);
+    let mut extra = &lists.destination.acls - &at_source;
+    for block in write_block::own_denies(catalog, &link.destination_cluster_id) {
+        extra.remove(&block);
+    }
+    let mut extra = &extra - &written_by_others(catalog, link);
+    extra.retain(|acl| {
+        let is_synced = record::state(catalog, &link.id, &record::binding(acl)).is_some();
+        !is_synced && settings.selects(acl) && !lists.own_principals.contains(&*acl.principal)
+    });
+    let outdated = compare::outdated(&exported(catalog, link, &extra), &at_source, &lists.destination.acls);
+    if outdated.is_empty() {
+        return None;
+    }
+    let named: Vec<String> = outdated.iter().map(Acl::to_string).collect();
+    Some(format!(
+        "the source lacks {} of the ACLs that apply when the clients return to '{}': {}",
+        named.len(),
+        link.destination,
+        named.join("; ")
+    ))
 }
 
 /// Returns the ACLs of a former source that went with its clients when they left. If the link on which they left is

@@ -103,6 +103,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
         | SchemasNotSynced
         | SchemaRegistryNotWritable
         | AccessNotCopied => record_on_mirrors(world, kind),
+        OutdatedAcls => record_on_link(world, kind, ObservedRisk::new("why")),
         TopicNotMirrored | TopicSkipped => record_on_link(
             world,
             kind,
