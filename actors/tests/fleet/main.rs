@@ -4,6 +4,7 @@
 mod balancing;
 mod budgets;
 mod clusters;
+mod cuts;
 mod empty_logs;
 mod fake_consensus;
 mod foreign_configs;

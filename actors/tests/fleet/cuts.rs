@@ -1,0 +1,173 @@
+//! Tests the cuts of a transactional link with slow trims, config rules and open transactions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use broker::{Caller, Fault, Marker, Profile};
+use catalog::fleet::LEVEL;
+use catalog::{Action, Link};
+use kafka::record::batch;
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use test_client::batch::{BatchIdentity, Record, TRANSACTIONAL, write_with};
+use tokio::time::sleep;
+
+use crate::SECOND;
+use crate::clusters::{Clusters, TOPIC, append, mirror};
+use crate::fake_consensus::FakeConsensus;
+use crate::world::{TestFleet, node};
+
+const RELEASED_LEVEL: u32 = 19;
+
+async fn start(partitions: u32, level: u32, profile: Profile) -> TestFleet {
+    let clusters = Clusters::new(partitions, SECOND / 1_000);
+    let world = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters };
+    world.east.with(|state| state.keep_coordinator_logs());
+    world.west.set_profile(profile);
+    world.admit_nodes(1, level);
+    for mut command in world.commands() {
+        if let Action::CreateLink(link) = &mut command {
+            link.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
+        }
+        world.consensus.apply(command).expect("accepted");
+    }
+    world.run_node(1, world.dial()).await;
+    world
+}
+
+fn link(world: &TestFleet) -> Arc<Link> {
+    world.consensus.catalog().links[&mirror().link].clone()
+}
+
+async fn wait_for_cut(world: &TestFleet) {
+    for _ in 0..90 {
+        if link(world).has_cut() {
+            return;
+        }
+        sleep(SECOND).await;
+    }
+    panic!("the link has no cut: {:#?}", link(world));
+}
+
+/// Writes one record of a transaction to partition 0.
+fn open_transaction(world: &TestFleet, producer_id: i64) {
+    let now_ms = world.east.with(|state| state.now_ms());
+    let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 };
+    append(&world.east, 0, &write_with(TRANSACTIONAL, &[Record::new(now_ms, "open")], identity), now_ms);
+}
+
+/// The marker has the next epoch, as with transaction version 2.
+fn abort(world: &TestFleet, producer_id: i64) {
+    world.east.with(|state| {
+        let now_ms = state.now_ms();
+        let rules = state.topic(TOPIC).expect("a topic").configs.rules();
+        let log = &mut state.partition_mut(TOPIC, 0).expect("a partition").log;
+        let marker = Marker { producer_id, producer_epoch: 1, commit: false, coordinator_epoch: 0 };
+        let end = log.end();
+        log.append_marker(marker, &rules, 0, now_ms, end).expect("appended");
+    });
+}
+
+/// Returns the offsets of the records in the mirror's partition 0.
+fn mirrored(world: &TestFleet) -> Vec<i64> {
+    world.west.with(|state| {
+        let log = &state.partition(TOPIC, 0).expect("a partition").log;
+        let headers = log.batches().flat_map(|stored| batch::all(&stored.bytes)).map(|batch| batch.header);
+        let visible = headers.filter(|header| !header.is_control());
+        visible.flat_map(|header| header.base_offset..header.next_offset()).collect()
+    })
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn trims_share_their_requests_and_a_slow_one_ends_no_term() {
+    const PARTITIONS: u32 = 30;
+    let world = start(PARTITIONS, LEVEL, Profile::default()).await;
+    wait_for_cut(&world).await;
+    let term = link(&world).cuts.term;
+    let write_for = async |seconds| {
+        for _ in 0..seconds {
+            world.write_once();
+            sleep(SECOND).await;
+        }
+    };
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counted = requests.clone();
+    let timeouts = world.west.interceptors().add(move |_: &Caller, _: &DeleteRecordsRequest| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Fault::ApplyThenAnswer(Box::new(|mut response: DeleteRecordsResponse| {
+            for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.error_code = kafka::ErrorCode::REQUEST_TIMED_OUT.0;
+            }
+            response
+        }))
+    });
+    write_for(8).await;
+    let requests = requests.load(Ordering::Relaxed);
+    assert!((1..PARTITIONS as usize).contains(&requests), "{requests} requests");
+    assert_eq!(link(&world).cuts.term, term, "a slow follower has ended the term");
+
+    world.west.interceptors().remove(timeouts);
+    world.west.interceptors().add(|_: &Caller, _: &DeleteRecordsRequest| Fault::Delay(60 * SECOND));
+    write_for(3).await;
+    sleep(45 * SECOND).await;
+    write_for(1).await;
+    world.wait_until_exact(3 * SECOND).await;
+    assert_eq!(link(&world).cuts.term, term, "a trim without a response has ended the term");
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn every_profile_that_can_trim_gets_a_cut() {
+    for name in Profile::NAMES {
+        if ["msk-serverless", "warpstream", "event-hubs"].contains(&name) {
+            continue;
+        }
+        println!("{name}");
+        let world = start(1, LEVEL, Profile::named(name).expect("a profile")).await;
+        wait_for_cut(&world).await;
+        world.write_once();
+        world.wait_until_exact(10 * SECOND).await;
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_destination_that_cannot_trim_is_mirrored_without_a_cut() {
+    let world = start(1, LEVEL, Profile::named("msk-serverless").expect("a profile")).await;
+    sleep(60 * SECOND).await;
+    world.write_once();
+    world.wait_until_exact(10 * SECOND).await;
+    let defect = world.consensus.catalog().cut_defect(&link(&world));
+    assert!(defect.as_ref().is_some_and(|why| why.contains("DeleteRecords")), "{defect:?}");
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_open_transaction_holds_back_only_its_partition_once_all_nodes_are_upgraded() {
+    for (level, other_end) in [(LEVEL, 10), (RELEASED_LEVEL, 0)] {
+        let world = start(2, level, Profile::default()).await;
+        wait_for_cut(&world).await;
+        open_transaction(&world, 7);
+        sleep(SECOND).await;
+        world.write_once();
+        sleep(3 * SECOND).await;
+        assert_eq!([world.mirror_end(0), world.mirror_end(1)], [0, other_end], "level {level}");
+        sleep(15 * SECOND).await;
+        let obstacle = link(&world).cuts.obstacle.clone();
+        assert_eq!(obstacle.is_some(), level == RELEASED_LEVEL, "{obstacle:?}");
+        abort(&world, 7);
+        world.until("the mirror has caught up", 30 * SECOND, || world.is_caught_up()).await;
+        assert_eq!(mirrored(&world), Vec::from_iter(1..11), "level {level}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_behind_it() {
+    let world = start(1, LEVEL, Profile::default()).await;
+    wait_for_cut(&world).await;
+    open_transaction(&world, 7);
+    open_transaction(&world, 8);
+    sleep(3 * SECOND).await;
+    abort(&world, 8);
+    world.write_once();
+    sleep(3 * SECOND).await;
+    world.consensus.apply(Action::LandOnCut { link: mirror().link }).expect("accepted");
+    world.until("the landing", 100 * SECOND, || !link(&world).is_landing()).await;
+    assert_eq!(mirrored(&world), Vec::from_iter(3..13), "{:#?}", link(&world));
+}
