@@ -153,7 +153,7 @@ impl Term<'_> {
             let reason = format!("the backlog has exceeded {STAGING_MAX_BYTES}={bytes_max}");
             if staged < least {
                 (least, since) = (staged, Instant::now());
-            } else if since.elapsed() >= FULL_MAX {
+            } else if since.elapsed() >= FULL_MAX && !self.writer.is_trimming() {
                 // If the source is gone by now, the last cut is worth keeping.
                 self.source.sweep(|_| true).await?;
                 let topics = link.held_mirrors().map(|mirror| mirror.name.clone()).collect();

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::api::produce::{self, PartitionBatch};
 use kafka::record::batch::RawBatch;
-use kafka::{Client, Connection};
+use kafka::{Client, Connection, ErrorCode};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
 
@@ -22,16 +23,42 @@ use crate::support::concurrency::try_join_ordered;
 use crate::throttle::pacer::Pacer;
 
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A broker serves the requests of a connection one at a time, so more would only wait.
-const TRIMS_AT_ONCE: usize = 8;
+/// A chunk counts as at least this large, so that the limit of the staged bytes also bounds the memory of the marks.
+const CHUNK_BYTES_MIN: usize = 1024;
+
+/// No record below `staging_offset` is needed once the mirror has passed `source_offset`.
+struct Mark {
+    source_offset: i64,
+    staging_offset: i64,
+    /// The bytes since the previous mark.
+    bytes: i64,
+}
 
 /// One staging partition.
 struct StagedLog {
     start: i64,
     end: i64,
-    /// Pairs of a source offset and a staging offset. No record below the second is needed once the mirror has
-    /// passed the first.
-    marks: VecDeque<(i64, i64)>,
+    marks: VecDeque<Mark>,
+    /// The sum over all marks.
+    bytes: i64,
+}
+
+impl StagedLog {
+    fn mark_end(&mut self, source_offset: i64, bytes: i64) {
+        self.marks.push_back(Mark { source_offset, staging_offset: self.end, bytes });
+        self.bytes += bytes;
+    }
+
+    fn due_start(&self, mirrored: i64) -> Option<i64> {
+        let passed = self.marks.iter().take_while(|mark| mark.source_offset < mirrored).last()?;
+        (passed.staging_offset > self.start).then_some(passed.staging_offset)
+    }
+
+    fn raise_start(&mut self, start: i64) {
+        self.start = start;
+        let trimmed = self.marks.partition_point(|mark| mark.staging_offset <= start);
+        self.bytes -= self.marks.drain(..trimmed).map(|mark| mark.bytes).sum::<i64>();
+    }
 }
 
 pub struct Writer {
@@ -42,6 +69,7 @@ pub struct Writer {
     producer: Client,
     logs: Mutex<BTreeMap<TopicPartition, StagedLog>>,
     pacers: BTreeMap<i32, Mutex<Pacer>>,
+    is_trimming: AtomicBool,
 }
 
 impl Writer {
@@ -65,9 +93,19 @@ impl Writer {
             pacers
                 .entry(broker)
                 .or_insert_with(|| Mutex::new(Pacer::for_staging(pipeline.pace().clone(), broker)));
-            logs.insert(at, StagedLog { start, end, marks: [(position, end)].into() });
+            let mut log = StagedLog { start, end, marks: VecDeque::new(), bytes: 0 };
+            log.mark_end(position, (end - start) * FRAGMENT_BYTES as i64);
+            logs.insert(at, log);
         }
-        Ok(Self { term, pipeline, leaders, producer, logs: Mutex::new(logs), pacers })
+        Ok(Self {
+            term,
+            pipeline,
+            leaders,
+            producer,
+            logs: Mutex::new(logs),
+            pacers,
+            is_trimming: AtomicBool::new(false),
+        })
     }
 
     pub fn leaders(&self) -> &Leaders {
@@ -78,25 +116,27 @@ impl Writer {
         self.logs.lock()[at].end
     }
 
-    /// Returns an upper bound of the bytes that are not trimmed, including those of earlier terms.
+    /// Returns the bytes that are not trimmed. For those of earlier terms, it counts an upper bound.
     pub fn staged_bytes(&self) -> i64 {
-        self.logs.lock().values().map(|log| log.end - log.start).sum::<i64>() * FRAGMENT_BYTES as i64
+        self.logs.lock().values().map(|log| log.bytes).sum()
     }
 
     /// Appends one chunk to each of these staging partitions.
     pub async fn append(&self, chunks: &BTreeMap<TopicPartition, Chunk>) -> Result<(), String> {
         let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        let mut sizes = Vec::new();
         for (at, chunk) in chunks {
             let batches = chunk.to_batches(self.term, self.pipeline.clusters().now_ms());
+            sizes.push(batches.iter().map(RawBatch::size_bytes).sum::<usize>().max(CHUNK_BYTES_MIN));
             by_leader.entry(self.leaders.leader(at)).or_default().push((at.clone(), batches.into()));
         }
         let writes = by_leader.into_iter().map(|(broker, queues)| self.append_at(broker, queues)).collect();
         try_join_ordered(CONCURRENT_REQUESTS_MAX, writes).await?;
-        for (at, chunk) in chunks {
+        for ((at, chunk), bytes) in chunks.iter().zip(sizes) {
             self.logs
                 .lock()
                 .entry(at.clone())
-                .and_modify(|log| log.marks.push_back((chunk.offsets.end, log.end)));
+                .and_modify(|log| log.mark_end(chunk.offsets.end, bytes as i64));
         }
         Ok(())
     }
@@ -168,22 +208,43 @@ impl Writer {
 
     /// Deletes what lies below these source offsets. The term must have sealed them, and the mirrors must have them.
     pub async fn trim(&self, mirrored: Ends) -> Result<(), String> {
-        let trim = |(at, mirrored): (TopicPartition, i64)| async move {
-            let due = self.logs.lock().get(&at).and_then(|log| {
-                let (_, start) = log.marks.iter().take_while(|(offset, _)| *offset < mirrored).last()?;
-                (*start > log.start).then_some(*start)
-            });
-            let Some(start) = due else { return Ok(()) };
-            let deleted =
-                offsets::delete_records(&self.leaders.connect(&at).await?, &at.topic, at.partition, start)
-                    .await;
-            deleted.map_err(|error| self.leaders.describe(&error))?;
-            self.logs.lock().entry(at).and_modify(|log| {
-                log.start = start;
-                log.marks.retain(|(_, offset)| *offset > start);
-            });
-            Ok(())
+        let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+        for (at, mirrored) in mirrored {
+            if let Some(start) = self.logs.lock()[&at].due_start(mirrored) {
+                by_leader.entry(self.leaders.leader(&at)).or_default().push((at, start));
+            }
+        }
+        self.is_trimming.store(true, Ordering::Relaxed);
+        let trims = by_leader.into_values().map(|starts| self.trim_at_leader(starts)).collect();
+        let trimmed = try_join_ordered(CONCURRENT_REQUESTS_MAX, trims).await;
+        self.is_trimming.store(false, Ordering::Relaxed);
+        trimmed.map(drop)
+    }
+
+    /// Returns true while a trim waits for its response.
+    pub fn is_trimming(&self) -> bool {
+        self.is_trimming.load(Ordering::Relaxed)
+    }
+
+    /// Only a refusal is an error. The next trim repeats a request that got no response.
+    async fn trim_at_leader(&self, starts: Vec<(TopicPartition, i64)>) -> Result<(), String> {
+        let connection = self.leaders.connect(&starts[0].0).await?;
+        let results = match offsets::delete_records_of(&connection, &starts, None).await {
+            Ok(results) => results,
+            Err(error) => {
+                tracing::info!("a trim of the staging topics will be repeated: {error}");
+                return Ok(());
+            }
         };
-        try_join_ordered(TRIMS_AT_ONCE, mirrored.into_iter().map(trim).collect()).await.map(drop)
+        for ((at, start), result) in starts.into_iter().zip(results) {
+            // After a timeout, the leader has the new log start, and a slow follower takes it with its next fetch.
+            if let Err(error) = result
+                && error.code() != Some(ErrorCode::REQUEST_TIMED_OUT)
+            {
+                return Err(self.leaders.describe(&error));
+            }
+            self.logs.lock().entry(at).and_modify(|log| log.raise_start(start));
+        }
+        Ok(())
     }
 }
