@@ -109,17 +109,18 @@ fn refusal(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<Strin
 }
 
 async fn hold(context: &Context, mirrors: &[Arc<MirrorTopic>]) -> Result<(), String> {
-    let (link, client) = (context.link(), context.pipeline.clusters().destination());
-    let names: Vec<Arc<str>> = mirrors.iter().map(|mirror| topics::name(&link, mirror).into()).collect();
+    let link = &context.link();
+    let client = context.pipeline.clusters().destination();
+    let names: Vec<Arc<str>> = mirrors.iter().map(|mirror| topics::name(link, mirror).into()).collect();
     // A name that Lockstep may not create could not be deleted either, and would stay in the catalog.
-    topics::create(client, &names[0], &mirrors[0], true).await?;
+    topics::create(client, link, &names[0], &mirrors[0], true).await?;
     if !names.iter().all(|name| link.cuts.staging_topics.contains(name)) {
         context.submit(link.cuts.term, CutStep::Reserve(names.clone())).await?;
     }
     let mut creations = Vec::new();
     for (mirror, staging_topic) in mirrors.iter().zip(names) {
         creations.push(async move {
-            topics::create(client, &staging_topic, mirror, false).await?;
+            topics::create(client, link, &staging_topic, mirror, false).await?;
             topics::check_usable(client, &staging_topic).await?;
             let partitions = mirror.partitions.len() as u32;
             Ok::<_, String>(Hold {

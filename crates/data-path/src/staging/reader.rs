@@ -72,6 +72,12 @@ impl Reader {
         Ok(chunks)
     }
 
+    /// Returns true if retention has deleted everything below this staging offset. A trim keeps the last chunk.
+    pub async fn has_expired(&self, staging_end: i64) -> Result<bool, String> {
+        let starts = self.leaders.list(OffsetKind::LogStart, |listed| *listed == self.at).await?;
+        Ok(starts[&self.at] >= staging_end)
+    }
+
     pub fn missing(&self, offset: i64) -> String {
         format!(
             "the staging topic '{}' lacks offset {offset}; if this lasts, pause and resume the mirror",

@@ -56,7 +56,12 @@ pub async fn difference(
     let mut reader = Reader::open(clusters.staging(), topic_partition(staging_topic, index)).await?;
     let mut next = last_records.as_ref().map_or(log.end - 1, |last| last.header.last_offset());
     while next < log.end {
-        for (chunk, staged) in reader.read(term, next, sealed.staging_end).await? {
+        let chunks = reader.read(term, next, sealed.staging_end).await;
+        // The last chunk of an idle partition expires if the destination refuses an unlimited retention.
+        if chunks.is_err() && reader.has_expired(sealed.staging_end).await? {
+            return Ok(None);
+        }
+        for (chunk, staged) in chunks? {
             for (batch, role) in roles(&chunk.records, chunk.aborted) {
                 let offset = batch.header.base_offset.max(next).max(chunk.offsets.start);
                 if offset >= batch.header.next_offset().min(log.end) {

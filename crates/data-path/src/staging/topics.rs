@@ -1,5 +1,6 @@
 //! Creates and deletes staging topics.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use catalog::cuts::STAGING_PREFIX;
@@ -7,8 +8,12 @@ use catalog::{Link, MirrorTopic};
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::api::{create_topics, offsets};
 use kafka::{Client, ErrorCode};
+use settings::link_keys::STAGING_MAX_BYTES;
 
 use crate::clusters::partition_leaders::{self, NOT_KNOWN_YET};
+use crate::clusters::topic_configs::search;
+use crate::config::topic::left_out::{Reasons, is_about_configs};
+use crate::staging::chunk::BATCH_BYTES_MAX;
 use crate::staging::leaders::{Leaders, refusal};
 
 /// Only trims delete staged records. A broker frees whole segments, so those are small.
@@ -21,6 +26,9 @@ const CONFIGS: [(&str, &str); 7] = [
     ("segment.bytes", "16777216"),
     ("unclean.leader.election.enable", "false"),
 ];
+
+/// The shortest retention that can replace an unlimited one. The last cut must outlast the decision to fail over.
+const RETENTION_MIN_MS: i64 = 86_400_000;
 
 /// A topic counts as missing after this time, because a broker may not know it yet.
 const MISSING_AFTER: Duration = Duration::from_secs(10);
@@ -35,9 +43,11 @@ pub fn name(link: &Link, mirror: &MirrorTopic) -> String {
     format!("{}{producer_id}-{}", prefix(link), mirror.partitions.len())
 }
 
-/// Creates a topic that is as durable as its mirror, unless it exists.
+/// Creates a topic that is as durable as its mirror, unless it exists. It leaves out the configs that the
+/// destination refuses, if the defaults can replace them.
 pub async fn create(
     client: &Client,
+    link: &Link,
     name: &str,
     mirror: &MirrorTopic,
     validate_only: bool,
@@ -46,20 +56,73 @@ pub async fn create(
     let min_in_sync = layout
         .and_then(|layout| layout.min_in_sync)
         .map(|count| ("min.insync.replicas".into(), count.to_string()));
-    let configs = CONFIGS
+    let configs: BTreeMap<String, String> = CONFIGS
         .iter()
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .chain(min_in_sync)
         .collect();
     let partitions = mirror.partitions.len() as i32;
     let replicas = layout.map(|layout| layout.replicas as i16);
-    match create_topics::create(client, name, partitions, replicas, &configs, validate_only).await {
+    let request = |left_out: BTreeSet<String>, validate_only: bool| {
+        let mut configs = configs.clone();
+        configs.retain(|key, _| !left_out.contains(key));
+        async move { create_topics::create(client, name, partitions, replicas, &configs, validate_only).await }
+    };
+    let create = async {
+        let (code, message) = match request(BTreeSet::new(), validate_only).await {
+            Err(TopicAdminError::Refused { code, message }) if is_about_configs(code) => (code, message),
+            other => return other,
+        };
+        let candidates = configs.keys().cloned().collect();
+        let (refused, validated) =
+            search::least_refused(candidates, code, message, |left_out| request(left_out, true)).await?;
+        if let Some(message) =
+            unfit_default(&refused, &validated.configs, STAGING_MAX_BYTES.number(&link.configs))
+        {
+            return Err(TopicAdminError::Refused { code, message });
+        }
+        if validate_only {
+            return Ok(validated);
+        }
+        let left_out: BTreeSet<String> = refused.into_keys().collect();
+        tracing::warn!(topic = name, ?left_out, "the destination refuses some configs of a staging topic");
+        request(left_out, false).await
+    };
+    match create.await {
         Ok(_) | Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(()),
         Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. }) => Err(format!(
             "Lockstep needs CREATE, WRITE, READ and DELETE on the topics with the prefix '{STAGING_PREFIX}' at the destination"
         )),
         Err(error) => Err(format!("the destination does not create a staging topic: {error}")),
     }
+}
+
+/// Describes a refused config whose default could delete or reject staged records.
+fn unfit_default(
+    refused: &Reasons,
+    defaults: &BTreeMap<String, String>,
+    staged_bytes_max: i64,
+) -> Option<String> {
+    CONFIGS.into_iter().find_map(|(key, wanted)| {
+        let reason = refused.get(key)?;
+        let default = defaults.get(key).map(String::as_str);
+        let number = default.and_then(|value| value.parse::<i64>().ok());
+        let is_fit = match key {
+            "cleanup.policy" => false,
+            "max.message.bytes" => number >= Some(BATCH_BYTES_MAX as i64),
+            "retention.bytes" => number >= Some(staged_bytes_max),
+            "retention.ms" => number >= Some(RETENTION_MIN_MS),
+            _ => true,
+        };
+        if is_fit || default == Some(wanted) {
+            return None;
+        }
+        let default = default.unwrap_or("unknown without DESCRIBE_CONFIGS");
+        Some(format!(
+            "{key}={wanted} is refused ({reason}), and the default is {default}; allow that value for the topics \
+             with the prefix '{STAGING_PREFIX}'"
+        ))
+    })
 }
 
 /// Checks that a new topic can be trimmed and read.
@@ -106,5 +169,31 @@ pub async fn delete_staging_topic(client: &Client, name: &str) -> Result<(), Str
             ..
         }) => Ok(()),
         Err(error) => Err(format!("the staging topic '{name}' cannot be deleted: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::topic::left_out::Reason;
+
+    #[test]
+    fn a_default_replaces_a_refused_config_only_if_it_keeps_the_staged_records() {
+        for (key, default, is_fit) in [
+            ("segment.bytes", None, true),
+            ("retention.ms", Some("604800000"), true),
+            ("retention.ms", Some("60000"), false),
+            ("retention.ms", None, false),
+            ("retention.bytes", Some("-1"), true),
+            ("retention.bytes", Some("999"), false),
+            ("max.message.bytes", Some("1000000"), true),
+            ("max.message.bytes", Some("500000"), false),
+            ("cleanup.policy", Some("delete"), true),
+            ("cleanup.policy", Some("compact"), false),
+        ] {
+            let refused = [(key.to_owned(), Reason::NotSetAtCreation)].into();
+            let defaults = BTreeMap::from_iter(default.map(|value| (key.to_owned(), value.to_owned())));
+            assert_eq!(unfit_default(&refused, &defaults, 1_000).is_none(), is_fit, "{key}={default:?}");
+        }
     }
 }
