@@ -200,6 +200,7 @@ impl Consensus {
         let (store, closed) = Store::new(db, dir, &path, options.disk_delay.clone()).map_err(store_failed)?;
         let failure = store.failure();
         let snapshot = store.load().map_err(store_failed)?;
+        let purges = store.watch_size(options.log_window_bytes).map_err(store_failed)?;
         let machine = CatalogStateMachine::new(store.clone(), snapshot);
         let (applied, membership) = (machine.watch(), machine.membership());
         let calls = Rpc::new(options.peers.clone());
@@ -242,6 +243,10 @@ impl Consensus {
             return Err(e);
         }
         consensus.inner.critical.spawn("RaftElections", election::run(Arc::downgrade(&consensus.inner)));
+        consensus
+            .inner
+            .critical
+            .spawn("RaftLogSize", crate::log_size::run(Arc::downgrade(&consensus.inner), purges));
         Ok(consensus)
     }
 

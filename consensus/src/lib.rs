@@ -16,6 +16,7 @@
 //! - `network`: sends and serves Raft requests over [`peers::Call`].
 //! - `data_dir`: creates and locks the data directory.
 //! - `store`: keeps the log, the vote and snapshots in one redb file.
+//! - `log_size`: purges the log when it has grown by many bytes.
 //! - `recover`: makes one node the only voter after the majority is permanently lost.
 //! - `runtime`: runs openraft's tasks and supplies their randomness.
 //!
@@ -33,6 +34,7 @@ mod error;
 mod forward;
 mod handle;
 mod handover;
+mod log_size;
 mod membership;
 mod network;
 mod offload;

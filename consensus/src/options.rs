@@ -36,6 +36,10 @@ const SNAPSHOT_AFTER_ENTRIES: u64 = 5_000;
 /// receives entries instead of the whole catalog.
 const LOG_KEPT_ENTRIES: u64 = 1_000;
 
+/// The log is purged each time that it has grown by this much, and so holds at most about twice as much. That is
+/// several times the size of a large snapshot.
+const LOG_WINDOW_BYTES: u64 = 32 * 1024 * 1024;
+
 /// The maximum number of entries in one call, far more than arrive within a round trip. `CALL_BYTES_MAX`
 /// limits their size.
 const ENTRIES_IN_CALL_MAX: u64 = 512;
@@ -91,6 +95,7 @@ pub struct Options {
     pub submit_timeout: Duration,
     pub snapshot_after_entries: u64,
     pub log_kept_entries: u64,
+    pub log_window_bytes: u64,
     /// The clock that timestamps commands. It is never used for timeouts.
     pub clock: WallClock,
     /// The source of new node ids and election timeouts.
@@ -112,6 +117,7 @@ impl Options {
             submit_timeout: SUBMIT_TIMEOUT,
             snapshot_after_entries: SNAPSHOT_AFTER_ENTRIES,
             log_kept_entries: LOG_KEPT_ENTRIES,
+            log_window_bytes: LOG_WINDOW_BYTES,
             clock: WallClock::system(),
             entropy: Entropy::system(),
             disk_delay: DiskDelay::default(),

@@ -7,9 +7,11 @@ use std::time::Duration;
 use catalog::codec;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
-use redb::ReadableTable;
+use redb::{ReadableTable, ReadableTableMetadata};
+use tokio::sync::mpsc;
 
 use super::{LOG, PURGED_KEY, RAFT, Store, StoreError, VOTE_KEY, checksum, decode};
+use crate::log_size::LogWindow;
 use crate::raft::{Entry, LogId, StorageError, StorageIoError, Types, Vote};
 
 /// How long a purge waits for a snapshot to be saved. A snapshot is a few MB and takes one commit, so a
@@ -19,6 +21,14 @@ const SNAPSHOT_SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 impl Store {
     pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>, StoreError> {
         self.read(|txn| txn.open_table(LOG)?.range(range)?.map(|row| decode_entry(row?)).collect())
+    }
+
+    /// Starts to count the log's bytes, and returns the indexes up to which a purge is due.
+    pub(crate) fn watch_size(&self, window_bytes: u64) -> Result<mpsc::Receiver<u64>, StoreError> {
+        let stored_bytes = self.read(|txn| Ok(txn.open_table(LOG)?.stats()?.stored_bytes()))?;
+        let (window, purges) = LogWindow::new(window_bytes, stored_bytes);
+        *self.0.log_window.lock() = Some(window);
+        Ok(purges)
     }
 
     fn log_state(&self) -> Result<LogState<Types>, StoreError> {
@@ -32,7 +42,11 @@ impl Store {
         self.write(|txn| {
             let mut log = txn.open_table(LOG)?;
             for entry in entries {
-                log.insert(entry.log_id.index, encode_entry(&entry).as_slice())?;
+                let encoded = encode_entry(&entry);
+                log.insert(entry.log_id.index, encoded.as_slice())?;
+                if let Some(window) = self.0.log_window.lock().as_mut() {
+                    window.add(entry.log_id.index, encoded.len());
+                }
             }
             Ok(())
         })

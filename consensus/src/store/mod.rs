@@ -42,6 +42,7 @@ use tokio::sync::watch;
 
 use crate::data_dir::DataDir;
 use crate::error::OpenError;
+use crate::log_size::LogWindow;
 use crate::options::DiskDelay;
 use crate::raft::LogId;
 
@@ -141,6 +142,8 @@ struct Inner {
     committed: Mutex<Committed>,
     /// The index of the last entry that a durable snapshot includes.
     snapshot_index: watch::Sender<Option<u64>>,
+    /// It is set while Raft runs on the store.
+    log_window: Mutex<Option<LogWindow>>,
     disk_delay: DiskDelay,
     _dir: Option<DataDir>,
     _closed: watch::Sender<()>,
@@ -251,6 +254,7 @@ impl Store {
             failure,
             committed,
             snapshot_index,
+            log_window: Mutex::default(),
             disk_delay,
             _dir: dir,
             _closed: closed,

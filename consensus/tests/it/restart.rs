@@ -152,3 +152,26 @@ async fn acknowledged_commands_survive_a_power_cut_at_any_write() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_log_is_purged_by_its_bytes_long_before_it_has_many_entries() {
+    let dir = TempDir::new().expect("a directory");
+    // A window has about 15 commands.
+    let options =
+        consensus::Options { log_window_bytes: 2_000, ..consensus::Options::new(dir.path(), "node-a") };
+    let consensus = Consensus::bootstrap(options.clone()).await.expect("bootstrap");
+    for first in (0..120).step_by(20) {
+        submit_range(&consensus, first..first + 20).await;
+        tokio::time::sleep(Duration::from_millis(400)).await;
+    }
+    consensus.shutdown().await;
+    let entries = {
+        let db = redb::ReadOnlyDatabase::open(dir.path().join("raft.redb")).expect("the store");
+        let txn = redb::ReadableDatabase::begin_read(&db).expect("a transaction");
+        let log = txn.open_table(redb::TableDefinition::<u64, &[u8]>::new("log")).expect("the log");
+        redb::ReadableTableMetadata::len(&log).expect("its length")
+    };
+    assert!((10..70).contains(&entries), "{entries} entries");
+    let reopened = Consensus::bootstrap(options).await.expect("reopened");
+    assert_eq!(commands_held(&catalog(&reopened)), 120);
+}
