@@ -31,11 +31,18 @@ pub struct Progress {
     pub failure: Option<String>,
     /// What the current round waits for.
     pub wait: Option<String>,
+    /// The last open transaction for which the term has waited, and the time at which it was still open.
+    pub transaction: Option<(String, Instant)>,
 }
 
 impl Progress {
     pub fn new() -> Self {
-        Self { since: Instant::now(), failure: None, wait: None }
+        Self { since: Instant::now(), failure: None, wait: None, transaction: None }
+    }
+
+    pub fn wait_for_transaction(&mut self, description: String) {
+        self.wait = None;
+        self.transaction = Some((description, Instant::now()));
     }
 }
 

@@ -17,7 +17,7 @@ mod term;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::cuts::CutStep;
+use catalog::cuts::{CutStep, OPEN_TRANSACTION};
 use catalog::{Link, LinkId};
 use data_path::pipeline::Pipeline;
 use data_path::status::problem::{Problem, ProblemKind};
@@ -131,6 +131,7 @@ async fn run_terms(context: &Context) {
             ended = term::run(context) => ended,
         };
         context.progress.lock().wait = None;
+        context.progress.lock().transaction = None;
         let Err(error) = ended else { continue };
         let previous = context.progress.lock().failure.replace(error.clone());
         if previous.as_ref() != Some(&error) && !context.pipeline.clusters().has_outage() {
@@ -159,9 +160,12 @@ async fn release_unsealed(context: &Context) -> bool {
 }
 
 async fn report_obstacles(context: &Context) {
-    let overdue = |Progress { since, failure, wait }: &Progress| {
+    let overdue = |Progress { since, failure, wait, transaction }: &Progress| {
+        // The rounds after a transaction's end get the usual time for their seal.
+        let transaction = transaction.as_ref().filter(|(_, open_at)| open_at.elapsed() < OBSTACLE_AFTER);
         let cause = wait
             .as_ref()
+            .or(transaction.map(|(description, _)| description))
             .or(failure.as_ref())
             .map_or("a round is still staging the source's records", String::as_str);
         (since.elapsed() >= OBSTACLE_AFTER).then(|| cause.to_owned())
@@ -181,7 +185,11 @@ async fn record_obstacle(context: &Context, cause: String) {
     if link.cuts.obstacle.as_deref() != Some(&cause)
         && context.submit(link.cuts.term, CutStep::Obstacle(cause.as_str().into())).await.is_ok()
     {
-        tracing::warn!(link = %link.name, "{TASK}: no cut is sealed, because {cause}");
+        if cause.starts_with(OPEN_TRANSACTION) {
+            tracing::info!(link = %link.name, "{TASK}: the next cut waits, because {cause}");
+        } else {
+            tracing::warn!(link = %link.name, "{TASK}: no cut is sealed, because {cause}");
+        }
         sleep(OBSTACLE_AFTER / 2).await;
     }
 }

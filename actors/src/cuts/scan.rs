@@ -68,7 +68,7 @@ impl Scan<'_> {
         let header = batch.header;
         match role {
             Role::Invisible => {}
-            Role::AbortMarker => planner.on_abort_marker(at, header.producer_id),
+            Role::AbortMarker => planner.on_abort_marker(at, header.producer_id, header.base_offset),
             Role::CommitMarker => {
                 planner.on_commit_marker(at, (header.producer_id, header.producer_epoch), header.base_offset)
             }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use catalog::cuts::Outcomes;
+
 use super::counts::{MarkerCount, OwnedPart, Part};
 
 #[derive(Debug, Default)]
@@ -15,6 +17,9 @@ pub struct Log {
     pub open: BTreeMap<i64, Part>,
     /// The counts by the producer id and epoch of the markers.
     pub counts: BTreeMap<(i64, i16), MarkerCount>,
+    /// A part that starts below this offset may have been read with `read_uncommitted`.
+    pub uncommitted_end: i64,
+    pub outcomes: Outcomes,
 }
 
 impl Log {
@@ -25,6 +30,11 @@ impl Log {
     /// Returns the parts that are not in the cut.
     pub fn pending_parts(&self) -> impl Iterator<Item = &Part> {
         self.open.values().chain(self.counts.values().flat_map(MarkerCount::parts))
+    }
+
+    /// Returns the first offset of the parts that may still abort.
+    pub fn first_undecided(&self) -> Option<i64> {
+        self.open.values().map(Part::start).min().filter(|start| *start < self.uncommitted_end)
     }
 
     /// Notes that any number of markers may have been missed.

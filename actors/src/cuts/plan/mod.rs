@@ -2,7 +2,7 @@
 //!
 //! - `log` holds the parts of one partition, and `counts` matches them with transactions.
 //! - `closure` chooses the transactions, and `coverage` finds those that reach outside the cut.
-//! - `offsets` holds the groups' offsets.
+//! - `offsets` holds the groups' offsets, and `outcomes` follows the transactions that were read while open.
 //!
 //! A round reports the transaction states first, then the other logs, and then calls [`Planner::finish_round`]. A planner
 //! that has returned an error must be dropped.
@@ -12,6 +12,7 @@ mod counts;
 mod coverage;
 mod log;
 mod offsets;
+mod outcomes;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,7 @@ use self::coverage::{CommitCoverage, add_name};
 use self::log::Log;
 pub use self::offsets::Commit;
 use self::offsets::Commits;
+pub use self::outcomes::describe_open;
 
 /// These first rounds can meet the markers of transactions that were prepared before the term.
 const WARM_UP_ROUNDS: u64 = 2;
@@ -188,10 +190,6 @@ impl Planner {
         add_name(&mut self.log(at).open.entry(producer_id).or_default().uncovered.topics, topic);
     }
 
-    pub fn on_abort_marker(&mut self, at: &TopicPartition, producer_id: i64) {
-        self.log(at).open.remove(&producer_id);
-    }
-
     pub fn on_commit_marker(&mut self, at: &TopicPartition, producer: (i64, i16), marker: i64) {
         let part = self.log(at).open.remove(&producer.0).unwrap_or_default();
         if is_internal(&at.topic) && self.logs[at].counts.contains_key(&producer) {
@@ -211,6 +209,12 @@ impl Planner {
         if is_internal(&at.topic) {
             return Err(format!(
                 "the source has removed records of {}[{}] before they were read",
+                at.topic, at.partition
+            ));
+        }
+        if let Some(offset) = self.logs[at].first_undecided() {
+            return Err(format!(
+                "the source may have removed the marker of the transaction at offset {offset} of {}[{}]",
                 at.topic, at.partition
             ));
         }
@@ -234,7 +238,8 @@ impl Planner {
         let parts = self.logs.values().flat_map(Log::pending_parts).map(Part::entries);
         let commits = self.plain_commits.values().chain([&self.offsets]).map(|commits| commits.iter().len());
         let transactions = self.pending.values().map(|transaction| transaction.partitions.len());
-        match parts.chain(commits).chain(transactions).sum::<usize>() {
+        let aborts = self.logs.values().map(|log| log.outcomes.aborted.len());
+        match parts.chain(commits).chain(aborts).chain(transactions).sum::<usize>() {
             ..=ENTRIES_MAX => Ok(()),
             _ => Err(format!("more than {ENTRIES_MAX} batches and commits wait for a cut")),
         }
@@ -321,6 +326,9 @@ impl Planner {
                 "the source does not complete the commit of transactional id '{}'",
                 open.transactional_id
             ));
+        }
+        if let Some(open) = self.consumed_open_transaction() {
+            return Some(open);
         }
         let ambiguous =
             self.logs.values().flat_map(Log::owned_parts).filter(|part| part.first_owner != part.last_owner);

@@ -6,6 +6,8 @@ use proptest::prelude::*;
 
 use super::*;
 
+mod open_transactions;
+
 const PRODUCERS: usize = 3;
 /// The logs are three partitions of a topic, one of `__consumer_offsets`, and a state log for each producer.
 const OFFSETS: usize = 3;
@@ -63,6 +65,8 @@ struct Source {
     round: u64,
     logs: [Vec<(Entry, usize)>; STATES.end],
     transactions: Vec<Modelled>,
+    /// The logs and offsets that were read with `read_uncommitted`.
+    uncommitted: BTreeSet<(usize, usize)>,
     /// The remaining appends of each producer's transaction, last first.
     scripts: [Vec<(usize, Entry, usize)>; PRODUCERS],
 }
@@ -146,14 +150,15 @@ impl Source {
             .collect();
         let name = producer.to_string();
         match entry {
-            Entry::Record if *is_aborted && log != OFFSETS => {}
+            Entry::Record
+                if *is_aborted && log != OFFSETS && !self.uncommitted.contains(&(log, offset as usize)) => {}
             Entry::Record => {
                 let commits = Vec::from_iter(
                     (log == OFFSETS).then(|| commit(&id.to_string(), offset, *consumed as i64)),
                 );
                 planner.on_transactional_batch(&at(log), identity.0, offset..offset + 1, commits);
             }
-            Entry::Marker if *is_aborted => planner.on_abort_marker(&at(log), identity.0),
+            Entry::Marker if *is_aborted => planner.on_abort_marker(&at(log), identity.0, offset),
             Entry::Marker => planner.on_commit_marker(&at(log), *identity, offset),
             Entry::Prepare => planner
                 .on_state(
@@ -168,8 +173,27 @@ impl Source {
         }
     }
 
+    /// Checks that exactly the aborted records of the cut are listed, among those that were read while open.
+    fn check_aborts(&self, planner: &Planner) {
+        for &(log, offset) in &self.uncommitted {
+            let (entry, id) = self.logs[log][offset];
+            let Modelled { identity, is_aborted, .. } = self.transactions[id];
+            let (end, left_out) = planner.cut(&at(log));
+            let offset = offset as i64;
+            if entry == Entry::Record && offset < end && !left_out.iter().any(|range| range.contains(&offset))
+            {
+                let aborted = planner.outcomes(&at(log)).aborted;
+                let is_listed = aborted
+                    .iter()
+                    .any(|part| part.producer_id == identity.0 && part.offsets.contains(&offset));
+                assert_eq!(is_listed, is_aborted, "transaction {id} at offset {offset} of log {log}");
+            }
+        }
+    }
+
     /// Checks a cut, and returns the number of committed transactions that it lacks.
     fn check(&self, planner: &Planner, complete_round: u64) -> usize {
+        self.check_aborts(planner);
         let is_present = |id: usize| {
             let present = self.transactions[id].records.iter().map(|&(log, offset)| {
                 let ((end, left_out), offset) = (planner.cut(&at(log)), offset as i64);
@@ -214,12 +238,18 @@ proptest! {
             let [first, second, third] = [STATES, 0..OFFSETS + 1, STATES].map(|logs| source.sweep(logs, pace));
             for (log, end) in third.into_iter().chain(second) {
                 let mut from = positions.insert(log, end).unwrap_or(0);
+                let waits = log >= OFFSETS || !planner.may_read_uncommitted() || source.roll(3) == 1;
+                if !waits {
+                    planner.on_uncommitted_read(&at(log), end as i64);
+                    source.uncommitted.extend((from..end).map(|offset| (log, offset)));
+                }
                 // The wait in the first round stands for the read of the stable offsets.
-                while (log < OFFSETS || (log, source.round) == (OFFSETS, 1)) && source.last_stable_offset(log) < end {
+                while waits && (log < OFFSETS || (log, source.round) == (OFFSETS, 1)) && source.last_stable_offset(log) < end {
                     let (_, open) = source.logs[log][source.last_stable_offset(log)];
                     source.step(source.transactions[open].producer);
                 }
-                if log < OFFSETS && from < end && source.roll(30) == 0 {
+                let is_decided = waits && log < OFFSETS && planner.logs[&at(log)].first_undecided().is_none();
+                if is_decided && from < end && source.roll(30) == 0 {
                     planner.on_removal(&at(log)).unwrap();
                     from += 1 + source.roll(end - from);
                     planner.on_plain_batch(&at(log), from as i64, Vec::new());

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::cuts::CutStep;
-use catalog::{Link, MirrorTopic};
+use catalog::{Feature, Link, MirrorTopic};
 use data_path::clusters::log::topic_partition;
 use data_path::staging::leaders::{Ends, Leaders};
 use data_path::staging::writer::Writer;
@@ -32,8 +32,6 @@ use super::scan::Scan;
 const ROUND_PERIOD: Duration = Duration::from_millis(250);
 /// The period after a round without a cut. It is no divisor of usual commit intervals, so that sweeps meet their pauses.
 const RETRY_PERIOD: Duration = Duration::from_millis(70);
-/// A cut that has not changed is sealed again after this time, which shows that it is current.
-const IDLE_SEAL_INTERVAL: Duration = Duration::from_secs(5);
 const TRIM_INTERVAL: Duration = Duration::from_secs(2);
 const ROUNDS_WITHOUT_CUT_MAX: usize = 10_000;
 
@@ -63,6 +61,8 @@ fn held_partitions(link: &Link) -> HeldPartitions {
 struct Term<'a> {
     context: &'a Context,
     number: u64,
+    /// True if all nodes read the outcomes of transactions that were staged while open.
+    seals_outcomes: bool,
     held: HeldPartitions,
     groups: Filters,
     source: Leaders,
@@ -83,20 +83,26 @@ pub async fn run(context: &Context) -> Result<(), String> {
     context.submit(before.cuts.term, CutStep::Begin).await?;
     context.wait_for(|link| link.cuts.term >= number).await;
     let (link, held) = (context.link(), before.held_mirrors().count());
+    let knows_outcomes = || context.catalog.applied().catalog.supports(Feature::OpenTransactions);
+    let seals_outcomes = knows_outcomes();
+    let has_changed = |link: &Link| {
+        link.cuts.term != number || link.held_mirrors().count() != held || knows_outcomes() != seals_outcomes
+    };
     let work = async {
-        let term = start::start(context, &link, source).await?;
+        let term = start::start(context, &link, source, seals_outcomes).await?;
         tokio::try_join!(biased; term.rounds(), term.trims()).map(drop)
     };
     tokio::select! {
         biased;
-        () = context.wait_for(|link| link.cuts.term != number || link.held_mirrors().count() != held) => Ok(()),
+        () = context.wait_for(has_changed) => Ok(()),
         ended = Box::pin(work) => ended,
     }
 }
 
 impl Term<'_> {
     async fn rounds(&self) -> Result<Infallible, String> {
-        let (mut starts_ms, mut sealed, mut sealed_at) = (BTreeMap::new(), BTreeMap::new(), Instant::now());
+        let mut starts_ms = BTreeMap::new();
+        let mut sealed = seal::LastSeal::default();
         while starts_ms.len() < ROUNDS_WITHOUT_CUT_MAX {
             let (round, started) = (self.planner.lock().round(), Instant::now());
             starts_ms.insert(round, self.context.pipeline.clusters().now_ms());
@@ -108,15 +114,14 @@ impl Term<'_> {
                 continue;
             };
             starts_ms = starts_ms.split_off(&complete_round);
-            let seal = self.seal(round, starts_ms[&complete_round], &sealed)?;
-            if !seal.changed.is_empty() || sealed_at.elapsed() >= IDLE_SEAL_INTERVAL {
-                if sealed.is_empty() {
+            let is_first = sealed.at.is_none();
+            if let Some(step) = self.seal(round, starts_ms[&complete_round], &mut sealed)? {
+                if is_first {
                     // Without a transaction in these rounds, no count would have exposed a former leader.
                     self.source.confirm().await?;
                 }
-                sealed.extend(seal.changed.clone());
-                self.context.submit(self.number, CutStep::Seal(seal)).await?;
-                (sealed_at, *self.context.progress.lock()) = (Instant::now(), Progress::new());
+                self.context.submit(self.number, step).await?;
+                *self.context.progress.lock() = Progress::new();
             }
             sleep_until(started + ROUND_PERIOD).await;
         }
@@ -154,6 +159,9 @@ impl Term<'_> {
                 continue;
             };
             start::check_limits(self.context, link, &ends).await?;
+            for (at, held) in &self.held {
+                self.planner.lock().on_mirrored(at, ends[&held.mirror]);
+            }
             self.writer
                 .trim(self.held.values().map(|held| (held.staging.clone(), ends[&held.mirror])).collect())
                 .await?;

@@ -14,6 +14,7 @@ use settings::link_keys::STAGING_MAX_BYTES;
 use tokio::time::{Instant, sleep};
 
 use super::Term;
+use crate::cuts::plan::describe_open;
 use crate::cuts::scan::Scan;
 
 /// The parallel fetches from one broker, for partitions that are at least `BACKLOG_OFFSETS` behind.
@@ -22,6 +23,9 @@ const BACKLOG_OFFSETS: i64 = 1_000;
 /// Staging takes its credit like one more destination broker.
 const CREDIT_ID: i32 = -1;
 const FETCH_WAIT_MS: i32 = 500;
+/// A round passes open transactions after one idle fetch. Those of Kafka Streams end sooner, so that its purges meet
+/// no part with an unknown outcome.
+const TRANSACTION_WAIT: Duration = Duration::from_millis(400);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The cut is given up if the staging topics are full and have not shrunk for this long.
 const FULL_MAX: Duration = Duration::from_secs(10);
@@ -61,6 +65,9 @@ impl Term<'_> {
         let is_staged = ends.keys().any(|at| self.held.contains_key(at));
         let credit = pipeline.broker_credit(CREDIT_ID);
         let _registration = credit.register_fetcher();
+        // The open transaction of an unrelated group must not hold back `__consumer_offsets`.
+        let mut reads_committed = is_staged;
+        let started = Instant::now();
         while !ends.is_empty() {
             if is_staged {
                 self.wait_for_room().await?;
@@ -72,8 +79,11 @@ impl Term<'_> {
             let limits = FetchLimits {
                 wait_max_ms: FETCH_WAIT_MS,
                 min_bytes: 1,
-                // The open transaction of an unrelated group must not hold back `__consumer_offsets`.
-                isolation: if is_staged { Isolation::ReadCommitted } else { Isolation::ReadUncommitted },
+                isolation: if reads_committed {
+                    Isolation::ReadCommitted
+                } else {
+                    Isolation::ReadUncommitted
+                },
                 response_bytes_max: (bytes / 2) as i32,
                 partition_bytes_max: FETCH_BYTES as i32,
             };
@@ -82,11 +92,32 @@ impl Term<'_> {
                 .map(|at| (at.clone(), self.source.position(at, self.planner.lock().position(at))))
                 .collect();
             let response = fetch::fetch_many(&connection, &wanted, limits).await.map_err(describe)?;
-            if !self.take_response(scan, &response, &ends).await? {
-                self.context.progress.lock().wait = Some(self.describe_wait(response.first()));
+            let has_advanced = self.take_response(scan, &response, &ends).await?;
+            ends.retain(|at, end| self.planner.lock().position(at) < *end);
+            let is_blocked = |fetched: &&FetchedPartition| {
+                reads_committed
+                    && fetched.error.is_none()
+                    && fetched.last_stable_offset <= self.planner.lock().position(&fetched.partition)
+            };
+            let (blocked, others): (Vec<_>, Vec<_>) =
+                response.iter().filter(|fetched| ends.contains_key(&fetched.partition)).partition(is_blocked);
+            if blocked.len() < ends.len() {
+                if !has_advanced {
+                    self.context.progress.lock().wait = Some(self.describe_wait(others.first().copied()));
+                    sleep(PAUSE).await;
+                }
+            } else if started.elapsed() >= TRANSACTION_WAIT && self.may_read_uncommitted() {
+                reads_committed = false;
+                ends.iter().for_each(|(at, end)| self.planner.lock().on_uncommitted_read(at, *end));
+            } else if let Some(first) = blocked.first()
+                && !has_advanced
+            {
+                self.context
+                    .progress
+                    .lock()
+                    .wait_for_transaction(describe_open(&first.partition, first.last_stable_offset));
                 sleep(PAUSE).await;
             }
-            ends.retain(|at, end| self.planner.lock().position(at) < *end);
         }
         self.connections.lock().entry(broker).or_default().push(connection);
         Ok(())
@@ -131,14 +162,14 @@ impl Term<'_> {
         let Some(fetched) = fetched else { return "a quota of the source throttles the fetches".into() };
         let (TopicPartition { topic, partition }, position) =
             (&fetched.partition, self.planner.lock().position(&fetched.partition));
-        match fetched.last_stable_offset <= position {
-            true => {
-                format!("a transaction is open at offset {position} of {topic}[{partition}] at the source")
-            }
-            false => {
-                format!("the source returns no valid batch at offset {position} of {topic}[{partition}]")
-            }
-        }
+        format!("the source returns no valid batch at offset {position} of {topic}[{partition}]")
+    }
+
+    /// No trim passes an open transaction, so one that hangs may fill only half of the staging topics.
+    fn may_read_uncommitted(&self) -> bool {
+        self.seals_outcomes
+            && self.planner.lock().may_read_uncommitted()
+            && self.writer.staged_bytes() < STAGING_MAX_BYTES.number(&self.context.link().configs) / 2
     }
 
     /// Waits while the mirrors drain full staging topics. If they cannot, all mirrors go back to reading the source.

@@ -80,6 +80,7 @@ pub(super) async fn start<'a>(
     context: &'a Context,
     link: &Link,
     source: Leaders,
+    seals_outcomes: bool,
 ) -> Result<Term<'a>, String> {
     let (number, held) = (link.cuts.term, held_partitions(link));
     if link.held_mirrors().any(|mirror| mirror.cut.sealed.is_none()) {
@@ -127,8 +128,25 @@ pub(super) async fn start<'a>(
     let writer =
         Writer::open(number, context.pipeline.clone(), destination, context.producer.clone(), staged_from)
             .await?;
-    let planner = Mutex::new(Planner::new(positions, baseline, uncovered));
-    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections: Mutex::default() })
+    let mut planner = Planner::new(positions, baseline, uncovered);
+    for (at, partition) in &held {
+        if let Some(outcomes) = partition.topic.cut_outcomes.get(&(at.partition as u32)) {
+            planner.inherit_outcomes(at, outcomes);
+        }
+    }
+    let planner = Mutex::new(planner);
+    Ok(Term {
+        context,
+        number,
+        seals_outcomes,
+        held,
+        groups,
+        source,
+        writer,
+        planner,
+        terms,
+        connections: Mutex::default(),
+    })
 }
 
 /// Such a mirror must catch up outside the cut, because the check for missed tombstones needs the source.

@@ -172,6 +172,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         ordering: Default::default(),
         cut: Default::default(),
         manager: Default::default(),
+        cut_outcomes: Default::default(),
         source_deletion: None,
         preparation: None,
         writers: Default::default(),

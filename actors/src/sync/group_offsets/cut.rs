@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::cuts::OPEN_TRANSACTION;
 use catalog::{Link, MirrorTopic};
 use data_path::clusters::log::topic_partition;
 use kafka::api::fetch::TopicPartition;
@@ -73,7 +74,7 @@ async fn read_until_stable(
         wanted.retain(|_, pending| !pending.is_empty());
         let Some(group) = wanted.keys().next() else { return Ok(()) };
         if started.elapsed() >= PENDING_MAX {
-            return Err(format!("an open transaction at the source has offsets of group '{group}'"));
+            return Err(format!("{OPEN_TRANSACTION} at the source with offsets of group '{group}'"));
         }
         sleep(PENDING_RETRY).await;
     }

@@ -15,7 +15,7 @@ impl Catalog {
         let link = self.link_mut(id)?;
         let is_allowed = match &step {
             CutStep::Begin | CutStep::Forget(_) => true,
-            CutStep::Seal(seal) => seal.round > link.cuts.round,
+            CutStep::Seal(seal) | CutStep::SealWithOutcomes { seal, .. } => seal.round > link.cuts.round,
             _ => link.is_transactional(),
         };
         if term != link.cuts.term || link.is_landing() || !is_allowed {
@@ -29,6 +29,17 @@ impl Catalog {
                 link.end_term();
             }
             CutStep::Seal(seal) => link.seal(seal),
+            CutStep::SealWithOutcomes { seal, outcomes, obstacle } => {
+                link.seal(seal);
+                link.cuts.obstacle = obstacle;
+                for (topic, outcomes) in outcomes {
+                    if let Some(mirror) = link.mirrors.get_mut(&topic)
+                        && mirror.cut.staging_topic.is_some()
+                    {
+                        Arc::make_mut(mirror).cut_outcomes = outcomes;
+                    }
+                }
+            }
             CutStep::Release { topics, reason } => {
                 link.held_mut().filter(|mirror| topics.contains(&mirror.name)).for_each(MirrorTopic::release);
                 link.cuts.obstacle = Some(reason);
@@ -69,6 +80,7 @@ impl Catalog {
                 Some(stop) if old.cut.sealed.is_some() => {
                     stop.fenced_at_ms = None;
                     mirror.cut = old.cut.clone();
+                    mirror.cut_outcomes = old.cut_outcomes.clone();
                 }
                 _ => mirror.cut.verdict = defect.clone().map(Verdict::Inconsistent),
             }
@@ -151,6 +163,7 @@ impl Link {
     fn end_landing(&mut self, verdict: &Verdict, at_ms: i64) {
         for mirror in self.held_mut() {
             mirror.cut.staging_topic = None;
+            mirror.cut_outcomes.clear();
             mirror.cut.verdict = Some(verdict.clone());
             mirror.stop.iter_mut().for_each(|stop| stop.fenced_at_ms = Some(at_ms));
         }
@@ -209,5 +222,6 @@ impl MirrorTopic {
     /// Takes the mirror out of its link's cut.
     pub(super) fn release(&mut self) {
         self.cut = MirrorCut::default();
+        self.cut_outcomes.clear();
     }
 }

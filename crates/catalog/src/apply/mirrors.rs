@@ -64,6 +64,7 @@ impl Catalog {
             cut: Default::default(),
             manager: self.manager_of_new_mirror(&new.mirror.link),
             writers: self.new_writers(),
+            cut_outcomes: Default::default(),
             source_deletion: None,
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

@@ -113,6 +113,8 @@ pub enum Feature {
     Ownership,
     /// A promotion can limit the time for which it blocks writes.
     BlockTimeout,
+    /// A cut can pass open transactions, because the readers of staging topics learn of their aborts.
+    OpenTransactions,
     /// The catalog retires the mirrors of deleted topics, and remembers deleted mirrors by topic id.
     DeletedTopics,
     /// The catalog keeps what a stop still owes its topic.
@@ -173,6 +175,7 @@ impl Feature {
             | Self::AclPatterns
             | Self::EmptyLogs
             | Self::LargeAclRecords
+            | Self::OpenTransactions
             | Self::ManyPositions
             | Self::OutdatedAcls
             | Self::BlockTimeout

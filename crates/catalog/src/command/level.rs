@@ -6,6 +6,7 @@ use super::client_level::newer_client_config;
 use super::{Action, NewLink};
 use crate::Feature;
 use crate::audit::Change;
+use crate::cuts::CutStep;
 use crate::fillers::FIRST_COPY;
 use crate::link_operation::{OperationRequest, OperationStep};
 use crate::model::{Link, is_enabled};
@@ -125,6 +126,9 @@ impl Action {
             | Self::RecordWriteBlocks { .. } => Feature::LinkOperations.level(),
             Self::RecordDenies { .. } | Self::BlockSources { .. } => Feature::ReadOnlyMirrors.level(),
             Self::UpdateMemberships { .. } => Feature::OrderedOffsets.level(),
+            Self::AdvanceCuts { step: CutStep::SealWithOutcomes { .. }, .. } => {
+                Feature::OpenTransactions.level()
+            }
             Self::AdvanceCuts { .. }
             | Self::LandOnCut { .. }
             | Self::MirrorLanded { .. }

@@ -16,6 +16,9 @@ pub const STAGING_PREFIX: &str = "__lockstep-staging-";
 /// The reason why the failover of single mirrors is not consistent.
 pub const PARTIAL_FAILOVER: &str = "only a failover of all the link's mirrors lands on its cut";
 
+/// An obstacle that starts with these words is a wait for an open transaction. Released nodes store them too.
+pub const OPEN_TRANSACTION: &str = "a transaction is open";
+
 /// The number of topics outside the cut that a reason names. The others are only counted.
 const NAMED_TOPICS_MAX: usize = 3;
 
@@ -35,6 +38,13 @@ pub struct LinkCuts {
     pub staging_topics: BTreeSet<Arc<str>>,
     /// The reason why no newer cut has been sealed for some time.
     pub obstacle: Option<Arc<str>>,
+}
+
+impl LinkCuts {
+    /// Returns the obstacle if it is only an open transaction.
+    pub fn transaction_wait(&self) -> Option<&Arc<str>> {
+        self.obstacle.as_ref().filter(|obstacle| obstacle.starts_with(OPEN_TRANSACTION))
+    }
 }
 
 /// Source topics and groups that take part in the link's transactions, and that the cut lacks.
@@ -67,7 +77,7 @@ pub struct SealedTopic {
 pub struct SealedPartition {
     /// The offset at which a failover ends the mirror.
     pub end: i64,
-    /// The committed records below `end` that a failover turns into gaps, in ascending order.
+    /// The committed or open records below `end` that a failover turns into gaps, in ascending order.
     pub left_out: Vec<Range<i64>>,
     /// The source's leader epoch under which the records were read.
     pub leader_epoch: i32,
@@ -82,6 +92,26 @@ impl SealedPartition {
     pub fn limit(&self) -> i64 {
         self.left_out.first().map_or(self.end, |first| first.start)
     }
+}
+
+/// The outcomes by partition. A partition with the default value is omitted.
+pub type TopicOutcomes = BTreeMap<u32, Arc<Outcomes>>;
+
+/// What became of a partition's transactions that were staged while they were open. Their chunks do not say that.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outcomes {
+    /// True if the record at the cut's limit belongs to a transaction that is still open.
+    pub is_open_at_limit: bool,
+    pub aborted: Vec<AbortedPart>,
+    /// `aborted` is complete from this offset on. The mirror has the offsets below it.
+    pub known_from: i64,
+}
+
+/// The producer's records among these offsets are aborted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbortedPart {
+    pub producer_id: i64,
+    pub offsets: Range<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,6 +164,14 @@ pub enum CutStep {
     /// Records that these staging topics were deleted.
     Forget(Vec<Arc<str>>),
     Obstacle(Arc<str>),
+    /// Replaces `Seal` once all nodes know it.
+    SealWithOutcomes {
+        seal: Seal,
+        /// The outcomes that differ from the term's previous seal, by mirror topic.
+        outcomes: BTreeMap<Arc<str>, TopicOutcomes>,
+        /// The wait that has made the cut old before it was sealed.
+        obstacle: Option<Arc<str>>,
+    },
 }
 
 impl MirrorTopic {

@@ -95,6 +95,8 @@ pub struct MirrorTopic {
     /// Whether the link's group offsets wait for this mirror.
     pub ordering: crate::ordering::MirrorOrdering,
     pub cut: crate::cuts::MirrorCut,
+    /// This belongs to `cut.sealed`, whose layout is frozen.
+    pub cut_outcomes: crate::cuts::TopicOutcomes,
     pub manager: crate::manager::MirrorManager,
     /// Set once the source has confirmed the deletion of its topic.
     pub source_deletion: Option<crate::deleted_topics::SourceDeletion>,

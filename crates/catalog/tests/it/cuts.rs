@@ -260,3 +260,20 @@ fn the_purge_of_a_foreign_key_join_is_no_defect_in_an_upgraded_fleet() {
         assert_eq!(case.0.cut_defect(&link).is_some(), has_defect);
     }
 }
+
+#[test]
+fn the_outcomes_of_a_seal_last_until_the_landing_has_ended() {
+    let mut case = Case::new();
+    let known = Arc::new(catalog::cuts::Outcomes { known_from: 1, ..Default::default() });
+    let outcomes = [("a".into(), [(0, known.clone())].into())].into();
+    let step = case.step(CutStep::SealWithOutcomes { seal: seal(2), outcomes, obstacle: None });
+    assert_eq!(step.level(), 20);
+    case.ok(step.clone());
+    case.refuses(step);
+    case.ok(land());
+    assert_eq!(case.link().mirrors["a"].cut_outcomes[&0], known);
+    for topic in TOPICS {
+        case.ok(landed(topic, None));
+    }
+    assert!(case.link().mirrors["a"].cut_outcomes.is_empty());
+}

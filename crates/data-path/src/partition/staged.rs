@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use catalog::cuts::SealedPartition;
-use catalog::{MirrorKey, MirrorTopic, TopicId};
+use catalog::cuts::{Outcomes, SealedPartition};
+use catalog::{Catalog, MirrorKey, MirrorTopic, TopicId};
 use kafka::api::fetch::{FetchedPartition, TopicPartition};
 use kafka::record::batch;
 use kafka::record::split::{Gap, Piece};
@@ -90,11 +90,14 @@ impl StagedFeed {
     pub async fn run(mut self) {
         let _share = self.credit.claim_share();
         let stats = self.assignment.stats.clone();
+        let catalog = self.catalog.clone();
+        let mirror = self.mirror.clone();
+        let index = self.staging.partition as u32;
         let lag = follow_source(
             self.clusters.clone(),
             self.assignment.source.clone(),
             self.source_topic_id,
-            &stats,
+            |end, now_ms| record_source_end(&catalog.applied().catalog, &mirror, index, &stats, end, now_ms),
         );
         let Err(stop) = tokio::select! {
             biased;
@@ -108,7 +111,8 @@ impl StagedFeed {
     async fn feed(&mut self) -> Result<Infallible, FetchStopReason> {
         let mut reader = Reader::open(self.clusters.staging(), self.staging.clone()).await.map_err(retry)?;
         loop {
-            let step = self.wait_for_step().await.ok_or_else(|| retry("consensus has stopped".into()))?;
+            let (step, outcomes) =
+                self.wait_for_step().await.ok_or_else(|| retry("consensus has stopped".into()))?;
             while !self.credit.has_room(
                 self.assignment.stats.outstanding_bytes.load(Ordering::Relaxed),
                 self.assignment.fills_gaps,
@@ -125,10 +129,13 @@ impl StagedFeed {
                 }
                 Step::Copy { term, end, staging_end } => {
                     let offset = self.assignment.next_offset;
+                    if offset < outcomes.known_from {
+                        return Err(retry(reader.missing(offset)));
+                    }
                     let term = term.ok_or_else(|| retry(reader.missing(offset)))?;
                     // The credit covers the response and the chunks that are copied out of it.
                     let reserved = self.credit.reserve(2 * reader.fetch_bytes(staging_end)).await;
-                    let chunks = reader.read(term, offset, staging_end).await.map_err(retry)?;
+                    let chunks = reader.read(term, offset, staging_end, &outcomes).await.map_err(retry)?;
                     let frame = reserved.fit(chunks.iter().map(|(chunk, _)| chunk.records.len() + 1).sum());
                     self.forward_all(&mut reader, chunks, end, &frame).await?;
                 }
@@ -136,12 +143,16 @@ impl StagedFeed {
         }
     }
 
-    async fn wait_for_step(&self) -> Option<Step> {
+    async fn wait_for_step(&self) -> Option<(Step, Arc<Outcomes>)> {
         let step = |mirror: &Arc<MirrorTopic>| {
             let sealed = mirror.sealed_partition(self.staging.partition as usize)?;
             mirror.cut.staging_topic.as_ref().filter(|topic| **topic == self.staging.topic)?;
-            self.assignment.stats.raise_source_end(sealed.end);
-            next_step(sealed, mirror.is_landing(), self.assignment.next_offset)
+            self.assignment.stats.raise_source_ends(sealed.end, sealed.limit());
+            let step = next_step(sealed, mirror.is_landing(), self.assignment.next_offset)?;
+            Some((
+                step,
+                mirror.cut_outcomes.get(&(self.staging.partition as u32)).cloned().unwrap_or_default(),
+            ))
         };
         let mut watch = self.catalog.watch();
         loop {
@@ -229,12 +240,30 @@ fn retry(reason: String) -> FetchStopReason {
     FetchStopReason::ConnectionLost { reason }
 }
 
+/// Records the source's high watermark, and the open transaction for which the partition or the whole cut waits.
+fn record_source_end(
+    catalog: &Catalog,
+    key: &MirrorKey,
+    index: u32,
+    stats: &PartitionStats,
+    end: i64,
+    now_ms: i64,
+) {
+    let Some((link, mirror)) = catalog.links.get(&key.link).zip(catalog.mirror(key)) else { return };
+    let limit = mirror.sealed_partition(index as usize).map_or(0, SealedPartition::limit);
+    let is_open = mirror.cut_outcomes.get(&index).is_some_and(|outcomes| outcomes.is_open_at_limit);
+    stats.record_fetch_response(end, if is_open { limit.min(end) } else { end }, now_ms);
+    if let Some(wait) = link.cuts.transaction_wait() {
+        stats.record_cut_wait(wait, limit..end, now_ms);
+    }
+}
+
 /// Keeps the partition's lag current. All partitions ask at the same moments, so that they share their requests.
 async fn follow_source(
     clusters: Arc<LinkClusters>,
     partition: TopicPartition,
     topic_id: TopicId,
-    stats: &PartitionStats,
+    record: impl Fn(i64, i64),
 ) -> Infallible {
     let source = (partition, topic_id);
     loop {
@@ -245,7 +274,7 @@ async fn follow_source(
         )
         .await;
         if let Some(&end) = found.get(&source.0) {
-            stats.record_fetch_response(end, end, clusters.now_ms());
+            record(end, clusters.now_ms());
         }
         sleep(Duration::from_millis(
             (LAG_INTERVAL_MS - clusters.now_ms().rem_euclid(LAG_INTERVAL_MS)) as u64,

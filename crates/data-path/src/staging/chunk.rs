@@ -1,4 +1,4 @@
-//! A *chunk* is a range of a source partition, as one `read_committed` fetch returned it. This module does no I/O.
+//! A *chunk* is a range of a source partition, as one fetch returned it. This module does no I/O.
 //!
 //! A chunk is stored as records of a fixed maximum size, the *fragments*. A source batch of any size thus fits, and the
 //! offsets of a staging partition bound its bytes. A fragment's key has the format version (1 byte), the term (8), the
@@ -8,6 +8,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
+use catalog::cuts::Outcomes;
 use kafka::record::batch::{BatchHeader, HEADER_BYTES, RawBatch};
 use kafka::record::records::{Record, build_batch_in_place, put_record, put_varint};
 use kafka::record::split::AbortedTxn;
@@ -34,6 +35,16 @@ pub struct Chunk {
 }
 
 impl Chunk {
+    /// Adds the transactions that were open when the chunk was staged, and have aborted since.
+    pub fn add_aborts(&mut self, outcomes: &Outcomes) {
+        for part in &outcomes.aborted {
+            if part.offsets.start < self.offsets.end && self.offsets.start < part.offsets.end {
+                self.aborted
+                    .push(AbortedTxn { producer_id: part.producer_id, first_offset: part.offsets.start });
+            }
+        }
+    }
+
     pub fn to_batches(&self, term: u64, now_ms: i64) -> Vec<RawBatch> {
         let mut head = vec![u8::from(self.is_purged)];
         head.put_u32(self.aborted.len() as u32);
@@ -193,6 +204,19 @@ mod tests {
             [chunk(0..5, 2 * BATCH_BYTES_MAX).to_batches(1, 0), chunk(5..6, 1).to_batches(1, 0)].concat();
         log.remove(1);
         assert!(assemble(&log, 1, 0) == [chunk(5..6, 1)]);
+    }
+
+    /// A chunk after the marker can hold a committed transaction of the same producer.
+    #[test]
+    fn an_abort_is_added_only_to_the_chunks_with_its_offsets() {
+        let part = catalog::cuts::AbortedPart { producer_id: 8, offsets: 5..9 };
+        let outcomes = Outcomes { aborted: vec![part], ..Outcomes::default() };
+        let listed = [0..5, 5..6, 8..12, 9..12].map(|offsets| {
+            let mut chunk = Chunk { offsets, ..Chunk::default() };
+            chunk.add_aborts(&outcomes);
+            chunk.aborted.len()
+        });
+        assert_eq!(listed, [0, 1, 1, 0]);
     }
 
     /// A newer node lands the cut that an older one has staged, so these bytes must stay readable.

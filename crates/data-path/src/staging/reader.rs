@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use catalog::cuts::Outcomes;
 use kafka::api::fetch::{self, TopicPartition};
 use kafka::record::batch;
 use kafka::record::records::{Records, decompress};
@@ -35,7 +36,14 @@ impl Reader {
     }
 
     /// Returns the term's first chunk that ends after the source offset, and maybe some that follow it.
-    pub async fn read(&self, term: u64, offset: i64, staging_end: i64) -> Result<Vec<StagedChunk>, String> {
+    /// `outcomes` must come from the seal that allows the read.
+    pub async fn read(
+        &self,
+        term: u64,
+        offset: i64,
+        staging_end: i64,
+        outcomes: &Outcomes,
+    ) -> Result<Vec<StagedChunk>, String> {
         let Self { client, leaders, at, .. } = self;
         let mut assembler = Assembler::new(term, offset);
         let mut chunks = Vec::new();
@@ -68,6 +76,9 @@ impl Reader {
             if cursor <= from || (chunks.is_empty() && cursor >= staging_end) {
                 return Err(self.missing(offset));
             }
+        }
+        for (chunk, _) in &mut chunks {
+            chunk.add_aborts(outcomes);
         }
         Ok(chunks)
     }

@@ -49,6 +49,7 @@ pub async fn difference(
         }
     };
     let keyless = mirror.partitions.get(index as usize).and_then(|partition| partition.keyless);
+    let outcomes = mirror.cut_outcomes.get(&index).cloned().unwrap_or_default();
     let may_be_gap = |offset| {
         sealed.left_out.iter().any(|range| range.contains(&offset))
             || keyless.is_some_and(|keyless| offset <= keyless.last)
@@ -56,7 +57,7 @@ pub async fn difference(
     let mut reader = Reader::open(clusters.staging(), topic_partition(staging_topic, index)).await?;
     let mut next = last_records.as_ref().map_or(log.end - 1, |last| last.header.last_offset());
     while next < log.end {
-        let chunks = reader.read(term, next, sealed.staging_end).await;
+        let chunks = reader.read(term, next, sealed.staging_end, &outcomes).await;
         // The last chunk of an idle partition expires if the destination refuses an unlimited retention.
         if chunks.is_err() && reader.has_expired(sealed.staging_end).await? {
             return Ok(None);
@@ -71,7 +72,8 @@ pub async fn difference(
                     if let Err(RecordMismatch::Differs { .. }) = compare_batches(last, &batch) {
                         return Ok(Some(last.header.base_offset));
                     }
-                } else if matches!(role, Role::Plain | Role::Transactional)
+                } else if (role == Role::Plain
+                    || (role == Role::Transactional && offset >= outcomes.known_from))
                     && !batch.header.has_holes()
                     && !may_be_gap(offset)
                 {

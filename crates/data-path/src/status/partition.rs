@@ -236,11 +236,24 @@ impl PartitionStats {
         self.progress.fetched(self.mirror_end.load(Ordering::Relaxed), now_ms);
     }
 
-    /// Records that the source has reached this offset since its last response, if it has responded at all.
-    pub(crate) fn raise_source_end(&self, end: i64) {
+    /// Records that the source has reached these offsets since its last response, if it has responded at all.
+    pub(crate) fn raise_source_ends(&self, end: i64, stable: i64) {
         if self.source_high_watermark.load(Ordering::Relaxed) != UNSET {
             self.source_high_watermark.fetch_max(end, Ordering::Relaxed);
-            self.source_last_stable_offset.fetch_max(end, Ordering::Relaxed);
+            self.source_last_stable_offset.fetch_max(stable, Ordering::Relaxed);
+        }
+    }
+
+    /// Records that an open transaction keeps these offsets out of the link's cut.
+    pub(crate) fn record_cut_wait(
+        &self,
+        wait: &std::sync::Arc<str>,
+        offsets: std::ops::Range<i64>,
+        now_ms: i64,
+    ) {
+        if offsets.contains(&self.mirror_end.load(Ordering::Relaxed)) {
+            self.causes().record_slowness(wait, now_ms);
+            self.progress.record_transaction_wait(now_ms);
         }
     }
 

@@ -28,6 +28,8 @@ pub struct Progress {
     /// The offsets in that response. They are kept apart because ListOffsets gives no last stable offset here.
     high_watermark: AtomicI64,
     last_stable_offset: AtomicI64,
+    /// The last time at which only an open transaction kept records from the mirror.
+    transaction_wait_ms: AtomicI64,
     throttled_ms: AtomicI64,
     throttled_until_ms: AtomicI64,
     /// True from the moment the partition parks until it works again. A retry alone does not clear it.
@@ -47,6 +49,8 @@ pub struct ProgressView {
     pub park_error: Option<(&'static str, String)>,
     /// The first offset of an open source transaction, if the mirror has everything before that offset.
     pub open_transaction: Option<i64>,
+    /// The partition waits for an open transaction, or has not had the time to catch up since.
+    pub awaits_transaction: bool,
     /// A source broker is throttling the partition's fetches.
     pub is_source_throttled: bool,
     /// The source has answered a fetch for the partition recently.
@@ -118,7 +122,15 @@ impl Progress {
         let readable = self.last_stable_offset.load(Relaxed)..=self.high_watermark.load(Relaxed);
         if readable.contains(&mirror_end) {
             self.record_progress(now_ms);
+            if mirror_end < *readable.end() {
+                self.record_transaction_wait(now_ms);
+            }
         }
+    }
+
+    pub fn record_transaction_wait(&self, now_ms: i64) {
+        self.transaction_wait_ms.store(now_ms, Relaxed);
+        self.had_no_work(now_ms);
     }
 
     /// Records a fetch response with a throttle time.
@@ -144,6 +156,7 @@ impl Progress {
             idle_ms: (now_ms - progressed_ms).max(0),
             park_error: self.is_parked.load(Relaxed).then(|| self.park_error.lock().clone()).flatten(),
             open_transaction: is_open.then_some(stable),
+            awaits_transaction: is_recent(&self.transaction_wait_ms),
             is_source_throttled: is_recent(&self.throttled_until_ms),
             is_fetched,
             write_throttle: None,
@@ -174,6 +187,18 @@ mod tests {
     fn park(stats: &PartitionStats, now_ms: i64) {
         let (error, message) = (MirrorError::AuthorizationError, "grant WRITE".to_owned());
         stats.set_state(PartitionState::Parked { error, message, retry_at_ms: now_ms + 5_000 }, now_ms);
+    }
+
+    #[test]
+    fn a_transaction_explains_a_lag_until_shortly_after_its_end() {
+        let stats = caught_up();
+        let awaits = |now_ms| stats.view(0, now_ms).progress.awaits_transaction;
+        stats.record_fetch_response(20, 15, 2_000);
+        assert!(!awaits(2_000), "the mirror lacks committed records too");
+        stats.appended_to(15, 3_000);
+        stats.source_unchanged(90_000);
+        stats.record_fetch_response(21, 21, 91_000);
+        assert_eq!([95_000, 110_000].map(awaits), [true, false]);
     }
 
     #[test]

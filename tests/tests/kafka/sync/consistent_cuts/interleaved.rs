@@ -68,6 +68,21 @@ impl Interleaved {
         })?
     }
 
+    /// Aborts a transaction that is staged already, and commits another behind it. Cuts must keep coming meanwhile.
+    pub fn abort_behind_open_transaction(&mut self, operator: &Operator) -> Result<()> {
+        let producer = &mut self.producers[QUICK];
+        for (value, marker) in
+            [("aborted".to_owned(), Marker::Abort), (self.step.to_string(), Marker::Commit)]
+        {
+            producer.begin()?;
+            producer.write_text(&self.outputs[0], PRODUCERS[QUICK], &value)?;
+            producer.flush()?;
+            operator.wait_cut_since(self.link, Instant::now())?;
+            producer.end(marker)?;
+        }
+        operator.wait_cut_since(self.link, Instant::now())
+    }
+
     pub fn commit_open_transaction(&mut self) -> Result<()> {
         self.commit(self.slow_producer())
     }

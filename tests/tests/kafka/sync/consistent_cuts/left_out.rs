@@ -37,6 +37,7 @@ fn a_failover_leaves_out_whole_transactions_and_a_failback_exports_them() {
         let (east, west) = (source.bootstrap(), destination.bootstrap());
         let mut application = Interleaved::create(LINK, &east, &operator)?;
         application.overlap(&operator)?;
+        application.abort_behind_open_transaction(&operator)?;
         wait_staging_topics(&west, 3)?;
         scenario.note("the cut leaves records out");
 
@@ -48,6 +49,7 @@ fn a_failover_leaves_out_whole_transactions_and_a_failback_exports_them() {
         scenario.note("the link has failed over");
 
         source.restart(1)?;
+        application.commit_open_transaction()?;
         application.restart_producers(&east)?;
         let mut divergent = BTreeMap::new();
         for topic in &application.outputs {
