@@ -88,6 +88,8 @@ kinds! {
     OffsetsOld = "OFFSETS_OLD",
     NotConsistent = "NOT_CONSISTENT",
     CutOld = "CUT_OLD",
+    TransactionOpen = "TRANSACTION_OPEN",
+    TransactionStuck = "TRANSACTION_STUCK",
     RecordsLeftOut = "RECORDS_LEFT_OUT",
     SchemaSyncFailed = "SCHEMA_SYNC_FAILED",
     SchemasNotSynced = "SCHEMAS_NOT_SYNCED",

@@ -109,6 +109,9 @@ pub struct ObservedMirror {
     /// The log ends of those mirror partitions. An older node sends none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub healthy_ends: Vec<Option<i64>>,
+    /// The partitions whose lag comes from an open source transaction. An older node sends none.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub awaiting_transactions: BTreeSet<u32>,
     /// The work of the partitions that have run on this node. An older node sends none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyWork>,

@@ -29,7 +29,8 @@ pub fn of_view(view: &PartitionView) -> Assessment {
     if found.health > Health::Degraded {
         return found;
     }
-    let growth = if is_copying(view) && view.lag_ms >= Some(STALLED_AFTER_MS) {
+    let growth = if is_copying(view) && !progress.awaits_transaction && view.lag_ms >= Some(STALLED_AFTER_MS)
+    {
         progress.trend.growth_per_minute
     } else {
         None

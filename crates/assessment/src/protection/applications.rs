@@ -11,6 +11,7 @@ use catalog::risks::Names;
 use catalog::{Capability, MirrorTopic};
 
 use super::finding::Finding;
+use super::transactions::WARNING_FROM_MS;
 use super::{BEHIND_FROM_MS, Facts, loss};
 
 /// An outage explains the age of offsets that were younger than this when a node noticed it, which can take a minute.
@@ -101,6 +102,12 @@ pub(super) fn offsets_age(Facts { link, snapshot, .. }: Facts<'_>) -> (Option<i6
         return (None, None);
     }
     let Some(states) = states else { return (None, None) };
+    if states
+        .transaction_wait_ms
+        .is_some_and(|wait_ms| wait_ms.max(states.age_ms.unwrap_or(0)) < WARNING_FROM_MS)
+    {
+        return (if states.is_age_unknown { None } else { states.age_ms }, None);
+    }
     let cause = snapshot.link_view(link).and_then(|(_, view)| {
         let age_before_ms = states.age_ms.unwrap_or(0) - (snapshot.taken_at_ms - view.since_ms);
         let outage = if view.source_available { ClusterUnusable } else { SourceUnavailable };

@@ -177,6 +177,11 @@ pub(super) fn old(Facts { link, snapshot, .. }: Facts<'_>, mirror: &MirrorTopic)
     if mirror.cut.sealed.is_none() || is_stop_final(mirror) {
         return None;
     }
+    if let Some(wait) = link.cuts.transaction_wait()
+        && !link.is_paused()
+    {
+        return super::transactions::rate("the link's cut", snapshot.taken_at_ms - link.cuts.as_of_ms, wait);
+    }
     let state = match &link.cuts.obstacle {
         Some(obstacle) => format!("does not advance: {obstacle}"),
         None if snapshot.taken_at_ms - link.cuts.as_of_ms > BEHIND_FROM_MS => {

@@ -6,7 +6,7 @@
 //! - `loss` counts the missing offsets.
 //! - `mirror`, `link`, `tasks`, `applications` and `schemas` find the risks, and `finding` merges similar ones.
 //! - `unfinished` describes what a stop still owes its topic.
-//! - `cut` decides whether a failover is consistent.
+//! - `cut` decides whether a failover is consistent, and `transactions` rates the waits for open transactions.
 //! - `causes` decides which problems follow from another. The crate `codes` rates them.
 //! - `row` puts the assessment into words.
 
@@ -21,6 +21,7 @@ mod mirror;
 mod row;
 mod schemas;
 mod tasks;
+mod transactions;
 pub mod unfinished;
 
 use std::collections::BTreeSet;
@@ -240,8 +241,10 @@ impl Facts<'_> {
 
     /// Returns the message of the first risk that lowers the health of a mirror that has not stopped.
     pub fn mirror_error(self, mirror: &MirrorTopic) -> Option<String> {
-        first_error(&mirror::of_running(self.link, mirror, self.snapshot))
-            .or_else(|| Some(cut::old(self, mirror)?.message()))
+        let mut findings = mirror::of_running(self.link, mirror, self.snapshot);
+        findings.extend(cut::old(self, mirror));
+        findings.extend(transactions::of_mirror(self, mirror));
+        first_error(&findings)
     }
 
     /// Returns the message of the first risk that lowers the link's health and belongs to none of its mirrors.
@@ -251,12 +254,16 @@ impl Facts<'_> {
 
     fn of_running(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
         let mut loss = loss::of_running(self.link, mirror, self.snapshot, lands);
-        if cut::old(self, mirror).is_some() {
+        if cut::old(self, mirror).is_some_and(|old| old.kind == ProblemKind::CutOld) {
             // A held mirror does not compare itself with the source.
             loss = Loss { ms: None, ..loss.at_least() };
         }
         let mut findings = mirror::of_running(self.link, mirror, self.snapshot);
-        if loss.ms >= Some(BEHIND_FROM_MS) && self.link.is_mirroring(mirror) {
+        findings.extend(transactions::of_mirror(self, mirror));
+        if loss.ms >= Some(BEHIND_FROM_MS)
+            && self.link.is_mirroring(mirror)
+            && !transactions::explain_lag(self, mirror)
+        {
             let is_independent = causes::precedes_outage(self.link, self.snapshot, loss.ms.unwrap_or(0));
             let behind = Finding::new(ProblemKind::Behind, "the mirror is more than a minute behind");
             findings.push(Finding { is_independent, ..behind });

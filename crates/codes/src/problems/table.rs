@@ -329,6 +329,15 @@ table! {
         "The mirrors do not advance.",
         "Fix the cause, pause the mirror that it names, or fail over. To mirror without a cut, run 'lockstep link \
          update LINK --config failover.consistency=ordered'.";
+    TransactionOpen(Warning, None) in Behind:
+        "A mirror or the link's cut has waited for an open source transaction for three minutes.",
+        "A failover can lose the records and offsets of that time.",
+        "Check that the application still commits. For a Flink job, check its checkpoints.";
+    TransactionStuck(Error, None) in Behind:
+        "A mirror or the link's cut has waited for an open source transaction for 15 minutes, which is the longest \
+         timeout that Kafka allows by default.",
+        "A failover can lose the records and offsets of that time.",
+        "Restart the application, or run kafka-transactions.sh find-hanging at the source and abort the transaction.";
     RecordsLeftOut(Warning, Incomplete) in RecordsLeftOut:
         "A failover has turned the records of unfinished transactions into gaps.",
         "Only the source has them.",

@@ -27,6 +27,9 @@ pub struct GroupStates {
     pub age_ms: Option<i64>,
     /// True if a node has not released any offsets yet.
     pub is_age_unknown: bool,
+    /// The time for which only open source transactions have held the offsets back.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transaction_wait_ms: Option<i64>,
 }
 
 impl GroupStates {
@@ -41,6 +44,7 @@ impl GroupStates {
         self.obsolete.extend(other.obsolete);
         self.age_ms = self.age_ms.max(other.age_ms);
         self.is_age_unknown |= other.is_age_unknown;
+        self.transaction_wait_ms = self.transaction_wait_ms.max(other.transaction_wait_ms);
     }
 
     pub(crate) fn with_current_age(self) -> Self {

@@ -22,6 +22,8 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
     let mirror = |key: &MirrorKey| {
         let views = registry.partitions(key);
         let copy = views.iter().filter_map(|view| view.progress.copy).reduce(CopyWork::plus);
+        let awaiting_transactions =
+            views.iter().filter(|view| view.progress.awaits_transaction).map(|view| view.partition).collect();
         let (healthy, others): (Vec<_>, Vec<_>) = views.into_iter().partition(|view| {
             request.brief
                 && view.lag.is_some()
@@ -33,6 +35,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
             healthy: healthy.iter().map(|view| view.partition).collect(),
             healthy_lags: healthy.iter().filter_map(|view| Some((view.lag?, view.lag_ms))).collect(),
             healthy_ends: healthy.iter().map(|view| view.mirror_end_offset).collect(),
+            awaiting_transactions,
             copy,
             waiting_for: registry.waiting_for(key),
             configs_left_out: registry

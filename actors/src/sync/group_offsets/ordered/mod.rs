@@ -29,6 +29,9 @@ use super::settings::OffsetSettings;
 /// Offsets that are held back for longer are reported, and delay a promotion.
 const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
 
+/// A transaction still explains old offsets for this long after it was seen, while the mirrors copy its records.
+const CATCH_UP_MAX: Duration = Duration::from_secs(45);
+
 /// The state between rounds. Losing it only delays the offsets.
 #[derive(Default)]
 pub struct OrderedOffsets {
@@ -39,6 +42,8 @@ pub struct OrderedOffsets {
     synced_at: Option<Instant>,
     /// The same time for the last round in which no group's commit failed. Users see its age.
     committed_at: Option<Instant>,
+    /// The first and the last time at which only open transactions held a reading back.
+    transaction_wait: Option<std::ops::Range<Instant>>,
     /// True if the last reading got the source's ends, but none of the destination.
     pub lacks_destination: bool,
     /// The high watermarks of running mirrors. One is read again only if it differs from its source's log end.
@@ -95,7 +100,8 @@ impl OrderedOffsets {
             .filter(|mirror| mirror.is_mirrored() || mirror.ordering.holds_offsets())
             .collect();
         // Only fresh metadata shows a new partition of the source, which may hold results too.
-        let source_ends = ends(Side::Source, context.clusters.group_source(), &mirrors).await?;
+        let source_ends =
+            ends(Side::Source, OffsetKind::LogEnd, context.clusters.group_source(), &mirrors).await?;
         self.known_ends.retain(|topic, (mirror, known)| {
             link.mirrors.get(topic).is_some_and(|now| Arc::ptr_eq(now, mirror))
                 && source_ends.get(topic) == Some(known)
@@ -103,7 +109,9 @@ impl OrderedOffsets {
         let moved: Vec<_> =
             mirrors.into_iter().filter(|mirror| !self.known_ends.contains_key(&mirror.name)).collect();
         self.lacks_destination = true;
-        let mut mirror_ends = ends(Side::Destination, context.clusters.group_destination(), &moved).await?;
+        let mut mirror_ends =
+            ends(Side::Destination, OffsetKind::HighWatermark, context.clusters.group_destination(), &moved)
+                .await?;
         mirror_ends.extend(self.known_ends.iter().map(|(topic, (_, known))| (topic.clone(), known.clone())));
         self.lacks_destination = mirror_ends.is_empty() && !moved.is_empty();
         // A mirror that has stopped meanwhile can end in fence markers or in the records of clients.
@@ -125,6 +133,24 @@ impl OrderedOffsets {
         for updates in updates.chunks(CHANGES_MAX) {
             let action = Action::UpdateMemberships { link: link.id.clone(), updates: updates.to_vec() };
             context.catalog.submit(action).await.map_err(|error| format!("the catalog: {error}"))?;
+        }
+        self.look_for_transactions(context, &seen).await
+    }
+
+    /// Finds out whether open transactions explain an unusual wait. ListOffsets shows that without a further grant.
+    async fn look_for_transactions(
+        &mut self,
+        context: &OffsetSyncContext,
+        seen: &Observation<'_>,
+    ) -> Result<(), String> {
+        if self.readings.released_at.is_some_and(|at| at.elapsed() <= USUAL_WAIT_MAX) {
+            return Ok(());
+        }
+        let awaited = self.readings.awaited(seen);
+        let stable =
+            ends(Side::Source, OffsetKind::LastStable, context.clusters.group_source(), &awaited).await?;
+        if self.readings.awaits_only_transactions(seen, &stable) {
+            self.transaction_wait.get_or_insert(seen.started_at..seen.ended_at).end = seen.ended_at;
         }
         Ok(())
     }
@@ -175,6 +201,9 @@ impl OrderedOffsets {
         }
         if found.is_complete() {
             self.committed_at = self.readings.released_at;
+            let wait = self.transaction_wait.as_ref().filter(|wait| wait.end.elapsed() <= CATCH_UP_MAX);
+            found.states.transaction_wait_ms =
+                wait.map(|wait| self.committed_at.unwrap_or(wait.start).elapsed().as_millis() as i64);
         }
         (found.states.synced_at, found.states.is_age_unknown) =
             (self.committed_at, self.committed_at.is_none());
@@ -231,18 +260,21 @@ fn within_cut(
     })
 }
 
-/// Returns the source's log ends or the mirrors' high watermarks, by mirror topic. A log end includes the records that
-/// were acknowledged with `acks=1`.
-async fn ends(side: Side, client: &Client, mirrors: &[&Arc<MirrorTopic>]) -> Result<TopicEnds, String> {
+/// Returns offsets of the sources or of the mirrors, by mirror topic. A log end includes the records that were
+/// acknowledged with `acks=1`.
+async fn ends(
+    side: Side,
+    kind: OffsetKind,
+    client: &Client,
+    mirrors: &[&Arc<MirrorTopic>],
+) -> Result<TopicEnds, String> {
     if mirrors.is_empty() {
         return Ok(TopicEnds::new());
     }
     type Topic = fn(&MirrorTopic) -> (&Arc<str>, TopicId);
-    let (topic_of, kind): (Topic, _) = match side {
-        Side::Source => (|mirror| (&mirror.source_topic, mirror.source_topic_id), OffsetKind::LogEnd),
-        Side::Destination => {
-            (|mirror| (&mirror.name, mirror.destination_topic_id), OffsetKind::HighWatermark)
-        }
+    let topic_of: Topic = match side {
+        Side::Source => |mirror| (&mirror.source_topic, mirror.source_topic_id),
+        Side::Destination => |mirror| (&mirror.name, mirror.destination_topic_id),
     };
     let names: Vec<&str> = mirrors.iter().map(|mirror| &**topic_of(mirror).0).collect();
     let metadata =

@@ -180,6 +180,23 @@ impl Readings {
         updates
     }
 
+    /// Returns the mirrors that have not passed the oldest reading.
+    pub fn awaited<'a>(&'a self, seen: &'a Observation<'_>) -> Vec<&'a Arc<MirrorTopic>> {
+        self.pending.first().map(|oldest| seen.behind(&oldest.ends).collect()).unwrap_or_default()
+    }
+
+    /// Returns true if the oldest reading waits only for records beyond these last stable offsets.
+    pub fn awaits_only_transactions(&self, seen: &Observation<'_>, stable: &TopicEnds) -> bool {
+        let Some(oldest) = self.pending.first() else { return false };
+        seen.behind(&oldest.ends).all(|mirror| {
+            oldest.ends.get(&mirror.name).zip(stable.get(&mirror.name)).is_some_and(|(ends, stable)| {
+                let readable: Vec<i64> =
+                    ends.iter().zip(stable).map(|(end, stable)| *end.min(stable)).collect();
+                seen.has_reached(mirror, &readable)
+            })
+        })
+    }
+
     fn release(&mut self, seen: &Observation<'_>) -> Vec<MembershipUpdate> {
         self.pending.retain_mut(|reading| {
             // Any log end will do that was read after the offsets.

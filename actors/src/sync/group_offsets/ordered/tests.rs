@@ -170,3 +170,21 @@ fn the_offsets_keep_ageing_while_the_commit_of_one_group_fails() {
     ordered.report_age(&mut found);
     assert_eq!(found.states.synced_at, Some(then));
 }
+
+#[test]
+fn a_transaction_explains_a_wait_only_if_the_mirrors_have_everything_before_it() {
+    let mut case = Case::new(Member);
+    case.round(1, &[10], &[4]);
+    let seen = Observation {
+        started_at: case.now,
+        positions: &Positions::new(),
+        link: &case.link,
+        source_ends: TopicEnds::new(),
+        mirror_ends: [("in".into(), vec![1_000]), ("out".into(), vec![4])].into(),
+        ended_at: case.now,
+    };
+    let explains =
+        |stable| case.readings.awaits_only_transactions(&seen, &[("out".into(), vec![stable])].into());
+    assert_eq!([4, 5, 10].map(explains), [true, false, false]);
+    assert!(!case.readings.awaits_only_transactions(&seen, &TopicEnds::new()));
+}

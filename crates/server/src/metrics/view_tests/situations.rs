@@ -39,6 +39,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         UncountedLoss | StopRemark | StoppedWithoutOrder | StopNote => Shown::InResult,
         SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
         LinkTaken => Shown::OnLink,
+        TransactionOpen | TransactionStuck => Shown::OnLink,
         Remark => Shown::InTaskList,
         _ => Shown::Everywhere,
     }
@@ -185,6 +186,13 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             mirror.partitions[0].lost = Some(LostOffsets { count: 3, last: 4, at_ms: 1 })
         }),
         Behind => world.report.healthy_lags = vec![(7, Some(90_000))],
+        TransactionOpen | TransactionStuck => {
+            arrange(world, OffsetsOld);
+            world.observed.group_states.get_or_insert_default().age_ms = Some(0);
+            world.report.healthy_lags =
+                vec![(7, Some(if kind == TransactionOpen { 180_000 } else { 900_000 }))];
+            world.report.awaiting_transactions = [0].into();
+        }
         SyncWithoutFilters => world.set(Link::OFFSET_SYNC_KEY, "true"),
         OffsetsOld => {
             world.set(Link::OFFSET_SYNC_KEY, "true");

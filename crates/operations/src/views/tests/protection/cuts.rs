@@ -132,3 +132,33 @@ fn offsets_that_no_link_syncs_withdraw_the_promise_unless_an_operator_left_them_
         assert_eq!(case.at(0).is_consistent(), is_chosen);
     }
 }
+
+const WAITS: [(i64, ProtectionLevel); 4] =
+    [(179_999, Protected), (180_000, Partial), (899_999, Partial), (900_000, AtRisk)];
+
+#[test]
+fn a_cut_that_waits_for_a_transaction_is_rated_by_its_age_and_keeps_its_loss() {
+    let mut case = Case::sealed();
+    case.link.cuts.obstacle = Some("a transaction is open at offset 10 of b[0] at the source".into());
+    for (wait_ms, level) in WAITS {
+        let found = case.at(1_000 + wait_ms);
+        assert_eq!((found.level(), found.loss.offsets), (level, Some(12)), "{found:#?}");
+        assert_eq!(found.cut.unwrap().age_ms, Some(wait_ms));
+    }
+}
+
+#[test]
+fn ordered_offsets_that_wait_for_a_transaction_are_rated_by_the_wait_and_keep_their_age() {
+    let filters = (Link::GROUP_FILTERS_KEY, settings::filters::EVERY_GROUP);
+    let mut case =
+        Case::new(&["a"], &[(Link::OFFSET_SYNC_KEY, "true"), (Link::CONSISTENCY_KEY, "ordered"), filters]);
+    for (wait_ms, level) in WAITS {
+        case.view["group_states"] = json!({"age_ms": wait_ms, "transaction_wait_ms": wait_ms});
+        case.report = json!({"healthy": [0], "healthy_lags": [[7, wait_ms]], "awaiting_transactions": [0]});
+        let found = case.check(level, if level == AtRisk { "DEGRADED" } else { "OK" }, Some(7));
+        assert_eq!([found.loss.ms, found.offsets_age_ms], [Some(wait_ms); 2]);
+    }
+    case.view["group_states"] = json!({"age_ms": 0});
+    case.report = json!({"healthy": [0], "healthy_lags": [[7, 60_000]]});
+    assert_eq!(case.check(Partial, "OK", Some(7)).risks[0].code, "BEHIND");
+}
