@@ -7,6 +7,7 @@ use std::time::Duration;
 use catalog::cuts::{CutStep, Hold};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::high_watermarks;
+use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
 use data_path::staging::leaders::Leaders;
 use data_path::staging::topics;
@@ -18,12 +19,13 @@ use super::context::{Context, Progress};
 
 /// One node stages all partitions of a link, and every seal describes them.
 const PARTITIONS_MAX: usize = 2_000;
-/// A mirror has caught up if it reaches its source's high watermarks within this time.
+/// A mirror has caught up if it reaches its source's high watermarks within this time, or within this time after
+/// the open transactions below them have ended.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Members {
-    /// The source's high watermarks that each mirror must reach, and the time at which they were read.
+    /// The source's high watermarks that each mirror must reach, and the time from which it could.
     goals: BTreeMap<Arc<str>, (Vec<i64>, Instant)>,
 }
 
@@ -65,8 +67,11 @@ impl Members {
         mut mirrors: Vec<Arc<MirrorTopic>>,
     ) -> Result<Vec<Arc<MirrorTopic>>, String> {
         let clusters = context.pipeline.clusters();
-        let sources =
+        let sources: BTreeMap<_, _> =
             mirrors.iter().map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
+        let stable = log_offsets::read(clusters.source(), &sources, OffsetKind::LastStable)
+            .await
+            .map_err(|error| format!("the source: {error}"))?;
         let sources = high_watermarks::of_topics(clusters.source(), sources)
             .await
             .map_err(|error| format!("the source: {error}"))?;
@@ -79,8 +84,15 @@ impl Members {
             let Some((source, ends)) = sources.get(&mirror.source_topic).zip(ends.get(&mirror.name)) else {
                 return false;
             };
-            let (goal, _) =
+            let (goal, since) =
                 self.goals.entry(mirror.name.clone()).or_insert_with(|| (source.clone(), Instant::now()));
+            if let Some(Ok(stable)) = stable.get(&mirror.source_topic)
+                && (0..)
+                    .zip(ends.iter().zip(&*goal))
+                    .all(|(index, (end, goal))| end >= stable.offsets.get(&index).unwrap_or(goal).min(goal))
+            {
+                *since = Instant::now();
+            }
             // The staging topic copies the mirror's replicas, which the first check of the topic records.
             mirror.facts.destination.is_some() && ends.iter().zip(goal).all(|(end, goal)| end >= goal)
         });

@@ -171,3 +171,16 @@ async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_
     world.until("the landing", 100 * SECOND, || !link(&world).is_landing()).await;
     assert_eq!(mirrored(&world), Vec::from_iter(3..13), "{:#?}", link(&world));
 }
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_mirror_joins_the_cut_although_long_transactions_always_overlap() {
+    let world = start(1, LEVEL, Profile::default()).await;
+    world.write_once();
+    open_transaction(&world, 1);
+    for producer_id in 2..9 {
+        open_transaction(&world, producer_id);
+        sleep(20 * SECOND).await;
+        abort(&world, producer_id - 1);
+    }
+    assert!(link(&world).has_cut(), "{:#?}", link(&world));
+}
