@@ -150,6 +150,8 @@ enum Command {
     Ordered(Runs),
     /// Run an exactly-once application over a link with consistent cuts, each run in its own process
     Cuts(Runs),
+    /// Like `cuts`, with overlapping long transactions and transaction version 2
+    LongTransactions(Runs),
     /// Create, delete and change the topics, groups and grants of a source, each run in its own process
     Company(Runs),
     /// Run the given seeds again
@@ -212,6 +214,12 @@ fn main() -> ExitCode {
         Command::Cuts(runs) => {
             runner::reserved::run("link with consistent cuts", scenarios::cuts::seed_of, &runs, processors())
         }
+        Command::LongTransactions(runs) => runner::reserved::run(
+            "cut of long transactions",
+            scenarios::cuts::long_seed_of,
+            &runs,
+            processors(),
+        ),
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

@@ -126,7 +126,7 @@ impl TransactionalProducer {
         is_committed
     }
 
-    fn id(&self) -> String {
+    pub fn id(&self) -> String {
         format!("tx-{}-{}", self.number, self.incarnation)
     }
 

@@ -26,6 +26,7 @@ pub const BESIDE_KAFKA: [&str; 7] = [
     "ordered --count=1",
     "waves --count=1",
     "cuts --first=4 --count=1",
+    "long-transactions --count=1",
     "transitions --seed=9 --sample=5",
 ];
 /// The first of the reserved seeds that restart the Raft leader, refuse a stop, or have prepared logs.
@@ -51,6 +52,7 @@ pub const FULL_FEATURES: [&str; 12] = [
     "ordered --count=6",
     "ordered --first=6 --count=1 --twice",
     "cuts --count=17",
+    "long-transactions --count=7",
     "company --count=6",
     "waves --count=4",
     "cuts --first=48 --count=1 --twice",
@@ -92,6 +94,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("waves --first={seed} --count=30"),
         format!("ordered --first={seed} --count=60"),
         format!("cuts --first={seed} --count=85"),
+        format!("long-transactions --first={seed} --count=35"),
     ];
     runs.retain(|run| exec::run(Command::new(&binary).args(run.split(' '))).is_err());
     ensure!(runs.is_empty(), "these runs failed: {}", runs.join(", "));

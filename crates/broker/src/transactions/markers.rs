@@ -91,6 +91,12 @@ impl State {
         self.transactions.scatter_ms = Some(step_max_ms.max(1));
     }
 
+    /// Gives a transactional id the logs of transaction version 2: each prepared state and its markers have the next
+    /// epoch. The producer must continue with that epoch, which no response names.
+    pub fn bump_epoch_at_each_end(&mut self, id: &str) {
+        self.transactions.bumping.insert(id.to_owned());
+    }
+
     /// Returns true once in `one_in` calls while markers are scattered.
     fn scatters(&mut self, one_in: u64) -> bool {
         self.transactions.scatter_ms.is_some() && self.random().is_multiple_of(one_in)

@@ -100,6 +100,8 @@ pub struct Transactions {
     ending: BTreeSet<String>,
     ids: ProducerIds,
     frozen: bool,
+    /// The transactional ids whose epoch rises at the end of each transaction.
+    bumping: BTreeSet<String>,
     /// The longest pause between two steps of a coordinator that scatters its markers.
     scatter_ms: Option<u32>,
 }
@@ -214,9 +216,11 @@ impl Transactions {
         commit: bool,
         at: TxnTimes,
     ) -> Result<(), Code> {
+        let bump = i16::from(self.bumping.contains(id));
         let transaction = self.claimed(id, producer)?;
         match (transaction.status, commit) {
             (Status::Ongoing, _) => {
+                transaction.producer_epoch = transaction.producer_epoch.saturating_add(bump);
                 transaction.prepare(commit, at);
                 self.ending.insert(id.to_owned());
                 Ok(())

@@ -25,10 +25,14 @@ const PAUSE_MS: RangeInclusive<u64> = 5..=200;
 /// The time for which a transaction stays open after its last write.
 const OPEN_MS: [u64; 6] = [0, 0, 0, 0, 600, 1_500];
 const ABORT_PERCENT: u64 = 8;
+/// The same two values for the seeds with long transactions.
+const LONG_OPEN_MS: [u64; 6] = [0, 0, 600, 1_500, 3_000, 6_000];
+const LONG_ABORT_PERCENT: u64 = 25;
 /// The share of transactions whose producer restarts instead of ending them.
 const RESTART_PERCENT: u64 = 3;
 const STATE_KEYS: u64 = 3;
 const TRANSACTION_TIMEOUT_MS: i32 = 10_000;
+const LONG_TIMEOUT_MS: i32 = 60_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 type Task = (ProcessingStep, i32);
@@ -45,6 +49,8 @@ struct Processor {
     stage: Stage,
     producer: TransactionalProducer,
     rng: SeededRng,
+    is_long: bool,
+    has_version_2: bool,
 }
 
 impl Processors {
@@ -65,17 +71,21 @@ impl Processors {
         self.is_stopped.set(true);
     }
 
+    /// Opens a transaction of a further producer in every partition of the output.
+    pub async fn open_idle_transaction(&self) -> Option<TransactionalProducer> {
+        let mut producer = Processor::new(&self.stage, PRODUCERS).producer;
+        producer.restart().await;
+        let record = Record {
+            key: Some(b"idle".to_vec()),
+            ..Record::new(self.stage.producers.time.wall_ms(), "idle")
+        };
+        let batches: Vec<_> = (0..PARTITIONS).map(|index| ((OUTPUT, index), vec![record.clone()])).collect();
+        producer.process(&[], &batches).await?;
+        Some(producer)
+    }
+
     async fn run(self, number: u64) {
-        let plan = TransactionalProducerPlan {
-            topics: Vec::new(),
-            timeout_ms: TRANSACTION_TIMEOUT_MS,
-            pause: Duration::ZERO,
-        };
-        let mut processor = Processor {
-            stage: self.stage.clone(),
-            producer: TransactionalProducer::new(&self.stage.producers, number, &plan),
-            rng: SeededRng::new(self.stage.producers.options.seed, &format!("processor {number}")),
-        };
+        let mut processor = Processor::new(&self.stage, number);
         processor.producer.restart().await;
         for turn in (0..u64::MAX).take_while(|_| !self.is_stopped.get()) {
             let count = processor.rng.between(TASKS_PER_TRANSACTION);
@@ -89,6 +99,20 @@ impl Processors {
 }
 
 impl Processor {
+    fn new(stage: &Stage, number: u64) -> Self {
+        let seed = stage.producers.options.seed;
+        let is_long = super::has_long_transactions(seed);
+        let timeout_ms = if is_long { LONG_TIMEOUT_MS } else { TRANSACTION_TIMEOUT_MS };
+        let plan = TransactionalProducerPlan { topics: Vec::new(), timeout_ms, pause: Duration::ZERO };
+        let producer = TransactionalProducer::new(&stage.producers, number, &plan);
+        let has_version_2 = is_long && (seed + number).is_multiple_of(2);
+        if has_version_2 {
+            stage.source.with(|state| state.bump_epoch_at_each_end(&producer.id()));
+        }
+        let rng = SeededRng::new(seed, &format!("processor {number}"));
+        Self { stage: stage.clone(), producer, rng, is_long, has_version_2 }
+    }
+
     /// Processes the new input of the tasks, and returns when their offsets are stable.
     async fn transact(&mut self, name: TransactionName, tasks: &[Task]) {
         let (mut reads, mut batches) = (Vec::new(), Vec::new());
@@ -102,8 +126,9 @@ impl Processor {
         let Some(writes) = written.filter(|_| !self.rng.percent(RESTART_PERCENT)) else {
             return self.producer.restart().await;
         };
-        sleep(Duration::from_millis(*self.rng.pick(&OPEN_MS))).await;
-        let commits = !self.rng.percent(ABORT_PERCENT);
+        let open_ms = if self.is_long { LONG_OPEN_MS } else { OPEN_MS };
+        sleep(Duration::from_millis(*self.rng.pick(&open_ms))).await;
+        let commits = !self.rng.percent(if self.is_long { LONG_ABORT_PERCENT } else { ABORT_PERCENT });
         if commits {
             let written: Vec<_> = writes.iter().map(|write| (write.place, write.offset)).collect();
             tracing::info!("transaction {name:?}: commits {reads:?} and {written:?}");
@@ -114,6 +139,8 @@ impl Processor {
         }
         if !self.producer.end(commits).await {
             self.producer.restart().await;
+        } else if self.has_version_2 {
+            self.producer.bump_epoch();
         }
         let ended_ms = self.stage.producers.time.wall_ms();
         let is_committed = self.wait_for_outcome(&reads).await;

@@ -78,10 +78,23 @@ const CASES: [Case; 17] = [
     Case::StagingTopicDeleted,
 ];
 
+/// The seeds with long transactions take these in turn.
+const LONG_CASES: [Case; 7] = [
+    Case::SourceLost,
+    Case::SourceAndNodeLost,
+    Case::LeadersChange,
+    Case::RecordsRemoved,
+    Case::Promotion,
+    Case::Failback,
+    Case::RandomFaults,
+];
+
 /// Returns a seed's case, and the number of earlier seeds with that case.
 fn case_of(seed: u64) -> (Case, u64) {
-    let (run, count) = (seed - super::FIRST_SEED, CASES.len() as u64);
-    (CASES[(run % count) as usize], run / count)
+    let cases: &[Case] = if super::has_long_transactions(seed) { &LONG_CASES } else { &CASES };
+    let run = seed % super::SEEDS;
+    let count = cases.len() as u64;
+    (cases[(run % count) as usize], run / count)
 }
 
 pub fn configure(options: &mut SimOptions) {
@@ -108,6 +121,9 @@ pub async fn run(stage: &Stage) -> Result<()> {
     let (case, turn) = case_of(stage.producers.options.seed);
     tracing::info!("script: plays the case {case:?}");
     let mut script = Script::start(stage).await?;
+    if super::has_long_transactions(stage.producers.options.seed) {
+        script.pass_open_transaction().await?;
+    }
     if turn % 2 == 1 {
         script.random_fault();
     }

@@ -37,6 +37,7 @@ const CLEANING_INTERVAL: Duration = Duration::from_millis(2_500);
 /// The time for which a case waits for a cut that leaves records out.
 const LEFT_OUT_WAIT: Duration = Duration::from_secs(30);
 const LONG_ROUND: Duration = Duration::from_millis(1_200);
+const IDLE_TRANSACTION: Duration = Duration::from_secs(20);
 const APIS: [ApiKey; 8] = [
     ApiKey::DeleteRecords,
     ApiKey::Fetch,
@@ -167,6 +168,26 @@ impl<'a> Script<'a> {
         })
         .await?;
         self.wait_for_forecast(true).await
+    }
+
+    /// Keeps a transaction open, and then aborts it. Only a new term may wait for it.
+    pub async fn pass_open_transaction(&mut self) -> Result<()> {
+        // A removal could end the term, and so excuse a cut that waits.
+        self.stop_cleaning();
+        self.wait_for_new_cut().await?;
+        let before = self.link()?;
+        let mut producer = self.processors.open_idle_transaction().await.context("no transaction opens")?;
+        let opened_ms = self.stage.producers.time.wall_ms();
+        sleep(IDLE_TRANSACTION).await;
+        let cuts = self.link()?.cuts.clone();
+        let is_new_term = before.cuts.round == 0 || cuts.term != before.cuts.term;
+        ensure!(
+            is_new_term || cuts.as_of_ms > opened_ms,
+            "the cut waits for the transaction of {opened_ms}: {cuts:?}"
+        );
+        ensure!(producer.end(false).await, "the transaction does not abort");
+        self.start_cleaning();
+        Ok(())
     }
 
     pub async fn wait_for_forecast(&self, wanted: bool) -> Result<()> {

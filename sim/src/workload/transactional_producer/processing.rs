@@ -21,6 +21,11 @@ impl TransactionalProducer {
         while !self.init_producer_id().await {}
     }
 
+    /// Takes the epoch with which a coordinator of transaction version 2 has ended the transaction.
+    pub fn bump_epoch(&mut self) {
+        self.identity = self.identity.map(|(producer_id, epoch)| (producer_id, epoch + 1));
+    }
+
     /// Opens a transaction with these batches and offsets. After a failure, the producer must restart.
     pub async fn process(&mut self, reads: &[Read], batches: &[(Place, Vec<Record>)]) -> Option<Vec<Write>> {
         let mut parts = Vec::new();
