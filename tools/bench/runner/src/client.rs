@@ -1,5 +1,7 @@
 //! A small Kafka client for the benchmarks. It manages topics, reads log end offsets and writes single batches.
 
+mod transactions;
+
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
     BrokerId, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
-    MetadataRequest, ProduceRequest, TopicName,
+    MetadataRequest, ProduceRequest, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use test_client::BlockingConnection;
@@ -141,9 +143,14 @@ impl Client {
     pub fn produce(&mut self, topic: &str, partition: i32, records: &[Record]) -> Result<()> {
         let batch = batch::write(records, BatchIdentity::NONE);
         let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch));
+        self.send(topic, data, None)
+    }
+
+    fn send(&mut self, topic: &str, data: PartitionProduceData, id: Option<TransactionalId>) -> Result<()> {
         let data =
             TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(vec![data]);
         let request = ProduceRequest::default()
+            .with_transactional_id(id)
             .with_acks(-1)
             .with_timeout_ms(BROKER_TIMEOUT_MS)
             .with_topic_data(vec![data]);

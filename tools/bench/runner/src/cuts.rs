@@ -1,5 +1,8 @@
 //! `cargo xtask bench cuts` measures what `failover.consistency=transactional` costs: the age of the cut under a Kafka
-//! Streams load, and the rate and memory of a copy through the staging topics.
+//! Streams load, and the rate and memory of a copy through the staging topics. `replicated` has the loads with three
+//! replicas.
+
+mod replicated;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -13,7 +16,7 @@ use xtask::checkouts::describe_head;
 use xtask::reports::utc;
 
 use super::clusters::BenchClusters;
-use super::goals::{at_least, at_most};
+use super::goals::{Goal, at_least, at_most};
 use super::impact::ensure_free_space;
 use super::impact::reserve::MemoryReserve;
 use super::options::CommonOptions;
@@ -54,7 +57,10 @@ pub struct Arguments {
     /// Size in MB of a backlog, which must fit into the default of failover.staging.max.bytes
     #[arg(long, value_name = "N", default_value_t = 900, value_parser = clap::value_parser!(u64).range(50..=1_000))]
     megabytes: u64,
-    /// Directory for the brokers' logs. In memory, no disk disturbs the rates
+    /// Duration of the load on 500 partitions with three replicas. Each second takes 35 MB of disk
+    #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(10..=3_600))]
+    seconds: u32,
+    /// Directory for the single brokers' logs. In memory, no disk disturbs the rates
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     logs: PathBuf,
     #[command(flatten)]
@@ -80,8 +86,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         (BenchDirectory::make()?, BenchDirectory::make_in(&arguments.logs.join("lockstep"))?);
     let (seed, bytes) = (options.seed(), arguments.megabytes * 1_000_000);
     ensure_free_space(&logs.path, bytes as f64 * LOGS_PER_BACKLOG / 1e9)?;
+    ensure_free_space(&directory.path, replicated::gigabytes(arguments.seconds))?;
     let clusters = BenchClusters::start_for_comparison(&options.kafka, &logs.path, 1)?;
-    let bench = CutBench { lockstep, raw_path, clusters, directory, logs, bytes, seed };
+    let mut bench = CutBench { lockstep, raw_path, clusters, directory, logs, bytes, seed };
 
     let ages = bench.sample_ages(&options.kafka).context("the Streams load")?;
     eprintln!("the cut's median age is {} s", number(median(&ages), 2));
@@ -92,9 +99,13 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         })
     };
     let rounds: Vec<Round> = (0..=arguments.runs).map(round).collect::<Result<_>>()?;
+    drop(bench.clusters);
+    bench.clusters =
+        BenchClusters::start_for_comparison(&options.kafka, &bench.directory.path, replicated::REPLICAS)?;
+    let replicated = bench.replicated_goals(arguments.seconds).context("the loads with replicas")?;
     let setting = format!(
         "`{}`, commit {}, started {started}, {:.1} minutes, seed {seed}.\n\n{}, load average before {load}. Apache \
-         Kafka {}, one broker a cluster.",
+         Kafka {}, one broker for each replica.",
         options.command_line(),
         describe_head()?,
         begun.elapsed().as_secs_f64() / 60.0,
@@ -102,7 +113,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         options.kafka,
     );
     // The first round warms the brokers up.
-    save_and_print_report("cuts", &started, &report(&setting, &ages, &rounds[1..]))
+    save_and_print_report("cuts", &started, &report(&setting, &ages, &rounds[1..], replicated))
 }
 
 struct CutBench {
@@ -204,8 +215,13 @@ impl CutBench {
         }
         let create = ["link", "create", "link", "--source", "source", "--destination", "destination"];
         let config = format!("failover.consistency={consistency}");
+        let factor = format!("mirror.replication.factor={}", self.clusters.destination.replicas);
         node.cli(
-            &[&create[..], &["--topics", &topics.join(","), "--groups", name, "--config", &config]].concat(),
+            &[
+                &create[..],
+                &["--topics", &topics.join(","), "--groups", name, "--config", &config, "--config", &factor],
+            ]
+            .concat(),
         )?;
         for topic in topics {
             wait_until(&format!("{topic} is ACTIVE"), LIMIT, || {
@@ -227,12 +243,12 @@ fn cut_age_seconds(node: &Node) -> Result<f64> {
     Ok(age_ms.with_context(|| format!("the link has no consistent cut: {cut}"))? / 1e3)
 }
 
-fn report(setting: &str, ages: &[f64], rounds: &[Round]) -> String {
+fn report(setting: &str, ages: &[f64], rounds: &[Round], replicated: Vec<Goal>) -> String {
     let ratio =
         |round: &Round| round.transactional.megabytes_per_second / round.partition.megabytes_per_second;
     let ratios: Vec<f64> = rounds.iter().map(ratio).collect();
     let memory = rounds.iter().map(|round| round.transactional.memory_peak_mib).reduce(f64::max);
-    let goals = [
+    let mut goals = vec![
         at_most("the cut's greatest age in seconds".to_owned(), AGE_MAX_SECONDS, percentile(ages, 100.0)),
         at_least(
             "transactional MB/s over partition MB/s, median".to_owned(),
@@ -241,6 +257,7 @@ fn report(setting: &str, ages: &[f64], rounds: &[Round]) -> String {
         ),
         at_most("the node's peak MiB against --memory-max".to_owned(), MEMORY_MAX_MIB, memory),
     ];
+    goals.extend(replicated);
     let rows = rounds.iter().map(|round| {
         let copies = [&round.partition, &round.transactional].into_iter();
         let figures = copies.flat_map(|copy| [copy.megabytes_per_second, copy.memory_peak_mib]);

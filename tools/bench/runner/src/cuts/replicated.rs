@@ -1,0 +1,120 @@
+//! Measures cuts at a destination with three replicas: under a wide load, and behind a long transaction.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Result, anyhow, ensure};
+use harness::wait_until;
+use test_client::batch::Record;
+
+use super::{CutBench, LIMIT, TICK, TRANSACTIONAL, cut_age_seconds};
+use crate::goals::{Goal, at_most};
+use crate::stats::percentile;
+
+pub const REPLICAS: u16 = 3;
+const AGE_MAX_SECONDS: f64 = 3.0;
+const COMMIT_DELAY_MAX_SECONDS: f64 = 5.0;
+
+const PARTITIONS: u32 = 500;
+/// Each partition gets one such batch a second, which makes 5 MB/s.
+const BATCH_RECORDS: usize = 10;
+const RECORD_BYTES: usize = 1_000;
+const WARM_UP_SECONDS: u32 = 20;
+/// A load that takes longer than planned by this factor has missed its rate.
+const LOAD_DELAY_MAX: f64 = 1.03;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+const OPEN_FOR: Duration = Duration::from_secs(60);
+
+/// Returns the size of the source's log, and of all replicas of the staging topic and the mirror.
+pub fn gigabytes(seconds: u32) -> f64 {
+    let batches = f64::from((WARM_UP_SECONDS + seconds) * PARTITIONS);
+    batches * (BATCH_RECORDS * RECORD_BYTES) as f64 * f64::from(1 + 2 * REPLICAS) / 1e9
+}
+
+fn batch() -> Result<Vec<Record>> {
+    let now_ms = UNIX_EPOCH.elapsed()?.as_millis() as i64;
+    Ok(vec![Record::new(now_ms, vec![b'.'; RECORD_BYTES]); BATCH_RECORDS])
+}
+
+impl CutBench {
+    pub(super) fn replicated_goals(&self, seconds: u32) -> Result<Vec<Goal>> {
+        let delay = self.commit_delay_seconds()?;
+        eprintln!("a commit is mirrored after {delay:.2} s");
+        let ages = self.wide_ages(seconds)?;
+        Ok(vec![
+            at_most(
+                format!(
+                    "{REPLICAS} replicas: the cut's greatest age in {seconds} s, {PARTITIONS} partitions at 5 MB/s"
+                ),
+                AGE_MAX_SECONDS,
+                percentile(&ages, 100.0),
+            ),
+            at_most(
+                format!(
+                    "{REPLICAS} replicas: seconds until a commit is mirrored, the next one open for {OPEN_FOR:?}"
+                ),
+                COMMIT_DELAY_MAX_SECONDS,
+                Some(delay),
+            ),
+        ])
+    }
+
+    /// Like a Flink sink, the producer writes to its next transaction before it commits. The mirror gets only what the
+    /// cut has. Returns the longest delay of two commits.
+    fn commit_delay_seconds(&self) -> Result<f64> {
+        const TOPIC: &str = "checkpoints";
+        let mut source = self.clusters.source.client()?;
+        let mut mirror = self.clusters.destination.client()?;
+        source.create_topic(TOPIC, 1)?;
+        mirror.create_topic_on(TOPIC, 1, REPLICAS)?;
+        source.init_transactions("even")?;
+        let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
+        let mut open = source.open_transaction("even", TOPIC, &batch()?)?;
+        let mut longest = Duration::ZERO;
+        for next_id in ["odd", "even"] {
+            let end = source.end_offset_sum(TOPIC, 1)?;
+            let next = source.open_transaction(next_id, TOPIC, &batch()?)?;
+            let committed = Instant::now();
+            source.end_transaction(&std::mem::replace(&mut open, next))?;
+            while mirror.end_offset_sum(TOPIC, 1)? < end && committed.elapsed() < OPEN_FOR {
+                sleep(TICK);
+            }
+            longest = longest.max(committed.elapsed());
+            sleep(OPEN_FOR.saturating_sub(committed.elapsed()));
+            // A mirror that has left the cut would be quick too.
+            cut_age_seconds(&node)?;
+        }
+        Ok(longest.as_secs_f64())
+    }
+
+    fn wide_ages(&self, seconds: u32) -> Result<Vec<f64>> {
+        const TOPIC: &str = "wide";
+        let mut source = self.clusters.source.client()?;
+        source.create_topic(TOPIC, PARTITIONS as i32)?;
+        source.await_leaders(TOPIC, PARTITIONS as i32)?;
+        let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
+        let planned = WARM_UP_SECONDS + seconds;
+        let load = std::thread::spawn(move || {
+            let started = Instant::now();
+            for number in 0..planned * PARTITIONS {
+                sleep((Duration::from_secs(number.into()) / PARTITIONS).saturating_sub(started.elapsed()));
+                source.produce(TOPIC, (number % PARTITIONS) as i32, &batch()?)?;
+            }
+            anyhow::Ok(started.elapsed().as_secs_f64())
+        });
+        sleep(Duration::from_secs(WARM_UP_SECONDS.into()));
+        let mut ages = Vec::new();
+        while !load.is_finished() {
+            ages.push(cut_age_seconds(&node)?);
+            sleep(SAMPLE_INTERVAL);
+        }
+        let taken = load.join().map_err(|_| anyhow!("the load has panicked"))??;
+        ensure!(taken <= f64::from(planned) * LOAD_DELAY_MAX, "the load of {planned} s took {taken:.0} s");
+        wait_until("the mirror has caught up", LIMIT, || {
+            let protection = node.mirror_json("destination", "link", TOPIC)?["protection"].take();
+            ensure!(protection["loss"]["offsets"] == 0, "{protection:#}");
+            Ok(())
+        })?;
+        Ok(ages)
+    }
+}
