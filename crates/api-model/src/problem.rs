@@ -74,6 +74,7 @@ kinds! {
     LateStart = "LATE_START",
     RepartitionPurged = "REPARTITION_PURGED",
     PurgesNotFollowed = "PURGES_NOT_FOLLOWED",
+    RecoveryRecordNotWritten = "RECOVERY_RECORD_NOT_WRITTEN",
     NotChecked = "NOT_CHECKED",
     LossNotChecked = "LOSS_NOT_CHECKED",
     Behind = "BEHIND",

@@ -6,6 +6,7 @@
 //! - [`apply`](Catalog::apply): applies a command. It is deterministic and never panics.
 //! - [`placement`]: plans which node runs each mirror partition.
 //! - [`voters`]: plans the Raft membership, one change at a time.
+//! - [`recovery`]: the record from which a new fleet rebuilds a link.
 //! - [`codec`]: the versioned binary encoding, and the only user of bincode.
 //!
 //! The catalog never awaits, reads a clock, generates a random number or iterates over a hash map. Times and
@@ -19,6 +20,7 @@ pub mod codec;
 pub mod command;
 pub mod model;
 pub mod placement;
+pub mod recovery;
 
 pub use capabilities::{Capabilities, Capability};
 pub use command::{Action, Command, CommandError, Feature, Outcome};

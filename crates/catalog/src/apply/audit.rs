@@ -66,6 +66,10 @@ impl Catalog {
                 link: LinkName::of(self.links.get(link)?),
                 description: "write block before a failback".into(),
             },
+            Action::RecoverLink { link, .. } => Change::OperationRequested {
+                link: link.clone(),
+                description: "recovery from the record at the destination".into(),
+            },
             Action::LandOnCut { link } => Change::OperationRequested {
                 link: LinkName::of(self.links.get(link)?),
                 description: "failover of all mirrors".into(),

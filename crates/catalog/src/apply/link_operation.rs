@@ -168,6 +168,7 @@ impl Catalog {
             return Ok(Outcome::Unchanged);
         }
         self.check_operation_start(link, OperationKind::Failback)?;
+        self.resume_recovered(link, cause)?;
         for (name, mirror) in &link.mirrors {
             mirror.stopped()?;
             if planned.get(name).is_none_or(|failback| *failback == TopicFailback::Mirror) {

@@ -25,6 +25,7 @@ mod ownership;
 mod partitions;
 mod preparation;
 mod read_only;
+mod recovery;
 mod risks;
 mod schemas;
 mod takeover;
@@ -235,6 +236,9 @@ impl Catalog {
             Action::RequestPreparation { link, request } => self.request_preparation(&link, request),
             Action::ReportPreparation { mirror, assignment_epoch, next } => {
                 self.report_preparation(&mirror, assignment_epoch, next)
+            }
+            Action::RecoverLink { link, record, ownership } => {
+                self.recover_link(link, &record, ownership, cause)
             }
             Action::RecordTakeover { link, takeover } => self.record_takeover(&link, takeover),
             Action::HandOver { moves } => self.hand_over(&moves),

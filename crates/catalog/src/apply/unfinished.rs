@@ -101,7 +101,7 @@ impl Catalog {
         }
     }
 
-    fn store_unfinished(&mut self, key: &MirrorKey, mut stop: UnfinishedStop) {
+    pub(super) fn store_unfinished(&mut self, key: &MirrorKey, mut stop: UnfinishedStop) {
         let stops = Arc::make_mut(self.unfinished.entry(key.link.clone()).or_default());
         if let Some(replaced) = stops.topics.remove(&key.topic) {
             stops.bytes = stops.bytes.saturating_sub(replaced.steps.bytes());

@@ -30,6 +30,7 @@
 //!    keeps writing snapshots that this node reads.
 //! 3. The test `the_current_layout_changes_only_on_purpose` now fails, as a reminder of the rule above. Record
 //!    the new fingerprint there.
+//! 4. Decide what a link's [recovery record](crate::recovery) keeps of the field.
 //!
 //! Every other released struct is pinned in `released::shared`, so a new field in it fails the build. Put the
 //! field into one of the types above instead. A released command never gains a field: add a new [`Action`]
@@ -122,7 +123,7 @@ pub fn check_catalog_version(first_bytes: &[u8]) -> Result<(), CodecError> {
     }
 }
 
-fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+pub(crate) fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![version];
     write(value, &mut bytes);
     bytes

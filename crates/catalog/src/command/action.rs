@@ -574,6 +574,12 @@ pub enum Action {
         link: LinkId,
         takeover: crate::ownership::Takeover,
     },
+    /// Adds a paused link, and its source's registration, from an encoded [`crate::recovery::LinkRecord`].
+    RecoverLink {
+        link: crate::events::LinkName,
+        record: Vec<u8>,
+        ownership: crate::ownership::LinkOwnership,
+    },
 }
 
 impl Action {

@@ -111,7 +111,7 @@ impl Action {
             | Self::CreatePreparingLink { .. }
             | Self::RequestPreparation { .. }
             | Self::ReportPreparation { .. } => Feature::Preparation.level(),
-            Self::RecordTakeover { .. } => Feature::Ownership.level(),
+            Self::RecordTakeover { .. } | Self::RecoverLink { .. } => Feature::Ownership.level(),
             Self::RequestOperation { request: OperationRequest::PromoteWithin { .. }, .. }
             | Self::AdvanceOperation { step: OperationStep::ExpireBlock, .. } => {
                 Feature::BlockTimeout.level()
@@ -155,6 +155,11 @@ impl Action {
                 if changes.iter().any(|change| change.kind == RiskKind::OutdatedAcls) =>
             {
                 Feature::OutdatedAcls.level()
+            }
+            Self::RecordRisks { changes, .. }
+                if changes.iter().any(|change| change.kind == RiskKind::RecoveryRecordNotWritten) =>
+            {
+                Feature::Ownership.level()
             }
             Self::RecordRisks { .. } => Feature::Risks.level(),
             Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),

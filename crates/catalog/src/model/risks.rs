@@ -106,6 +106,8 @@ pub enum RiskKind {
     TopicSkipped,
     /// A former source keeps ACLs that the new source lacks. Only [`crate::Feature::OutdatedAcls`] allows this kind.
     OutdatedAcls,
+    /// The link cannot write its recovery record. Only [`crate::Feature::Ownership`] allows this kind.
+    RecoveryRecordNotWritten,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

@@ -70,6 +70,7 @@ pub enum FenceReason {
     NotAcknowledged { node: Arc<str> },
     RequestInDoubt { node: Arc<str> },
     Removed { node: Arc<str> },
+    Recovered,
 }
 
 impl fmt::Display for FenceReason {
@@ -79,6 +80,9 @@ impl fmt::Display for FenceReason {
                 "the mirror was created while a node ran an older version, so its former owners are not \
                  known",
             ),
+            Self::Recovered => {
+                f.write_str("the link was recovered, and its former fleet cannot acknowledge the stop")
+            }
             Self::NotAcknowledged { node } => write!(f, "node '{node}' did not acknowledge the stop"),
             Self::RequestInDoubt { node } => {
                 write!(f, "node '{node}' could not rule out that a request is still in flight")

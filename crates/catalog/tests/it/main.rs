@@ -20,6 +20,7 @@ mod persistent;
 mod placement;
 mod positions;
 mod recorded;
+mod recovery;
 mod relays;
 mod risks;
 mod schemas;

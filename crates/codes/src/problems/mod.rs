@@ -103,6 +103,6 @@ pub fn kind_of(risk: RiskKind) -> ProblemKind {
         GroupOffsetObsolete GroupNotSyncedBack ShareGroupsNotSynced StatefulApplication FillersReadable
         HeldForReaders LateStart RepartitionPurged NotChecked Behind RefusedConfig ActiveAtSource
         OffsetsNotOrdered OffsetsOld NotConsistent CutOld RecordsLeftOut SchemasNotSynced SchemaConflict
-        SchemaRegistryNotWritable AccessNotCopied OutdatedAcls TopicSkipped
+        SchemaRegistryNotWritable AccessNotCopied OutdatedAcls TopicSkipped RecoveryRecordNotWritten
     }
 }

@@ -329,6 +329,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecordDenies { link: LinkId("l".into()), writers: vec![catalog::read_only::DeniedWriter { topic: "t".into(), principal: "User:a".into() }], state: Some(catalog::read_only::DenyState::Lifted) },
         Action::BlockSources { link: LinkId("l".into()), topics: vec!["t".into()] },
         Action::RecordTakeover { link: LinkId("l".into()), takeover: catalog::ownership::Takeover { generation: 2, at_ms: 3 } },
+        Action::RecoverLink { link: events::LinkName { name: "l".into(), destination: "w".into() }, record: vec![1], ownership: Default::default() },
     ]
 }
 

@@ -22,3 +22,14 @@ fn encoding_of_every_command_result_is_unchanged() {
         assert_eq!(codec::decode::<Result<Outcome, CommandError>>(bytes).expect("readable"), result);
     }
 }
+
+/// The `zstd` program compressed this record's snapshot. `snapshots` pins the layouts that a snapshot can have.
+#[test]
+fn a_recovery_record_of_version_1_stays_readable() {
+    let bytes = parse_hex(include_str!("recovery.txt").trim());
+    let record = catalog::recovery::LinkRecord::decode(&bytes).expect("readable");
+    let producer = catalog::ProducerIdentity { producer_id: 5, producer_epoch: 1 };
+    assert_eq!(record.link().mirrors["t"].producer, Some(producer));
+    assert_eq!(Vec::from_iter(record.acls().map(|acl| &*acl.principal)), ["User:a"]);
+    assert_eq!(record.encode().expect("valid")[..9], bytes[..9]);
+}

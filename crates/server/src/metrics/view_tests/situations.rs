@@ -40,6 +40,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
         LinkTaken => Shown::OnLink,
         TransactionOpen | TransactionStuck => Shown::OnLink,
+        RecoveryRecordNotWritten => Shown::OnLink,
         Remark => Shown::InTaskList,
         _ => Shown::Everywhere,
     }
@@ -115,7 +116,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             kind,
             ObservedRisk { groups: others.iter().collect(), ..ObservedRisk::new("why") },
         ),
-        LossNotChecked => record_on_link(world, kind, ObservedRisk::new("why")),
+        LossNotChecked | RecoveryRecordNotWritten => record_on_link(world, kind, ObservedRisk::new("why")),
         NotAuthorized | Misconfigured | TopicExists | Failed | GroupInUse | Remark => {
             world.add_problems(OFFSET_SYNC, |name| Problem::new(kind, Subject::Group(name.clone()), "why"))
         }

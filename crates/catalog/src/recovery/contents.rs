@@ -1,0 +1,199 @@
+//! Selects what a record holds. The reader selects again, so a forged record can hold nothing else.
+
+use std::sync::Arc;
+
+use super::{COUNTER_MARGIN, LinkRecord};
+use crate::cuts::{LinkCuts, MirrorCut, STAGING_PREFIX, Verdict};
+use crate::link_operation::{Operations, Phase};
+use crate::risks::RiskKind;
+use crate::schemas::SchemaSync;
+use crate::unfinished::UnfinishedStops;
+use crate::write_blocks::{BlockState, WriteBlock};
+use crate::writers::{FenceDecision, FenceReason, Writers};
+use crate::{Catalog, Cluster, Link, MirrorStatus, MirrorTopic, PersistentMap};
+
+/// Takes the name and the value of a link's or cluster's config, and returns true if a record may hold it.
+pub type ConfigFilter = fn(&str, &str) -> bool;
+
+type Mirrors = PersistentMap<Arc<str>, Arc<MirrorTopic>>;
+
+/// The mirrors of the previous record. The next record converts only those that have changed.
+#[derive(Default)]
+pub struct RecordedMirrors {
+    mirrors: Converted,
+    kept_copies: Converted,
+}
+
+#[derive(Default)]
+struct Converted {
+    originals: Mirrors,
+    recorded: Mirrors,
+}
+
+impl Converted {
+    fn update(&mut self, current: &Mirrors) -> Mirrors {
+        for change in current.changes_since(&self.originals) {
+            match change.after {
+                Some(mirror) => self.recorded.insert(change.key.clone(), Arc::new(of_mirror(mirror))),
+                None => self.recorded.remove(change.key),
+            };
+        }
+        self.originals = current.clone();
+        self.recorded.clone()
+    }
+}
+
+impl LinkRecord {
+    pub fn of(catalog: &Catalog, link: &Link, keeps: ConfigFilter, previous: &mut RecordedMirrors) -> Self {
+        let mut recorded = Link {
+            mirrors: previous.mirrors.update(&link.mirrors),
+            kept_copies: previous.kept_copies.update(&link.kept_copies),
+            operations: of_operations(link),
+            cuts: of_cuts(link),
+            schemas: SchemaSync {
+                term: 0,
+                wanted_pass: 0,
+                finished_pass: 0,
+                error: None,
+                ..link.schemas.clone()
+            },
+            manager: Default::default(),
+            ownership: Default::default(),
+            ..link.clone()
+        };
+        recorded.configs.retain(|name, value| keeps(name, value));
+        recorded.risks.remove(&RiskKind::RecoveryRecordNotWritten);
+        let rest = of_catalog(catalog, &recorded, keeps);
+        Self { link: recorded, rest }
+    }
+}
+
+/// No operation is recorded. It may have ended since, and the consent to its deletions must not come from a topic.
+fn of_operations(link: &Link) -> Operations {
+    let has_ended_auto_create = match link.running_operation() {
+        Some(running) if running.phase == Phase::Held => running.had_ended_auto_create,
+        _ => link.operations.has_ended_auto_create,
+    };
+    Operations { has_ended_auto_create, ..Operations::default() }
+}
+
+/// A cut changes every second, so the record has only what the removal of the staging topics needs.
+fn of_cuts(link: &Link) -> LinkCuts {
+    let prefix = format!("{STAGING_PREFIX}{}-", link.id);
+    let own = link.cuts.staging_topics.iter().filter(|topic| topic.starts_with(&prefix));
+    LinkCuts {
+        term: rounded_up(link.cuts.term),
+        staging_topics: own.cloned().collect(),
+        ..LinkCuts::default()
+    }
+}
+
+/// Returns an upper bound that rarely changes.
+fn rounded_up(counter: u64) -> u64 {
+    counter.checked_next_multiple_of(COUNTER_MARGIN.into()).unwrap_or(counter)
+}
+
+fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
+    let mut mirror = MirrorTopic {
+        history: Default::default(),
+        manager: Default::default(),
+        writers: Writers { fence: FenceDecision::Needed(FenceReason::Recovered), ..Writers::default() },
+        ..original.clone()
+    };
+    if mirror.status == MirrorStatus::Stopped {
+        mirror.writers.fence = original.writers.fence.clone();
+    }
+    // An unfinished set-up could delete or take over an existing topic. An ordinary one reports a conflict instead.
+    if mirror.producer.is_none() {
+        mirror.former_source = None;
+        mirror.adopted = None;
+    }
+    if let Some(deletion) = &mut mirror.source_deletion {
+        deletion.is_replacement_requested = false;
+        deletion.is_deleting = false;
+    }
+    keep_only_a_final_stop(&mut mirror);
+    // A revision orders the commands of one fleet. Another fleet needs to know only whether there was any.
+    if mirror.facts.revision > 1 {
+        Arc::make_mut(&mut mirror.facts).revision = 1;
+    }
+    for partition in &mut mirror.partitions {
+        partition.assignment = None;
+        partition.lag_history = None;
+        partition.fillers_revision = partition.fillers_revision.min(1);
+    }
+    mirror
+}
+
+fn keep_only_a_final_stop(mirror: &mut MirrorTopic) {
+    let is_landing = mirror.is_landing();
+    if let Some(stop) = &mut mirror.stop {
+        stop.reversal = None;
+        if is_landing {
+            stop.fenced_at_ms = Some(stop.requested_at_ms);
+            mirror.cut.verdict = Some(Verdict::Inconsistent("the fleet was lost during the failover".into()));
+        }
+    }
+    if let Some(promotion) = mirror.stop.take_if(|stop| stop.fenced_at_ms.is_none()) {
+        mirror.status = promotion.before;
+    }
+    match mirror.stop {
+        // A failback needs the ranges that the failover has left out.
+        Some(_) => mirror.cut.staging_topic = None,
+        None => mirror.cut = MirrorCut::default(),
+    }
+}
+
+fn of_catalog(catalog: &Catalog, link: &Link, keeps: ConfigFilter) -> Catalog {
+    let id = &link.id;
+    let mut rest = Catalog::default();
+    // The transactional ids of reversed topics are derived from this number.
+    rest.fleet.deleted_epoch_max = rounded_up(catalog.fleet.deleted_epoch_max);
+    if let Some(source) = link.source.as_ref().and_then(|name| catalog.clusters.get(name)) {
+        let mut source = Cluster::clone(source);
+        source.configs.retain(|name, value| keeps(name, value));
+        rest.clusters.insert(source.name.clone(), Arc::new(source));
+    }
+    if let Some(capabilities) = catalog.capabilities.get(&link.destination_cluster_id)
+        && capabilities.tried_at_ms.is_some()
+    {
+        rest.capabilities.insert(link.destination_cluster_id.clone(), capabilities.clone());
+    }
+    rest.acls.extend(catalog.acls.get(id).map(|acls| (id.clone(), acls.clone())));
+    rest.deleted_mirrors.extend(catalog.deleted_mirrors.get(id).map(|topics| (id.clone(), topics.clone())));
+    for (key, offsets) in &catalog.restored_offsets {
+        if key.link == *id && link.mirrors.contains_key(&key.topic) {
+            rest.restored_offsets.insert(key.clone(), offsets.clone());
+        }
+    }
+    if let Some(stops) = catalog.unfinished.get(id) {
+        let mut topics = stops.topics.clone();
+        topics.retain(|topic, _| link.mirrors.get(topic).is_some_and(|mirror| mirror.is_fenced()));
+        rest.unfinished.insert(id.clone(), Arc::new(UnfinishedStops { topics, ..Default::default() }));
+    }
+    for (writer, state) in catalog.denied_writers(link) {
+        rest.set_deny(link, writer.clone(), Some(state));
+    }
+    for cluster_id in [&link.source_cluster_id, &link.destination_cluster_id] {
+        for (topic, block) in catalog.blocks_at(cluster_id) {
+            if let Some(block) = of_block(link, block) {
+                let blocks = rest.write_blocks.entry(cluster_id.clone()).or_default();
+                Arc::make_mut(blocks).insert(topic.clone(), block);
+            }
+        }
+    }
+    rest
+}
+
+/// A recovered link can lift its blocks, and places none.
+fn of_block(link: &Link, block: &WriteBlock) -> Option<WriteBlock> {
+    let state = match block.state {
+        BlockState::Intended | BlockState::Placed => BlockState::Placed,
+        BlockState::Lifting => BlockState::Lifting,
+        BlockState::Requested | BlockState::Lifted => return None,
+    };
+    let mut mirrors = block.mirrors.clone();
+    mirrors.retain(|mirror| mirror.link == link.id);
+    let is_own = block.link == link.id || !mirrors.is_empty();
+    is_own.then(|| WriteBlock { state, link: link.id.clone(), mirrors })
+}

@@ -1,0 +1,94 @@
+//! Encodes a record as [`MAGIC`], [`VERSION`] and one zstd frame with a checksum. The frame holds a catalog snapshot,
+//! which has a version of its own.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+
+use super::{LinkRecord, RecordedMirrors, check};
+use crate::codec::{self, CodecError};
+
+const MAGIC: &[u8] = b"LSRR";
+const VERSION: u8 = 1;
+/// The fastest level, because a manager compresses on the runtime of its data path.
+const COMPRESSION_LEVEL: i32 = 1;
+
+/// One command carries the whole record, and any node can forward 8 MiB.
+pub const ENCODED_BYTES_MAX: usize = 7 * 1024 * 1024;
+/// A topic takes about 1.2 kB and an ACL about 70 bytes, so 20,000 topics and 200,000 ACLs fit.
+const SNAPSHOT_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The text completes a sentence whose subject is the record.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecordError {
+    #[error("is damaged: {0}")]
+    Damaged(String),
+    #[error("has the newer format {found}, and this build reads up to {reads}: use a newer lockstep")]
+    Newer { found: u8, reads: u8 },
+    #[error("exceeds the limit of {0} bytes")]
+    TooLarge(usize),
+}
+
+impl LinkRecord {
+    /// # Errors
+    /// Fails if a reader would refuse the record.
+    pub fn encode(&self) -> Result<Vec<u8>, RecordError> {
+        check::record(self).map_err(RecordError::Damaged)?;
+        let mut catalog = self.rest.clone();
+        catalog.links.insert(self.link.id.clone(), Arc::new(self.link.clone()));
+        let snapshot = codec::encode_as(codec::CATALOG_VERSION, &catalog);
+        check_size(&snapshot, SNAPSHOT_BYTES_MAX)?;
+        let mut bytes = MAGIC.to_vec();
+        bytes.push(VERSION);
+        bytes.extend(compress(&snapshot).map_err(damaged)?);
+        check_size(&bytes, ENCODED_BYTES_MAX)?;
+        Ok(bytes)
+    }
+
+    /// Decodes a record from outside. The caller must check its names and configs, whose rules the catalog lacks.
+    ///
+    /// # Errors
+    /// Refuses a damaged, newer or oversized record.
+    pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        check_size(bytes, ENCODED_BYTES_MAX)?;
+        let frame = match bytes.strip_prefix(MAGIC) {
+            Some([VERSION, frame @ ..]) => frame,
+            Some(&[found, ..]) if found > VERSION => {
+                return Err(RecordError::Newer { found, reads: VERSION });
+            }
+            _ => return Err(damaged("it does not start like a recovery record")),
+        };
+        let snapshot = decompress(frame).map_err(damaged)?;
+        check_size(&snapshot, SNAPSHOT_BYTES_MAX)?;
+        let catalog = codec::decode_catalog(&snapshot).map_err(|error| match error {
+            CodecError::Version { found, reads } if found > reads => RecordError::Newer { found, reads },
+            error => damaged(error),
+        })?;
+        let [link] = Vec::from_iter(catalog.links.values())[..] else {
+            return Err(damaged(format!("it has {} links", catalog.links.len())));
+        };
+        let record = Self::of(&catalog, link, |_, _| true, &mut RecordedMirrors::default());
+        check::record(&record).map_err(RecordError::Damaged)?;
+        Ok(record)
+    }
+}
+
+fn compress(snapshot: &[u8]) -> io::Result<Vec<u8>> {
+    let mut compressor = zstd::bulk::Compressor::new(COMPRESSION_LEVEL)?;
+    compressor.include_checksum(true)?;
+    compressor.compress(snapshot)
+}
+
+/// Stops one byte after the limit.
+fn decompress(frame: &[u8]) -> io::Result<Vec<u8>> {
+    let mut snapshot = Vec::new();
+    zstd::Decoder::with_buffer(frame)?.take(SNAPSHOT_BYTES_MAX as u64 + 1).read_to_end(&mut snapshot)?;
+    Ok(snapshot)
+}
+
+fn check_size(bytes: &[u8], limit: usize) -> Result<(), RecordError> {
+    if bytes.len() > limit { Err(RecordError::TooLarge(limit)) } else { Ok(()) }
+}
+
+fn damaged(why: impl ToString) -> RecordError {
+    RecordError::Damaged(why.to_string())
+}
