@@ -34,6 +34,8 @@ pub struct DestinationMirrors {
     pub have_clients_moved: bool,
     /// True if the destination has staging topics, or a link that creates them.
     pub has_staging: bool,
+    /// True if a link keeps a recovery record at the destination.
+    pub has_records: bool,
 }
 
 impl DestinationMirrors {
@@ -42,6 +44,7 @@ impl DestinationMirrors {
         let links = || to_same_destination(catalog, link);
         all.has_staging = link.is_transactional()
             || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
+        all.has_records = link.keeps_record() || links().any(|link| link.keeps_record());
         let records = links().filter_map(|link| catalog.acls.get(&link.id));
         for record in records {
             all.stopped.extend(record.stopped.keys().cloned());

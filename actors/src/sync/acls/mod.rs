@@ -19,6 +19,7 @@
 //! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
 //! - `prefix`: translates resource names between the clusters.
 //! - `staging`: keeps readers out of the staging topics.
+//! - [`recovery_topics`]: keeps writers out of the recovery records.
 //! - [`task`], `round`: schedule the rounds, and run one.
 //! - `scope`: decides which ACLs to request from the brokers.
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
@@ -52,6 +53,7 @@ pub mod preview;
 mod read;
 pub mod read_only;
 mod record;
+pub mod recovery_topics;
 mod round;
 mod scope;
 pub mod settings;

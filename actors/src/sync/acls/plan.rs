@@ -15,7 +15,7 @@ use super::access::holds::Holds;
 use super::deny_overlap::MissingDenies;
 use super::mirrors::{DestinationMirrors, grants_write_by_pattern, narrowed};
 use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
-use super::{record, staging};
+use super::{record, recovery_topics, staging};
 
 pub type RecordedAcls = BTreeMap<Acl, AclState>;
 
@@ -82,7 +82,7 @@ enum DesiredState {
 }
 
 pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
-    let guarded = input.mirrors.has_staging.then(|| input.with_staging_guards());
+    let guarded = (input.mirrors.has_staging || input.mirrors.has_records).then(|| input.with_guards());
     let input = AclPlanInput { at_source: guarded.as_ref().unwrap_or(input.at_source), ..input };
     let AclPlanInput { at_source, at_destination, recorded, .. } = input;
     let (mut plan, missing) = (AclPlan::default(), input.missing_denies());
@@ -122,31 +122,47 @@ const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not
 
 impl AclPlanInput<'_> {
     pub fn is_selected(&self, acl: &Acl) -> bool {
-        let is_guard = (staging::is_guard(acl) || is_placeholder(acl))
+        let is_guard = (staging::is_guard(acl) || recovery_topics::is_guard(acl) || is_placeholder(acl))
             && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
         (is_guard || self.settings.selects(acl)) && self.is_syncable(acl)
     }
 
     /// Returns the source's ACLs, and a guard for each ALLOW that the sync may write or has written, or that
     /// an opposite link has taken from this destination.
-    fn with_staging_guards(&self) -> BTreeSet<Acl> {
+    fn with_guards(&self) -> BTreeSet<Acl> {
         let selected = self.at_source.iter().filter(|acl| self.is_selected(acl));
         let written = self.recorded.keys().filter(|acl| self.at_destination.contains(*acl));
         let exported = self.from_destination.intersection(self.at_destination);
         // Two opposite links must not keep each other's guards alive.
-        let originals = self
-            .at_source
-            .iter()
-            .filter(|acl| !staging::is_guard(acl) || !self.from_destination.contains(*acl));
-        selected.chain(written).chain(exported).filter_map(staging::guard).chain(originals.cloned()).collect()
+        let originals =
+            self.at_source.iter().filter(|acl| !self.is_guard(acl) || !self.from_destination.contains(*acl));
+        selected
+            .chain(written)
+            .chain(exported)
+            .flat_map(|acl| self.guards(acl))
+            .chain(originals.cloned())
+            .collect()
+    }
+
+    /// Returns the DENY ACLs that keep this ACL away from Lockstep's own topics at the destination.
+    fn guards(&self, acl: &Acl) -> Vec<Acl> {
+        let mut guards = if self.mirrors.has_records { recovery_topics::guards(acl) } else { Vec::new() };
+        if self.mirrors.has_staging {
+            guards.extend(staging::guard(acl));
+        }
+        guards
+    }
+
+    fn is_guard(&self, acl: &Acl) -> bool {
+        (self.mirrors.has_staging && staging::is_guard(acl))
+            || (self.mirrors.has_records && recovery_topics::is_guard(acl))
     }
 
     /// Returns true unless the ACL is for one of Lockstep's principals or originates from this destination.
     pub fn is_syncable(&self, acl: &Acl) -> bool {
-        // Each cluster with staging topics needs its own guards.
-        let is_own_guard = self.mirrors.has_staging
-            && staging::is_guard(acl)
-            && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
+        // Each cluster with staging topics or records needs its own guards.
+        let is_own_guard =
+            self.is_guard(acl) && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
         !self.own_principals.contains(&*acl.principal)
             && (is_own_guard || !self.from_destination.contains(acl))
     }

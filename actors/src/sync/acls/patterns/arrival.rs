@@ -23,7 +23,7 @@ use crate::sync::acls::mirrors::{DestinationMirrors, is_literal_for, matching};
 use crate::sync::acls::read::read;
 use crate::sync::acls::scope::Scope;
 use crate::sync::acls::settings::{AclSettings, AclSyncMode};
-use crate::sync::acls::{ACLS_PER_REQUEST, OPTIONAL_READ_LIMIT, record};
+use crate::sync::acls::{ACLS_PER_REQUEST, OPTIONAL_READ_LIMIT, record, recovery_topics};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
 
@@ -276,11 +276,17 @@ impl Check<'_> {
         other_topics.retain(|topic| !self.link.kept_copies.contains_key(topic));
         let is_missing =
             |deny: &&Acl| !acls.contains(*deny) || (host::is_range(&deny.host) && !rules.knows_ranges);
-        let missing_denies: MissingDenies<'_> = wanted.denies.iter().filter(is_missing).collect();
+        let mirrors = DestinationMirrors::of(self.catalog, self.link);
+        let mut denies = wanted.denies.clone();
+        if mirrors.has_records {
+            // A promotion can find a pattern that no round has guarded yet.
+            denies.extend(missing.iter().flat_map(recovery_topics::guards));
+        }
+        let missing_denies: MissingDenies<'_> = denies.iter().filter(is_missing).collect();
         let input = PatternInput {
             destination: &Authorizer::new(&rules, &acls),
             other_topics: &other_topics,
-            stopped: &DestinationMirrors::of(self.catalog, self.link).stopped,
+            stopped: &mirrors.stopped,
             at_source: None,
             missing_denies: &missing_denies,
         };

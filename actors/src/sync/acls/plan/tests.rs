@@ -472,3 +472,31 @@ fn a_former_sources_own_wildcard_reader_has_a_guard_for_as_long_as_its_grant() {
     assert_eq!(guarded(&[allow, GUARD]).delete, acls(&[]));
     assert_eq!(guarded(&[GUARD]).delete, acls(&[GUARD]));
 }
+
+#[test]
+fn a_pattern_that_could_change_recovery_records_waits_for_its_guards() {
+    let plan = |allow: &str| {
+        let mut world = world(&[]);
+        world.mirrors.has_records = true;
+        world.at_source(&[allow]).plan()
+    };
+    let guard =
+        |operation: &&str| acl(&format!("DENY User:a {operation} TOPIC PREFIXED __lockstep-recovery- *"));
+    for (allow, guarded) in [
+        ("ALLOW User:a ALL TOPIC LITERAL * *", &["WRITE", "DELETE", "ALTER", "ALTER_CONFIGS"][..]),
+        ("ALLOW User:a WRITE TOPIC PREFIXED __ *", &["WRITE"]),
+        ("ALLOW User:a DELETE TOPIC LITERAL __lockstep-recovery-1 *", &["DELETE"]),
+        ("ALLOW User:a READ TOPIC LITERAL * *", &[]),
+        ("ALLOW User:a ALL GROUP LITERAL * *", &[]),
+        ("ALLOW User:* DELETE TOPIC LITERAL * *", &[]),
+        ("ALLOW User:lockstep ALL TOPIC LITERAL * *", &[]),
+    ] {
+        assert_eq!(
+            plan(allow).creations(Permission::Deny),
+            BTreeSet::from_iter(guarded.iter().map(guard)),
+            "{allow}"
+        );
+    }
+    let deletes = "ALLOW User:a DELETE TOPIC LITERAL * *";
+    assert!(plan(deletes).blocked(&BTreeSet::new()).contains_key(&acl(deletes)));
+}

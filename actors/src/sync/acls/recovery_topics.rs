@@ -1,0 +1,100 @@
+//! Decides who may change the topics of recovery records (ADR 31).
+//!
+//! A record names the grants of a failover. A synced pattern that covers these topics therefore gets a guard for each
+//! operation that can change or remove a record, like the guards in [`super::staging`].
+
+use std::collections::BTreeSet;
+
+use catalog::ownership::RECORD_PREFIX;
+use catalog::recovery::LinkRecord;
+use kafka::api::acls::Operation::{self, Alter, AlterConfigs, Delete, Write};
+use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
+use kafka::authorizer::inquiry::{self, OPEN_KEY, Usage};
+use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, overlap};
+use kafka::{Client, Error, ErrorCode};
+
+use super::read::read;
+use super::record::from_binding;
+use super::scope::Scope;
+
+const CHANGES: [Operation; 4] = [Write, Delete, Alter, AlterConfigs];
+
+pub fn pattern() -> Resource {
+    Resource::prefixed(ResourceType::Topic, RECORD_PREFIX)
+}
+
+fn deny_for(acl: &Acl, operation: Operation) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Prefixed,
+        resource_name: RECORD_PREFIX.into(),
+        operation,
+        permission: Permission::Deny,
+        ..acl.clone()
+    }
+}
+
+/// Returns the guards that this ACL needs. A guard for every user would lock out Lockstep too.
+pub(super) fn guards(acl: &Acl) -> Vec<Acl> {
+    let reaches_records = acl.covers(RECORD_PREFIX) || acl.resource_name.starts_with(RECORD_PREFIX);
+    if !reaches_records || acl.permission == Permission::Deny || &*acl.principal == EVERY_PRINCIPAL {
+        return Vec::new();
+    }
+    CHANGES.into_iter().map(|operation| deny_for(acl, operation)).filter(|deny| overlap(acl, deny)).collect()
+}
+
+pub(super) fn is_guard(acl: &Acl) -> bool {
+    &*acl.resource_name == RECORD_PREFIX
+        && &*acl.principal != EVERY_PRINCIPAL
+        && CHANGES.contains(&acl.operation)
+        && *acl == deny_for(acl, acl.operation)
+}
+
+/// What the destination's ACLs say about one record.
+pub struct RecordAccess {
+    /// The principals that may write to the record's topic now.
+    pub writers: BTreeSet<String>,
+    /// A sentence about the writers that no ACL names.
+    pub other_writers: String,
+    /// The record's ACLs that the destination is not known to have.
+    pub missing_acls: BTreeSet<Acl>,
+}
+
+impl RecordAccess {
+    /// An error becomes part of the result, because a recovery must not depend on the right to list ACLs.
+    pub async fn read(destination: &Client, topic: &str, record: &LinkRecord) -> Self {
+        let mut access = Self {
+            writers: BTreeSet::new(),
+            other_writers: String::new(),
+            missing_acls: record.acls().filter_map(from_binding).collect(),
+        };
+        access.other_writers = match access.compare(destination, topic).await {
+            Ok(sentence) => sentence,
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => {
+                "Every client can write the record, because the cluster has no authorizer.".into()
+            }
+            Err(error) => format!("The writers are unknown, because the ACLs cannot be read: {error}"),
+        };
+        access
+    }
+
+    async fn compare(&mut self, destination: &Client, topic: &str) -> Result<String, Error> {
+        let acls = read(destination, &Scope::All, 0).await?.described.acls;
+        self.missing_acls.retain(|acl| !acls.contains(acl));
+        let rules = inquiry::rules(destination, &acls, Usage::Reading).await?;
+        let authorizer = Authorizer::new(&rules, &acls);
+        let topic = Resource::literal(ResourceType::Topic, topic);
+        for acl in authorizer.applying(&topic) {
+            if authorizer.allows(Requester::of(acl), Write, &topic) == Some(true) {
+                self.writers.insert(acl.principal.to_string());
+            }
+        }
+        Ok(match authorizer.allows(Requester::STRANGER, Write, &topic) {
+            Some(true) => "Every user can write the record.".into(),
+            None => format!(
+                "Super users can write the record, and so can every user if the brokers set {OPEN_KEY}."
+            ),
+            Some(false) => "Super users, and users who can change ACLs, can write the record too.".into(),
+        })
+    }
+}
