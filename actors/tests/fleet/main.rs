@@ -17,6 +17,7 @@ mod ownership;
 mod panics;
 mod prefix_readers;
 mod preparation;
+mod recovery;
 mod redpanda_configs;
 mod seeded;
 mod slow_sources;

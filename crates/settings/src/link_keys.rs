@@ -37,6 +37,9 @@ declare_keys! {
         MIRROR_READ_ONLY = Key::boolean(Link::READ_ONLY_KEY, false).live();
         /// Pauses the link. A paused link mirrors and syncs nothing.
         PAUSED = Key::boolean(Link::PAUSED_KEY, false).live();
+        /// Keeps a record of the link at its destination, from which `link recover` rebuilds it after the loss of all
+        /// nodes. `--all` sets it to true.
+        RECOVERY_RECORD_ENABLE = Key::boolean(Link::RECOVERY_RECORD_KEY, false);
     }
 
     NEW_MIRROR_KEYS: "New mirrors" {

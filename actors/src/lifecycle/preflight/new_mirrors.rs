@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use catalog::cuts::STAGING_PREFIX;
+use catalog::ownership::RECORD_PREFIX;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use data_path::clusters::capabilities::weaker_guarantees;
@@ -253,13 +254,18 @@ impl NewMirrors<'_> {
     }
 }
 
+fn own_topic_kind(topic: &str) -> Option<&'static str> {
+    let kinds = [(STAGING_PREFIX, "staging"), (RECORD_PREFIX, "recovery")];
+    kinds.into_iter().find(|(prefix, _)| topic.starts_with(prefix)).map(|(_, kind)| kind)
+}
+
 fn check_names(request: &MirrorRequest) -> Result<(), PreflightError> {
     for (field, topic) in
         [("source_topic_name", &request.source_topic), ("mirror_topic_name", &request.mirror_topic)]
     {
-        if topic.starts_with(STAGING_PREFIX) {
+        if let Some(kind) = own_topic_kind(topic) {
             let message =
-                format!("'{topic}' is the name of a staging topic, and staging topics are never mirrored");
+                format!("'{topic}' is the name of a {kind} topic, and {kind} topics are never mirrored");
             return Err(PreflightError::Invalid { field: field.into(), message });
         }
     }

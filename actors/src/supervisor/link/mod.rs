@@ -240,7 +240,7 @@ impl Actor for LinkSupervisor {
         let mut worklist = Worklist::new(&link);
         in_doubt.started_topics().for_each(|topic| worklist.add(topic));
         let mut tasks = Tasks::new(myself.get_cell());
-        for spec in internal.into_iter().chain(context.syncs()) {
+        for spec in internal.into_iter().chain(context.syncs()).chain(context.recovery_record(&link)) {
             tasks.start(spec.name(), spec);
         }
         if let Some(owned) = dials.ownership {

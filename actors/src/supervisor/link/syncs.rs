@@ -24,6 +24,7 @@ use crate::sync::group_offsets;
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::LogStartSync;
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
+use crate::sync::recovery::RecordWriter;
 use crate::sync::restored_offsets::OffsetRestore;
 use crate::sync::runner::{self, LinkTask};
 use crate::sync::topic_configs;
@@ -70,6 +71,11 @@ impl LinkContext {
             }),
             self.internal(source_activity::TASK, |context| context.operation_runner().watch_source()),
         ]
+    }
+
+    /// Returns the task that writes the recovery record. A change of its key restarts the supervisor.
+    pub(super) fn recovery_record(&self, link: &Link) -> Option<TaskSpec> {
+        RecordWriter::is_needed(link).then(|| self.rounds(|_| RecordWriter::default()))
     }
 
     /// Returns the task that seals consistent cuts. It starts when the link first needs it.

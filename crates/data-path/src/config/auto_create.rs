@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::cuts::STAGING_PREFIX;
+use catalog::ownership::RECORD_PREFIX;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use kafka::{ErrorCode, Metadata};
 use settings::filters::Filters;
@@ -94,7 +95,8 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
         let is_named = named.contains(&**topic);
         let is_wanted = is_named || (detects_tools && tool_topics::is_connect_state(topic));
         let is_reserved = topic.starts_with(RESERVED) && !is_wanted;
-        if topic.starts_with(STAGING_PREFIX) || (is_reserved && tool_topics::owner(topic).is_some()) {
+        let is_never_mirrored = topic.starts_with(STAGING_PREFIX) || topic.starts_with(RECORD_PREFIX);
+        if is_never_mirrored || (is_reserved && tool_topics::owner(topic).is_some()) {
             continue;
         }
         let topic_id = found.as_ref().map_or(TopicId::NONE, |found| TopicId(*found.topic_id.as_bytes()));

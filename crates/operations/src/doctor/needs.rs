@@ -9,6 +9,7 @@ use actors::sync::log_starts;
 use api_model::Severity::{self, Error, Warning};
 use catalog::capabilities::Support;
 use catalog::cuts::STAGING_PREFIX;
+use catalog::ownership::RECORD_PREFIX;
 use catalog::{Capabilities, Capability, Link};
 use data_path::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 use data_path::config::link::GapFill;
@@ -110,6 +111,16 @@ pub fn at_destination(scope: &Scope<'_>, groups: &[String], capabilities: &Capab
     if scope.link.is_transactional() {
         let topics = Resource::prefixed(ResourceType::Topic, STAGING_PREFIX);
         add(&mut needs, &topics, &[Create, Write, Read, Delete, Describe], Error, "stage consistent cuts");
+    }
+    if scope.link.keeps_record() {
+        let topics = Resource::prefixed(ResourceType::Topic, RECORD_PREFIX);
+        add(
+            &mut needs,
+            &topics,
+            &[Create, Write, Read, Delete, Describe],
+            Warning,
+            "keep the recovery record",
+        );
     }
     if !capabilities.lacks(Capability::Transactions) {
         add_transactional_ids(&mut needs, "lockstep.", Error, "set up and fence mirrors");

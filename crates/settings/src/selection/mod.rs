@@ -16,7 +16,7 @@ use crate::key::Key;
 use crate::link_keys::{
     ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS,
     FAILOVER_CONSISTENCY, GAP_FILL, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE, PURGE_SYNC_ENABLE,
-    REPLICATION_FACTOR,
+    RECOVERY_RECORD_ENABLE, REPLICATION_FACTOR,
 };
 use crate::tool_topics;
 use crate::validate::lookup::canonical_name;
@@ -76,6 +76,9 @@ pub fn for_new_link(
     }
     for (name, value) in DISASTER_RECOVERY.into_iter().filter(|_| selection.all) {
         selected.set(name, value, overridden);
+    }
+    if selection.all && level >= Feature::Ownership.level() {
+        selected.set(RECOVERY_RECORD_ENABLE.name, "true", overridden);
     }
     if selection.all && level >= Feature::RepartitionPurges.level() {
         selected.set(PURGE_SYNC_ENABLE.name, "true", overridden);

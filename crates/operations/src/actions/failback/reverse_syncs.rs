@@ -120,8 +120,13 @@ pub fn configs(link: &Link) -> BTreeMap<String, String> {
         .is_some_and(|value| value.trim().parse::<i16>().is_err());
     // A restore copies a whole topic again. The other methods were chosen for the other cluster.
     let has_first_copies = Link::fills_gaps_by(&link.configs, catalog::fillers::FIRST_COPY);
-    let others =
-        [&TOPIC_CONFIG_SYNC_INCLUDE, &TOPIC_CONFIG_SYNC_MS, &METADATA_MAX_AGE_MS, &PURGE_SYNC_ENABLE];
+    let others = [
+        &TOPIC_CONFIG_SYNC_INCLUDE,
+        &TOPIC_CONFIG_SYNC_MS,
+        &METADATA_MAX_AGE_MS,
+        &PURGE_SYNC_ENABLE,
+        &RECOVERY_RECORD_ENABLE,
+    ];
     let keys = syncs
         .chain(topics)
         .chain(others)

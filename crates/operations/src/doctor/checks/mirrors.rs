@@ -38,6 +38,9 @@ pub fn why_unmirrored(
         _ if topic.starts_with(catalog::cuts::STAGING_PREFIX) => {
             "staging topics are never mirrored".to_owned()
         }
+        _ if topic.starts_with(catalog::ownership::RECORD_PREFIX) => {
+            "recovery topics are never mirrored".to_owned()
+        }
         (None, _) => "the link does not create mirrors automatically".to_owned(),
         (Some(filters), _) if !filters.includes(topic) => {
             "the link's topic filters do not select it".to_owned()

@@ -40,6 +40,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         ),
         (
             link.is_paused(),
+            link.keeps_record(),
             link.auto_creates_mirrors(),
             link_keys::AUTO_CREATE_DETECT_TOOLS.is_enabled(configs),
             Link::group_prefix(configs),

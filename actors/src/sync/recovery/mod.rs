@@ -1,0 +1,171 @@
+//! The task `RecoveryRecord` keeps a link's recovery record at its destination (ADR 31). It runs on the link's manager,
+//! also during a pause, and writes only after a change. [`input`] decides which configs and names a record may hold.
+
+pub mod input;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::recovery::{LinkRecord, RecordError, RecordedMirrors};
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{Catalog, Link};
+use data_path::clusters::recovery_store::{self, StoreError, topic_name};
+use data_path::status::problem::Problem;
+use kafka::net::connection::Gate;
+use tokio::time::Instant;
+
+use super::context::LinkContext;
+use super::link_task_owner;
+use super::runner::{LinkTask, Schedule};
+
+/// The changes of this time share one write.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// Each write has the whole record, so a large record is written less often.
+const BYTES_PER_SECOND_MAX: f64 = 100_000.0;
+/// A refusal lasts until an operator acts, and brokers log each one.
+const REFUSED_INTERVAL: Duration = Duration::from_secs(15);
+/// A failure that lasts this long is more than a change of the partition's leader.
+const FAILURE_REPORTED_AFTER: Duration = Duration::from_secs(60);
+/// The record is read back at this interval, because somebody may have deleted or overwritten it.
+const READ_BACK_INTERVAL: Duration = Duration::from_secs(600);
+
+#[derive(Default)]
+pub(crate) struct RecordWriter {
+    mirrors: RecordedMirrors,
+    stored: Option<Stored>,
+    /// The Raft index of the catalog that the last successful round has recorded.
+    recorded_index: Option<u64>,
+    failing_since: Option<Instant>,
+    interval: Duration,
+}
+
+/// The record that the destination is known to have.
+struct Stored {
+    record: LinkRecord,
+    bytes: Vec<u8>,
+    confirmed_at: Instant,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error("it {0}")]
+    Record(#[from] RecordError),
+    #[error("{0}")]
+    Store(#[from] StoreError),
+}
+
+impl LinkTask for RecordWriter {
+    const NAME: &'static str = "RecoveryRecord";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        if !Self::is_needed(link) || link_task_owner(catalog, link) != Some(context.node) {
+            *self = Self::default();
+            Schedule::Off
+        } else if self.recorded_index == Some(context.catalog.applied().index) {
+            Schedule::Every(READ_BACK_INTERVAL)
+        } else {
+            Schedule::Every(self.interval.max(INTERVAL_MIN))
+        }
+    }
+
+    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+        let applied = context.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+        self.recorded_index = None;
+        self.interval = INTERVAL_MIN;
+        let result =
+            if link.keeps_record() { self.update(context, &applied.catalog, link).await } else { Ok(()) };
+        match result {
+            Ok(()) => {
+                self.failing_since = None;
+                if report(context, None).await {
+                    self.recorded_index = Some(applied.index);
+                }
+            }
+            Err(error) => self.on_error(context, link, error).await,
+        }
+        Vec::new()
+    }
+}
+
+impl RecordWriter {
+    /// Returns true if the link keeps a record, or still has the risk of a record that it has given up.
+    pub fn is_needed(link: &Link) -> bool {
+        link.keeps_record() || link.risks.contains_key(&RiskKind::RecoveryRecordNotWritten)
+    }
+
+    async fn update(
+        &mut self,
+        context: &LinkContext,
+        catalog: &Catalog,
+        link: &Link,
+    ) -> Result<(), WriteError> {
+        let record = LinkRecord::of(catalog, link, input::is_recorded, &mut self.mirrors);
+        let known = self.stored.take();
+        let has_changed = known.as_ref().is_some_and(|stored| record.differs_from(&stored.record));
+        let bytes = match known {
+            Some(stored) if !has_changed && stored.confirmed_at.elapsed() < READ_BACK_INTERVAL => {
+                self.stored = Some(Stored { record, ..stored });
+                return Ok(());
+            }
+            Some(stored) if !has_changed => stored.bytes,
+            _ => record.encode()?,
+        };
+        self.interval = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MAX);
+        let gate = manager_gate(context);
+        if has_changed || !is_stored(context, link, &bytes).await? {
+            let clusters = &context.clusters;
+            recovery_store::write(clusters.destination(), link, &bytes, clusters.now_ms(), Some(gate))
+                .await?;
+        }
+        self.stored = Some(Stored { record, bytes, confirmed_at: Instant::now() });
+        Ok(())
+    }
+
+    async fn on_error(&mut self, context: &LinkContext, link: &Link, error: WriteError) {
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        let reason = match &error {
+            // The check of the link's ownership reports a takeover.
+            WriteError::Store(StoreError::Taken(_)) => return,
+            WriteError::Store(StoreError::Refused(_)) | WriteError::Record(_) => error.to_string(),
+            WriteError::Store(_) if since.elapsed() < FAILURE_REPORTED_AFTER => return,
+            // The text is fixed, because each new text takes a Raft entry.
+            WriteError::Store(_) => format!("the requests for topic '{}' keep failing", topic_name(&link.id)),
+        };
+        if !link.risks.contains_key(&RiskKind::RecoveryRecordNotWritten) {
+            tracing::warn!(link = %link.name, %error, "cannot write the recovery record");
+        }
+        self.interval = self.interval.max(REFUSED_INTERVAL);
+        let risk = ObservedRisk::new(format!("the recovery record is missing or out of date: {reason}"));
+        report(context, Some(risk)).await;
+    }
+}
+
+/// Compares the bytes, so that a running fleet never decodes what somebody else has written.
+async fn is_stored(context: &LinkContext, link: &Link, bytes: &[u8]) -> Result<bool, StoreError> {
+    match recovery_store::read(context.clusters.destination(), &link.id).await {
+        Ok(Some(found)) => Ok(found.bytes == bytes && found.generation == link.ownership.generation),
+        Ok(None) | Err(StoreError::Missing | StoreError::Damaged(_)) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Sets or clears the link's risk, and returns true if the catalog has the result.
+async fn report(context: &LinkContext, risk: Option<ObservedRisk>) -> bool {
+    let change = RiskChange::of_link(RiskKind::RecoveryRecordNotWritten, risk);
+    context.catalog.record_risks(&context.link, vec![change]).await.is_ok()
+}
+
+/// Returns a gate that keeps a former manager from replacing a newer record.
+fn manager_gate(context: &LinkContext) -> Gate {
+    let lease = context.clusters.lease();
+    let lease = lease.gate(lease.current_generation(), Duration::ZERO);
+    let catalog = context.catalog.clone();
+    let id = context.link.clone();
+    Arc::new(move || {
+        let applied = catalog.applied();
+        let Some(link) = applied.catalog.links.get(&id) else { return false };
+        lease() && link.keeps_record() && link_task_owner(&applied.catalog, link) == Some(catalog.node())
+    })
+}

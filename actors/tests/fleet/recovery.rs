@@ -1,0 +1,128 @@
+//! Tests the writer of the recovery record, and the link that a second fleet builds from the record.
+
+use actors::sync::recovery::input;
+use broker::{Caller, Fault};
+use catalog::events::LinkName;
+use catalog::link_operation::OperationRequest;
+use catalog::risks::RiskKind;
+use catalog::{Action, Link, MirrorStatus};
+use data_path::clusters::recovery_store::{self, StoredRecord};
+use kafka::{Client, ClientConfig};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use tokio::time::sleep;
+
+use crate::SECOND;
+use crate::clusters::{TOPIC, mirror};
+use crate::fake_consensus::FakeConsensus;
+use crate::world::{TestFleet, node};
+
+fn link(world: &TestFleet) -> Link {
+    Link::clone(&world.consensus.catalog().links[&mirror().link])
+}
+
+fn set(world: &TestFleet, key: &str, value: &str) {
+    let expected = link(world).configs;
+    let mut configs = expected.clone();
+    configs.insert(key.into(), value.into());
+    world
+        .consensus
+        .apply(Action::AlterLinkConfigs { link: mirror().link, expected, configs })
+        .expect("accepted");
+}
+
+fn west(world: &TestFleet) -> Client {
+    let config = ClientConfig::from_configs(&world.consensus.catalog().clusters["west"].configs);
+    Client::new(config.expect("valid"), world.dial())
+}
+
+async fn stored(world: &TestFleet) -> StoredRecord {
+    let found = recovery_store::read(&west(world), &mirror().link).await.expect("readable");
+    found.unwrap_or_else(|| panic!("no record was written: {:?}", link(world).risks))
+}
+
+/// Mirrors records with a gap between them, so that the mirror also has a fill identity.
+async fn copy_records(world: &TestFleet) {
+    world.write_once();
+    world.write_marker(0);
+    world.write_once();
+    world.until("the mirror has caught up", 60 * SECOND, || world.is_caught_up()).await;
+}
+
+/// Returns a new fleet that has taken the link from a running one.
+async fn recovered() -> TestFleet {
+    let old = TestFleet::start(1, 1).await;
+    set(&old, Link::RECOVERY_RECORD_KEY, "true");
+    copy_records(&old).await;
+    sleep(5 * SECOND).await;
+    let now_ms = old.clocks().wall.now_ms();
+    let ownership = recovery_store::take_over(&west(&old), &mirror().link, now_ms).await.expect("taken");
+    let recovery = Action::RecoverLink {
+        link: LinkName::of(&link(&old)),
+        record: stored(&old).await.bytes.to_vec(),
+        ownership,
+    };
+    let register_west = old.commands().remove(1);
+    let new = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters: old.clusters };
+    new.admit_nodes(1, catalog::fleet::LEVEL);
+    new.consensus.apply(register_west).expect("registered");
+    new.run_node(1, new.dial()).await;
+    new.consensus.apply(recovery).expect("recovered");
+    new
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_recovered_link_resumes_at_the_end_of_its_mirror() {
+    let world = recovered().await;
+    world.write_once();
+    sleep(10 * SECOND).await;
+    assert_eq!(world.mirror_end(0), 21, "the link is paused");
+    assert_eq!(stored(&world).await.generation, 1);
+    set(&world, Link::PAUSED_KEY, "false");
+    copy_records(&world).await;
+    assert_eq!(world.mirror_end(0), 52);
+    assert_eq!(link(&world).mirrors[TOPIC].first_failure(), None);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_recovered_link_fails_over_at_once_and_with_a_fence() {
+    let world = recovered().await;
+    let failover = Action::RequestOperation { link: mirror().link, request: OperationRequest::FailOver };
+    world.consensus.apply(failover).expect("accepted");
+    let has_stopped = || link(&world).mirrors[TOPIC].status == MirrorStatus::Stopped;
+    world.until("the mirror has stopped", 10 * SECOND, has_stopped).await;
+    let end = link(&world).mirrors[TOPIC].stopped().expect("stopped").ends[0];
+    assert!(end.records_end == 21 && end.log_end > 21, "{end:?}");
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_refused_record_is_a_risk_and_an_accepted_one_is_written_only_on_change() {
+    let world = TestFleet::start(1, 1).await;
+    copy_records(&world).await;
+    let refusal = world.west.interceptors().add(|_: &Caller, request: &CreateTopicsRequest| {
+        let result = CreatableTopicResult::default()
+            .with_name(request.topics[0].name.clone())
+            .with_error_code(ResponseError::PolicyViolation.code());
+        Fault::Answer(CreateTopicsResponse::default().with_topics(vec![result]))
+    });
+    set(&world, Link::RECOVERY_RECORD_KEY, "true");
+    let has_risk = || link(&world).risks.contains_key(&RiskKind::RecoveryRecordNotWritten);
+    world.until("the refusal is a risk", 20 * SECOND, has_risk).await;
+    copy_records(&world).await;
+    world.west.interceptors().remove(refusal);
+    world.until("the risk has ended", 20 * SECOND, || !has_risk()).await;
+
+    sleep(20 * SECOND).await;
+    let written_at_ms = stored(&world).await.written_at_ms;
+    world.write_once();
+    sleep(700 * SECOND).await;
+    assert_eq!(stored(&world).await.written_at_ms, written_at_ms);
+    set(&world, Link::PAUSED_KEY, "true");
+    sleep(2 * SECOND).await;
+    assert!(input::read(&mirror().link, &stored(&world).await.bytes).expect("valid").link().is_paused());
+
+    world.west.with(|state| drop(state.delete_topic(&recovery_store::topic_name(&mirror().link))));
+    sleep(700 * SECOND).await;
+    assert!(stored(&world).await.written_at_ms > written_at_ms, "a deleted record returns");
+}
