@@ -28,6 +28,7 @@ mod open_enum;
 mod preparation;
 mod problem;
 mod protection;
+mod recovery;
 mod relays;
 mod schemas;
 mod secret_keys;
@@ -82,6 +83,7 @@ pub use preparation::{
 };
 pub use problem::{Problem, ProblemKind, Subject};
 pub use protection::{Cut, Protection, ProtectionLevel, Risk, RiskSeverity};
+pub use recovery::{RecoverLink, RecoveryPlan, RecoveryRecordRow, RecoveryRecords};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use schemas::{SchemaConflictKind, SchemaConflictRow, SchemaSyncRow, SchemaSyncState};
 pub use secret_keys::SecretKeyRow;

@@ -102,7 +102,7 @@ def set_up():
     for name, address in [("east", EAST), ("west", WEST)]:
         call("createCluster", {"name": name, "configs": entries({"bootstrap.servers": address})})
     groups = '{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}'
-    link = {"source.cluster": "east", "link.mode": "BIDIRECTIONAL"}
+    link = {"source.cluster": "east", "link.mode": "BIDIRECTIONAL", "recovery.record.enable": "true"}
     link |= {"consumer.offset.sync.enable": "true", "consumer.offset.group.filters": groups}
     call("createLink", {"configs": entries(link)}, {"link_name": "dr"})
     call("createMirror", {"source_topic_name": "orders"}, {"validate_only": "true"})
@@ -157,6 +157,8 @@ def call_every_operation():
     call("showPreparation", query={"include_script": "true"})
     call("prepareLink", {"action": "CONTINUE"})
     call("promoteLink", {"reverse": True}, {"validate_only": "true"})
+    wait_until("the link has a record", lambda: call("listRecoveryRecords")["records"])
+    call("recoverLink", {"link": "dr"}, {"validate_only": "true"})
     call("replaceCopies", {})
     call("failOverLink")
     wait_until("the link has failed over", lambda: call("showLinkOperation")["operation"]["state"] == "DONE")

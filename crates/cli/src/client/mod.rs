@@ -9,6 +9,7 @@ mod links;
 mod mirrors;
 mod paths;
 mod received;
+mod recovery;
 #[cfg(test)]
 mod tests;
 

@@ -8,6 +8,7 @@ pub(crate) mod operation;
 mod pause;
 mod plan;
 mod prepare;
+mod recover;
 mod replace_copies;
 mod selection;
 mod sync_offsets;
@@ -125,6 +126,10 @@ enum Verb {
     #[command(after_help = "Examples:\n  lockstep link failback east-west --dry-run\n  \
                             lockstep link failback east-west --export lost-records --wait")]
     Failback(operation::Failback),
+    /// After the loss of all nodes, rebuild a link from the record at its destination
+    #[command(after_help = "Examples:\n  lockstep link recover --destination west\n  \
+                            lockstep link recover east-west --destination west")]
+    Recover(recover::Recover),
     /// Delete a link. Its mirror topics must be STOPPED, unless you use --failover-mirrors
     #[command(after_help = "Examples:\n  lockstep link delete east-west --yes\n  \
                             lockstep link delete east-west --failover-mirrors")]
@@ -236,6 +241,7 @@ impl LinkCommand {
                 let rows = client.link_tasks(&find(&client, &name, &scope)?)?;
                 output::show(remote.output, &rows.json, || task_table(&rows))
             }
+            Verb::Recover(recover) => recover.run(&remote, &client),
             Verb::ReplaceCopies(replace) => replace.run(&remote, &client),
             Verb::SyncOffsets(sync) => sync.run(&remote, &client),
             Verb::Pause(pause) => pause.run(&remote, &client, true),

@@ -78,6 +78,9 @@ pub fn change<'a>(
                 .await?,
         );
         api.submit(action, options.validate_only).await?;
+        if !options.validate_only && !altered.keeps_record() {
+            checked.warnings.extend(super::recovery::remove(api, &applied.catalog, link).await);
+        }
         if options.validate_only
             && changes.iter().any(|change| link_keys::ACL_SYNC_KEYS.contains(&change.name))
         {

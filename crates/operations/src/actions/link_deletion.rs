@@ -15,7 +15,7 @@ use consensus::SubmitError;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
-use super::{links, mirror_actions, read_only, rebuilt_cluster, schema_sync, staging_topics};
+use super::{links, mirror_actions, read_only, rebuilt_cluster, recovery, schema_sync, staging_topics};
 use crate::api::{Api, find_cluster, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views;
@@ -114,6 +114,7 @@ pub fn delete<'a>(
             }
         } else {
             row.body.warnings.extend(Box::pin(staging_topics::delete(api, &applied.catalog, link)).await);
+            row.body.warnings.extend(recovery::remove(api, &applied.catalog, link).await);
         }
         if let blocked @ 1.. = applied
             .catalog

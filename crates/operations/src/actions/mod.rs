@@ -30,6 +30,7 @@ pub mod preparation;
 pub mod promotion;
 mod read_only;
 pub mod rebuilt_cluster;
+pub mod recovery;
 pub mod relays;
 mod schema_sync;
 pub mod secret_keys;

@@ -123,6 +123,8 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::link_operation::promote))
         .routes(routes!(routes::link_operation::failback))
         .routes(routes!(routes::kept_copies::replace))
+        .routes(routes!(routes::recovery::list))
+        .routes(routes!(routes::recovery::recover))
         .routes(routes!(routes::preparation::show, routes::preparation::advance))
         .routes(routes!(routes::activity::lags))
         .routes(routes!(routes::activity::show_history))

@@ -13,6 +13,7 @@ pub(crate) mod node_alone;
 pub(crate) mod operations;
 pub(crate) mod partitions_added;
 pub(crate) mod protection;
+mod recovery;
 mod stop_results;
 pub(crate) mod stops;
 mod tool_topics;

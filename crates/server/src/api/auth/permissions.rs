@@ -69,6 +69,9 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("GET", "/lockstep/v1/clusters/{cluster}", Key(Viewer, Cluster)),
     ("PATCH", "/lockstep/v1/clusters/{cluster}", Key(Admin, Cluster)),
     ("DELETE", "/lockstep/v1/clusters/{cluster}", Key(Admin, Cluster)),
+    // A record can name any source, and a recovery registers it.
+    ("GET", "/lockstep/v1/clusters/{cluster}/recovery-records", Key(Viewer, Fleet)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/recovery-records:recover", Key(Admin, Fleet)),
 
     ("GET", "/lockstep/v1/clusters/{cluster}/doctor", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/doctor:trial", Key(Operator, Cluster)),

@@ -24,6 +24,7 @@ pub(crate) mod mirrors;
 pub(crate) mod nodes;
 pub(crate) mod overrides;
 pub(crate) mod preparation;
+pub(crate) mod recovery;
 pub(crate) mod relays;
 pub(crate) mod secret_keys;
 pub(crate) mod session;

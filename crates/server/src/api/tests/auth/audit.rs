@@ -295,6 +295,8 @@ async fn every_changing_route_leaves_an_event_and_a_log_line_with_the_key() {
     audited.change_links().await;
     audited.change_mirrors().await;
     audited.replace_a_copy().await;
+    // A recovery needs a broker, so its test on Kafka checks the event.
+    audited.checked.push(format!("POST {CLUSTERS}/west/recovery-records:recover"));
     let token_secret = audited.change_fleet().await;
 
     let description = serde_json::to_value(crate::api::openapi::describe()).unwrap();

@@ -13,14 +13,14 @@ const PUBLIC: &str = "healthz readyz metrics showDescription";
 const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes showNode listAuthorities \
      listClusters showCluster listLinks showLink listLinkConfigs showLinkConfig listConsumerOffsets \
      listMirrors showMirror checkLink checkCluster listRelays showKafkaCluster listLinkLags showLinkHistory listLinkTopics \
-     listUnmirroredTopics showLinkOperation showPreparation showCodes";
+     listUnmirroredTopics showLinkOperation showPreparation showCodes listRecoveryRecords";
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig syncLateOffsets \
      resetConsumerOffsets createMirror createMirrors deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
      listDivergentRecords tryCluster deleteMirrorTopic dismissForeignConfigs failOverLink promoteLink \
      failBackLink replaceCopies prepareLink clearOverrides";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
-     rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay";
+     rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay recoverLink";
 
 /// Returns the method, path and description of each operation in `/openapi.json`.
 async fn operations(node: &KeyedNode) -> Vec<(String, String, Value)> {

@@ -1,0 +1,136 @@
+//! Lists the recovery records of a cluster, rebuilds a link from one, and removes a record that is no longer kept.
+//!
+//! - `records`: reads the records.
+//! - `plan`: describes one, without I/O.
+
+mod plan;
+mod records;
+
+use std::time::Duration;
+
+use actors::lifecycle::preflight::destination_client;
+use actors::sync::acls::recovery_topics::RecordAccess;
+use api_model::{RecoverLink, RecoveryPlan, RecoveryRecords};
+use catalog::events::LinkName;
+use catalog::ownership::LinkOwnership;
+use catalog::{Action, Catalog, Cluster, Link};
+use data_path::clusters::recovery_store;
+use futures_util::future::BoxFuture;
+
+use self::records::{Found, Records};
+use crate::api::{Api, find_cluster};
+use crate::error::{ApiError, ApiResult};
+
+/// The deletion of a link has spent most of the CLI's minute by then.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub fn list<'a>(api: &'a Api, cluster: &'a str) -> BoxFuture<'a, ApiResult<RecoveryRecords>> {
+    Box::pin(async move {
+        let applied = api.catalog();
+        let records = Records::at(api, find_cluster(&applied.catalog, cluster)?)?;
+        Ok(RecoveryRecords { records: records.list(&applied.catalog).await? })
+    })
+}
+
+/// Takes the link from its former fleet, and adds it to this one. A request that was interrupted can be repeated.
+pub fn recover<'a>(
+    api: &'a Api,
+    cluster: &'a str,
+    body: RecoverLink,
+    validate_only: bool,
+) -> BoxFuture<'a, ApiResult<RecoveryPlan>> {
+    Box::pin(async move {
+        let applied = api.catalog();
+        let catalog = &applied.catalog;
+        let destination = find_cluster(catalog, cluster)?;
+        // Every node decodes the record, which can have this build's format.
+        if catalog.level() < catalog::fleet::LEVEL {
+            return Err(ApiError::conflict(
+                "a node runs an older version; finish the upgrade of all nodes first",
+            ));
+        }
+        let records = Records::at(api, destination)?;
+        let id = records.find(catalog, &body.link).await?;
+        let found = records.require(&id).await?;
+        let access =
+            RecordAccess::read(&records.client, &recovery_store::topic_name(&id), &found.record).await;
+        let mut plan = plan::of(catalog, destination, &found, access);
+        if let Some(link) = catalog.links.get(&id) {
+            if link.is_taken() {
+                return Err(ApiError::conflict(format!(
+                    "another fleet has taken link '{0}' from this one; to take it back, first run \
+                     'lockstep link delete {0}'",
+                    link.name
+                )));
+            }
+            return Ok(RecoveryPlan { recovered: true, warnings: Vec::new(), ..plan });
+        }
+        // A refusal after the takeover would leave the link without a fleet.
+        api.submit(command(destination, &found, LinkOwnership::default()), true).await?;
+        if validate_only {
+            return Ok(plan);
+        }
+        let missing =
+            || ApiError::invalid("consent", "is required; check the plan of a dry run, and pass its consent");
+        if body.consent.ok_or_else(missing)? != plan.consent {
+            return Err(ApiError::conflict(
+                "the record differs from the plan, so nothing was changed; check a new plan",
+            ));
+        }
+        tracing::warn!(link = %found.record.link().name, key = api.caller.name.as_deref(), "taking the link over");
+        let latest = take_over(api, destination, &records, &found).await.map_err(|mut error| {
+            error.message.push_str("; the former fleet may have stopped mirroring, so repeat the recovery");
+            error
+        })?;
+        plan.record = latest.row(&api.catalog().catalog);
+        plan.recovered = true;
+        Ok(plan)
+    })
+}
+
+async fn take_over(api: &Api, destination: &Cluster, records: &Records, planned: &Found) -> ApiResult<Found> {
+    let id = &planned.record.link().id;
+    let ownership = recovery_store::take_over(&records.client, id, api.clock.now_ms())
+        .await
+        .map_err(|error| records.error(error))?;
+    // The former fleet could write until the takeover.
+    let latest = records.require(id).await?;
+    if plan::consent(&latest.record) != plan::consent(&planned.record) {
+        return Err(ApiError::conflict("the record has changed just before the takeover"));
+    }
+    api.submit(command(destination, &latest, ownership), false).await?;
+    Ok(latest)
+}
+
+fn command(destination: &Cluster, found: &Found, ownership: LinkOwnership) -> Action {
+    Action::RecoverLink {
+        link: LinkName { name: found.record.link().name.clone(), destination: destination.name.clone() },
+        record: found.stored.bytes.to_vec(),
+        ownership,
+    }
+}
+
+/// Removes the record that `link` has kept until now. Returns a warning if the record may remain.
+pub(super) fn remove<'a>(
+    api: &'a Api,
+    catalog: &'a Catalog,
+    link: &'a Link,
+) -> BoxFuture<'a, Option<String>> {
+    Box::pin(async move {
+        if !link.keeps_record() {
+            return None;
+        }
+        let removal = async {
+            let client =
+                destination_client(api.preflight.dial(), catalog, link).map_err(|error| error.to_string())?;
+            recovery_store::remove(&client, link).await.map_err(|error| error.to_string())
+        };
+        let result = tokio::time::timeout(REMOVAL_TIMEOUT, removal).await;
+        let why = result.unwrap_or_else(|_| Err("no response".into())).err()?;
+        Some(format!(
+            "an outdated recovery record may remain on '{}' ({why}); if topic '{}' exists, delete it with kafka-topics",
+            link.destination,
+            recovery_store::topic_name(&link.id)
+        ))
+    })
+}
