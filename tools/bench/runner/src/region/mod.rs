@@ -60,6 +60,8 @@ enum Row {
     CutOver,
     /// Auto-create, and a failover with the source frozen and the Raft leader killed
     Failover,
+    /// `link recover` and a failover on a new node, after the loss of the source and all nodes
+    Recovery,
     /// `lockstep apply` with a list of mirrors, and a promotion
     Promotion,
     /// The CPU use of the brokers and nodes while no client writes
@@ -90,6 +92,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let started = utc("%FT%TZ")?;
     let outcome = rows.iter().try_for_each(|row| match row {
         Row::Failover => bench.failover(),
+        Row::Recovery => bench.recovery(),
         Row::Promotion => bench.promotion(),
         Row::Idle => bench.idle(),
         Row::Embedded => bench.embedded(),
@@ -165,6 +168,22 @@ impl RegionBench<'_> {
         let (few, many) = (measure(topics / GROWTH)?, measure(topics)?);
         self.add("Failover: as a multiple of the time for a tenth", topics, many / few, Some(3.0));
         Ok(())
+    }
+
+    fn recovery(&mut self) -> Result<()> {
+        let topics = self.arguments.topics;
+        self.on_testbed(Workload::on_kafka(topics), |bench, testbed| {
+            testbed.fill_source()?;
+            testbed.protect(false)?;
+            let seconds = testbed.recover()?;
+            bench.add(
+                "Recovery: from the start of a new node to all topics writable (s)",
+                topics,
+                seconds,
+                Some(60.0),
+            );
+            Ok(())
+        })
     }
 
     fn promotion(&mut self) -> Result<()> {

@@ -133,6 +133,31 @@ impl RegionTestbed {
         seconds
     }
 
+    /// Kills all nodes and freezes the source. Returns the seconds from the start of a new node until every topic has its grant.
+    pub fn recover(&mut self) -> Result<f64> {
+        self.time_cli(&["link", "update", "east-west", "--config", "recovery.record.enable=true"])?;
+        sleep(SETTLE);
+        let binary = self.fleet.any()?.binary().to_owned();
+        let source = self.source.pid()?;
+        self.fleet.kill_all()?;
+        signal_pid(source, Signal::STOP)?;
+        let seconds = self.fail_over_on_new_node(binary);
+        signal_pid(source, Signal::CONT)?;
+        seconds
+    }
+
+    fn fail_over_on_new_node(&mut self, binary: PathBuf) -> Result<f64> {
+        self.directory.push("new-fleet");
+        fs::create_dir_all(&self.directory)?;
+        let begun = Instant::now();
+        self.fleet = Fleet::bootstrap_binary(binary, &self.directory, 1, false)?;
+        self.time_cli(&["cluster", "create", "west", "--bootstrap-server", &self.destination.bootstrap()])?;
+        let recovery = self.time_cli(&["link", "recover", "east-west", "--destination", "west", "--yes"])?;
+        let failover = self.operate("failover")?;
+        eprintln!("the recovery took {recovery:.1} s, and the failover {failover:.1} s");
+        Ok(begun.elapsed().as_secs_f64())
+    }
+
     /// Runs an operation on the whole link, and returns its seconds.
     pub fn operate(&self, operation: &str) -> Result<f64> {
         let (node, begun) = (self.fleet.any()?, Instant::now());
