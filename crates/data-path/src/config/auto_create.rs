@@ -242,10 +242,13 @@ mod tests {
     }
 
     #[test]
-    fn not_even_its_name_selects_a_staging_topic() {
-        let (link, name) = (fixture::link(&[]), "__lockstep-staging-1");
-        let plan = select_topics(&Catalog::default(), &link, &literal(&[name]), &source(&[(name, false)]));
-        assert_eq!(plan, AutoCreatePlan::default());
+    fn not_even_its_name_selects_a_staging_or_recovery_topic() {
+        let link = fixture::link(&[]);
+        for name in ["__lockstep-staging-1", "__lockstep-recovery-1"] {
+            let topics = source(&[(name, false)]);
+            let plan = select_topics(&Catalog::default(), &link, &literal(&[name]), &topics);
+            assert_eq!(plan, AutoCreatePlan::default(), "{name}");
+        }
     }
 
     #[test]
