@@ -285,3 +285,35 @@ async fn a_failback_warns_of_a_new_mirror_under_a_write_pattern_of_the_former_so
     assert!(warning.contains("topic-local") && warning.contains("User:app"), "{warning}");
     assert!(!warning.contains("uncovered"), "{warning}");
 }
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_failed_over_copy_of_a_deleted_topic_is_mirrored_back_or_reported() {
+    let world = LinkFleet::protected(Shape { nodes: 1, ..Shape::of(4) }).await;
+    let deleted = topic(0);
+    let recreated = topic(1);
+    world.east.with(|state| {
+        state.delete_topic(&deleted);
+        state.delete_topic(&recreated);
+        state.create_topic(&recreated, 1, 1, TopicConfigs::default());
+    });
+    world.wait_until("both mirrors are retired", || world.link().kept_copies.len() == 2).await;
+    world.operate(OperationRequest::FailOver).await;
+    let mut catalog = world.consensus.catalog();
+    catalog.apply(Command { at_ms: 0, action: Action::CreateLink(reverse_link()) }).expect("accepted");
+    let link = world.link();
+    let back = &catalog.links[&reverse_link().id];
+    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, back).expect("valid");
+    let mut mirrors: Vec<&MirrorTopic> = link.mirrors.values().map(Arc::as_ref).collect();
+    let mut plans = Vec::from_iter(planner.left_out(&mirrors, &[]).await.into_values());
+    assert_eq!(Vec::from_iter(plans.iter().map(|plan| &*plan.name)), [&*recreated]);
+    mirrors.retain(|mirror| *mirror.name != *recreated);
+    for plan in planner.choose(&mirrors).await {
+        plans.push(PlannedTopic::swap(plan.expect("a plan"), Instant::now()));
+    }
+    let topics = plans.iter().map(|plan| (plan.name.clone(), plan.method.clone())).collect();
+    world.operate(OperationRequest::Failback { back: ReverseLink::New(reverse_link()), topics }).await;
+    let end = || world.east.with(|state| Some(state.partition(&deleted, 0)?.log.end()));
+    world.wait_until("the copy is mirrored back", || end() >= Some(RECORDS)).await;
+    let risks = || format!("{:?}", world.consensus.catalog().links[&back.id].risks);
+    world.wait_until("the other copy is a risk", || risks().contains(&recreated)).await;
+}

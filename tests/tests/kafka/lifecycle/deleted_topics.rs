@@ -74,13 +74,12 @@ fn after_a_failover(node: &Node, east: &str, west: &str, export: &Path) -> Resul
     let refused = node.cli_output(&["link", "failback", LINK, "--yes"])?;
     ensure!(!refused.status.success() && refused.stderr.contains("107"), "{refused:?}");
     node.cli(&["link", "failback", LINK, "--export", &export.display().to_string(), "--yes", "--wait"])?;
-    for topic in ["west-recreates", "east-deletes", "east-recreates"] {
+    for topic in ["tmp", "west-recreates", "east-deletes", "east-recreates"] {
         wait_for_end(east, topic, RawReader::new(west)?.log_end(topic, 0)?)?;
     }
     wait_for_end(east, "west-deletes", 100)?;
     node.cli(&["link", "promote", "east-west-back", "--reverse", "--yes", "--wait"])?;
-    ensure!(RawReader::new(east)?.ends_if_exists("tmp")?.is_none(), "the deleted topic has come back");
-    Ok(())
+    wait_for_end(east, "tmp", RawReader::new(west)?.log_end("tmp", 0)?)
 }
 
 fn create(cluster: &str, topic: &str, records: u32) -> Result<()> {
