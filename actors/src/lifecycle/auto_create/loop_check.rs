@@ -133,10 +133,22 @@ impl LoopCheck<'_> {
     async fn check_kept_copy(&self, topic: &str) -> Result<(), Obstacle> {
         let copy =
             links_between(self.catalog, &self.link.destination_cluster_id, &self.link.source_cluster_id)
-                .find_map(|other| other.kept_copies.get(topic));
-        let Some(copy) = copy else { return Ok(()) };
+                .find_map(|other| Some((other, other.kept_copies.get(topic)?)));
+        let Some((other, copy)) = copy else { return Ok(()) };
         match Box::pin(kept_copy::read(self.source.0, copy)).await.map_err(TaskError::internal)? {
             CopyContent::Foreign => Ok(()),
+            // A failover has opened the copy to clients, and no other cluster has its records.
+            CopyContent::Mirrored if copy.stop.is_some() => {
+                if !matches!(self.destination.1.topics.get(&self.link.mirror_name(topic)), Some(Ok(_))) {
+                    return Ok(());
+                }
+                let why = format!(
+                    "it is the failed-over copy of a topic that was recreated on '{}'; delete the topic that you do \
+                     not need, after 'lockstep mirror export TOPIC --link {} --file FILE' if that is the copy",
+                    self.link.destination, other.name
+                );
+                Err(TaskError::topic_exists(why).into())
+            }
             CopyContent::Empty | CopyContent::Mirrored => Err(Obstacle::AwaitsRecords(format!(
                 "is not mirrored back until a client writes to it: it is the copy of a topic that was deleted on \
                  '{}'; to mirror it anyway, run 'lockstep mirror create'",

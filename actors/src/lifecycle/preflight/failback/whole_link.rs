@@ -245,7 +245,7 @@ impl<'a> FailbackPlanner<'a> {
     }
 
     /// Returns the plans of the topics that the source is not to follow, by name. Those are the `missing` topics whose
-    /// deletion the destination confirms, and the copies of deleted topics that no client has written to.
+    /// deletion the destination confirms, and the unused copies of deleted topics that are empty or have a successor.
     pub async fn left_out(
         &self,
         mirrors: &[&MirrorTopic],
@@ -290,9 +290,9 @@ impl<'a> FailbackPlanner<'a> {
                      is deleted"
                 );
                 add(&copy.name, why);
-            } else {
+            } else if content == Ok(CopyContent::Empty) {
                 let why = format!(
-                    "the topic was deleted on '{former}', and no client has written to its copy; to bring it back, \
+                    "the topic was deleted on '{former}', and its copy has no record; to bring it back, \
                      run 'lockstep mirror create TOPIC --link {}' afterwards",
                     self.back.name
                 );
