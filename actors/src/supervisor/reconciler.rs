@@ -206,6 +206,13 @@ impl ReconcilerState {
                 {
                     self.stop_link(myself, id)
                 }
+                // A supervisor's clients accept only the clusters with which it was started.
+                Some(running)
+                    if running.link.source_cluster_id != link.source_cluster_id
+                        || running.link.destination_cluster_id != link.destination_cluster_id =>
+                {
+                    self.stop_link(myself, id)
+                }
                 Some(running) if !Arc::ptr_eq(&running.link, link) || running.leaving != leaving => {
                     running.link = link.clone();
                     running.leaving = leaving.clone();

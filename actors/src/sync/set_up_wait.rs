@@ -11,6 +11,7 @@ pub enum SetUpWait {
     StartOffsets(String),
     WriteBlock,
     WritePattern(String),
+    GroupReset(String),
     Source(Arc<Error>),
     Destination(Arc<Error>),
     /// A restore deletes nothing while its new source is unavailable.
@@ -55,6 +56,7 @@ impl fmt::Display for SetUpWait {
             Self::WritePattern(why) => {
                 write!(f, "an ACL pattern that allows writes to it to be withdrawn: {why}")
             }
+            Self::GroupReset(why) => write!(f, "its groups at the destination to be reset: {why}"),
             Self::Source(error) => write!(f, "source: {error}"),
             Self::Destination(error) => f.write_str(&with_acl_hint(error)),
             Self::NewSource { topic } => write!(

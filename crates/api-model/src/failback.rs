@@ -6,6 +6,17 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::open_enum::open_enums;
+
+open_enums! {
+    /// The end of a record's transaction. It is `UNDECIDED` while this or an earlier transaction of the partition is open.
+    TransactionOutcome {
+        Committed = "COMMITTED",
+        Aborted = "ABORTED",
+        Undecided = "UNDECIDED",
+    }
+}
+
 /// Selects the mirror topics whose source topics are deleted and mirrored again. Names and patterns work as
 /// in `AlterMirrors`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -98,6 +109,12 @@ pub struct DivergentRecords {
     pub records: Vec<RecordRow>,
     /// The offset to use in the next request.
     pub next_offset: i64,
+    /// For a read at the destination, the offset at which the partition's records end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end_offset: Option<i64>,
+    /// For a read at the destination, the number of partitions that the topic has there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub num_partitions: Option<u32>,
 }
 
 /// One record. Its key, value and header values are in base64, or null if absent.
@@ -111,8 +128,12 @@ pub struct RecordRow {
     #[schema(required = true)]
     pub value: Option<String>,
     pub headers: Vec<RecordHeader>,
-    /// True if the record was written in a transaction. The transaction may have been aborted.
+    /// True if the record was written in a transaction.
     pub transactional: bool,
+    /// Present for a transactional record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub transaction: Option<TransactionOutcome>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

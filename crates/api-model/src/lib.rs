@@ -52,7 +52,8 @@ pub use clients::{AclResource, ClientComparison, ClientDifference, ClientDiffere
 pub use doctor::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 pub use events::{EventRow, TransitionErrorRow};
 pub use failback::{
-    DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors, TruncatedPartition,
+    DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors, TransactionOutcome,
+    TruncatedPartition,
 };
 pub use fleet::{
     AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, LostMajority, NodeRow,
@@ -66,7 +67,8 @@ pub use group_offsets::{
 pub use kept_copies::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 pub use link_operations::{
     FailBackLink, LinkOperationRow, OperationKind, OperationState, OperationSummary, OutcomeGroup,
-    PartitionEnd, PromoteLink, SharedWithWave, TopicDeletion, TopicEnds, TopicOutcome,
+    PartitionEnd, PromoteLink, RevertLink, SharedWithWave, TopicDeletion, TopicEnds, TopicOutcome,
+    WrittenTopics,
 };
 pub use link_plan::{LinkPlan, PlannedMirror, TopicsWithReason};
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
@@ -393,4 +395,7 @@ pub struct AlteredConfigs {
 #[serde(deny_unknown_fields)]
 pub struct UpdateCluster {
     pub configs: Vec<ConfigChange>,
+    /// Accepts the new Kafka cluster id of a rebuilt source, so that a failback can fill it. `configs` may then be empty.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rebuilt: bool,
 }

@@ -14,6 +14,7 @@ open_enums! {
         Failover = "FAILOVER",
         Promotion = "PROMOTION",
         Failback = "FAILBACK",
+        Revert = "REVERT",
     }
 
     /// A dry run is `PLANNED` or `REFUSED`. `FAILED` means that the operation has ended and left a topic undone.
@@ -31,6 +32,7 @@ open_enums! {
     TopicOutcome {
         Stopped = "STOPPED",
         Reversed = "REVERSED",
+        Resumed = "RESUMED",
         Restored = "RESTORED",
         Mirrored = "MIRRORED",
         Unchanged = "UNCHANGED",
@@ -94,13 +96,37 @@ pub struct FailBackLink {
     pub counted_offsets: BTreeMap<String, Vec<[i64; 4]>>,
 }
 
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RevertLink {
+    /// Globs for the names at the source. By default, all stopped mirrors are reverted.
+    pub topics: Vec<String>,
+    /// Stopped mirrors to leave out this once, by their names in the plan.
+    pub skip_topics: Vec<String>,
+    /// Lets topics with a long fill wait until their directories on the brokers are prepared.
+    pub prepare: bool,
+    /// Allows the deletion of all records that only the destination holds.
+    pub discard: bool,
+    /// Allows the deletion of the records that a dry run has counted, as in `FailBackLink`.
+    #[schema(value_type = BTreeMap<String, Vec<Vec<i64>>>)]
+    pub counted_offsets: BTreeMap<String, Vec<[i64; 4]>>,
+}
+
+/// The mirror topics that have grown in each cluster since their stop. If the source did not respond to the stop, its
+/// list also has the topics that lagged then.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct WrittenTopics {
+    pub source: Vec<String>,
+    pub destination: Vec<String>,
+}
+
 /// The plan, progress or result of an operation on a whole link.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct LinkOperationRow {
     pub operation: OperationSummary,
-    /// The cluster that the clients leave. A failback deletes topics only there.
+    /// The link's source, which the clients leave at a stop. A failback deletes topics only there.
     pub source_cluster: String,
-    /// The cluster to which clients write afterwards.
+    /// The link's destination. A revert deletes topics only there.
     pub destination_cluster: String,
     /// What the whole operation waits for.
     #[schema(required = true)]
@@ -112,12 +138,16 @@ pub struct LinkOperationRow {
     pub awaits_preparation: bool,
     /// The topics, grouped by outcome. Those that need attention come last.
     pub outcomes: Vec<OutcomeGroup>,
-    /// In the dry run of a failback, the topics with records that only the former source holds.
+    /// In the dry run of a failback or revert, the topics with records that only the overwritten cluster holds.
     pub deletions: Vec<TopicDeletion>,
     /// Present once a failover or promotion has ended. It lacks the topics that have not stopped, and deleted mirrors.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub ends: Option<Vec<TopicEnds>>,
+    /// Present in the plan of a failback or revert.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub written_since_stop: Option<WrittenTopics>,
     /// Present in a plan that fills offsets for a second or longer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
@@ -141,6 +171,17 @@ pub struct LinkOperationRow {
     pub routine: Vec<String>,
     /// The total as a sentence.
     pub total: String,
+}
+
+impl LinkOperationRow {
+    /// Returns the cluster on which the operation deletes topics.
+    pub fn overwritten_cluster(&self) -> &str {
+        if self.operation.kind == OperationKind::Revert {
+            &self.destination_cluster
+        } else {
+            &self.source_cluster
+        }
+    }
 }
 
 /// The latest operation on a whole link.
@@ -209,7 +250,8 @@ pub struct OutcomeGroup {
     pub topics: Vec<String>,
 }
 
-/// A topic that a failback deletes at the former source, and the offsets that only that cluster holds.
+/// A topic that a failback deletes at the former source, or a revert at the destination, and the offsets that only
+/// that cluster holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TopicDeletion {
     pub mirror_topic_name: String,
@@ -219,6 +261,11 @@ pub struct TopicDeletion {
 }
 
 impl TopicDeletion {
+    /// Returns the topic's name in the cluster that loses the records.
+    pub fn deleted_name(&self, is_revert: bool) -> &str {
+        if is_revert { &self.mirror_topic_name } else { &self.source_topic_name }
+    }
+
     /// Returns the part of the deletion that the destination has lost since an earlier count, usually through retention.
     /// Returns `None` if the source topic has changed in another way than by its own retention.
     pub fn beyond(&self, counted: &[[i64; 4]]) -> Option<Self> {

@@ -94,6 +94,9 @@ struct Update {
     relay: Option<String>,
     #[command(flatten)]
     changes: Changes,
+    /// Accept the new Kafka cluster id of a rebuilt source whose links have stopped, so that a failback can fill it
+    #[arg(long, conflicts_with = "no_validate")]
+    rebuilt: bool,
     /// Do not connect to the brokers to validate the configuration
     #[arg(long)]
     no_validate: bool,
@@ -156,7 +159,9 @@ impl Update {
         if let Some(relay) = self.relay {
             input.set(RELAY_KEY, relay);
         }
-        let body = UpdateCluster { configs: self.changes.to_request(&input)? };
+        let configs =
+            if self.rebuilt { self.changes.all(&input)? } else { self.changes.to_request(&input)? };
+        let body = UpdateCluster { configs, rebuilt: self.rebuilt };
         let options = ChangeOptions { dry_run: self.dry_run, no_validate: self.no_validate };
         let row = remote
             .client()

@@ -1,4 +1,4 @@
-//! Exports the records that a restore or a failback deletes next. Every file is on disk before a function returns, no
+//! Exports the records that are about to be deleted. Every file is on disk before a function returns, no
 //! file is overwritten, and only the user can read the files.
 
 use std::fs::{DirBuilder, File, OpenOptions};
@@ -10,7 +10,7 @@ use api_model::{DivergentPartition, RecordRow, TopicDeletion};
 use serde::Serialize;
 use tempfile::NamedTempFile;
 
-use crate::client::{Client, LinkName};
+use crate::client::{Client, ExportSide, LinkName};
 use crate::failure::Failure;
 use crate::terminal::progress::{ProgressBar, Share};
 
@@ -30,7 +30,7 @@ struct ExportLine<'a> {
 pub struct RecordExport<'a> {
     pub client: &'a Client,
     pub link: &'a LinkName,
-    pub back_link: Option<&'a str>,
+    pub side: ExportSide<'a>,
 }
 
 impl RecordExport<'_> {
@@ -84,8 +84,7 @@ impl RecordExport<'_> {
         for (partition, range) in ranges {
             let mut next = range.start;
             while next < range.end {
-                let found =
-                    self.client.divergent_records(self.link, self.back_link, topic, partition, next)?;
+                let found = self.client.divergent_records(self.link, self.side, topic, partition, next)?;
                 if found.next_offset <= next {
                     return Err(Failure::new(format!(
                         "cannot export {topic}[{partition}]: the partition now ends at offset {next}; run the \

@@ -162,6 +162,7 @@ def call_every_operation():
     call("replaceCopies", {})
     call("failOverLink")
     wait_until("the link has failed over", lambda: call("showLinkOperation")["operation"]["state"] == "DONE")
+    call("revertLink", {}, {"validate_only": "true"})
     call("failBackLink", {}, {"validate_only": "true"})
     call("deleteLink", query={"validate_only": "true", "force": "true"})
     spare = {"name": "spare", "cluster_id": "spare", "configs": entries({"bootstrap.servers": EAST})}

@@ -52,6 +52,7 @@ pub(super) enum Step {
     FindCreated,
     CheckEmpty,
     RecordEmptyStarts,
+    ResetGroups,
     AlterConfigs,
     ReadBack,
     InitProducer,
@@ -119,6 +120,7 @@ impl Kind {
             RecordEmptyStarts,
             AlterConfigs,
             ReadBack,
+            ResetGroups,
             InitProducer,
         ])
     }
@@ -214,6 +216,7 @@ impl SetUp {
         }
         let applies = |step: &Step| match step {
             Measure | HoldLong => phase == Some(&PreparationPhase::Measuring),
+            ResetGroups => self.mirror.reverted.is_some(),
             CheckReplicas => phase == Some(&PreparationPhase::Creating),
             _ => true,
         };

@@ -24,7 +24,9 @@ use crate::lifecycle::start_offset;
 use crate::sync::acls::patterns::withdraw_before_mirroring;
 use crate::sync::acls::read_only::close_before_mirroring;
 use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::revert::DestinationGroups;
 use crate::sync::set_up_wait::SetUpWait;
+use crate::sync::wait::Wait;
 
 /// A set leaves stuck topics behind soon. It waits longer while a slow broker works through it, because each part of
 /// a set costs its own requests and Raft entries.
@@ -55,6 +57,7 @@ fn work(step: Step) -> Work {
         Step::ReadSource => Set(|context, set| configs::read_source(context, set).boxed()),
         Step::RecordStarts => Topic(|context, set_up| record_starts(context, set_up).boxed()),
         Step::WithdrawPatterns => Set(|context, set| withdraw_patterns(context, set).boxed()),
+        Step::ResetGroups => Set(|context, set| reset_groups(context, set).boxed()),
         Step::ReadContent => Topic(|context, set_up| take_over::read_content(context, set_up).boxed()),
         Step::FindExisting => Set(|context, set| take_over::find(context, set).boxed()),
         Step::CheckKept => Topic(|context, set_up| take_over::check_kept(context, set_up).boxed()),
@@ -198,6 +201,22 @@ async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     withdrawn.map_err(SetUpWait::WritePattern)?;
     close_before_mirroring(context, topics, &gate).await;
     Ok(vec![Ok(()); set.len()])
+}
+
+/// Removes the commits that synced groups have in reverted topics.
+async fn reset_groups(context: &LinkContext, set: &[SetUp]) -> SetResult {
+    let link = context.applied_link().ok_or(SetupError::Retriable(Wait::Gate))?;
+    let topics = set.iter().map(|set_up| set_up.mirror.name.clone()).collect();
+    let gate = all_open(set.iter().map(|set_up| set_up.gate.clone()));
+    let destination = context.clusters.group_destination();
+    let groups = DestinationGroups::read(context.clusters.group_source(), destination, &link, &topics).await;
+    let groups = groups.map_err(SetUpWait::GroupReset)?;
+    let remaining = groups.remove_following(destination, &gate).await.map_err(SetUpWait::GroupReset)?;
+    let result = |set_up: &SetUp| match remaining.get(&set_up.mirror.name) {
+        Some(why) => Err(SetUpWait::GroupReset(why.clone()).into()),
+        None => Ok(()),
+    };
+    Ok(set.iter().map(result).collect())
 }
 
 async fn init_producer(context: &LinkContext, set_up: &mut SetUp) -> Result<(), SetupError> {

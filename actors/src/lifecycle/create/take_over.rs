@@ -64,7 +64,7 @@ pub(super) async fn find(context: &LinkContext, set: &mut [SetUp]) -> SetResult 
         Kind::Restore => pick_former(set_up, &source, &destination),
         _ if confirmed.get(&*set_up.mirror.name) == Some(&Presence::Absent) => {
             let message = format!(
-                "topic '{}' was deleted before it became a mirror; fail back to restore it",
+                "topic '{}' was deleted before it became a mirror; a failback or revert restores it",
                 set_up.mirror.name
             );
             Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message))

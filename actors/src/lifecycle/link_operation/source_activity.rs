@@ -9,7 +9,8 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::high_watermarks::{self, TopicEnds};
 use data_path::clusters::partition_leaders;
-use kafka::api::producers;
+use kafka::Client;
+use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
 use super::OperationRunner;
@@ -130,15 +131,7 @@ impl OperationRunner {
         let (source, mut ids) = (self.clusters.group_source(), BTreeSet::new());
         let since_ms = self.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
         for (topic, (partition, _)) in growth.grown.iter().take(NAMED_MAX) {
-            let latest = async {
-                let leader =
-                    partition_leaders::topic(source, topic).await.ok()?.partitions.get(partition)?.leader?;
-                let found =
-                    producers::describe_producers(&source.control(leader).await.ok()?, topic, *partition)
-                        .await
-                        .ok()?;
-                found.into_iter().max_by_key(|producer| producer.last_timestamp_ms)
-            };
+            let latest = latest_producer(source, topic, *partition);
             ids.extend(
                 latest
                     .await
@@ -148,6 +141,13 @@ impl OperationRunner {
         }
         ids.iter().map(ToString::to_string).collect()
     }
+}
+
+pub(crate) async fn latest_producer(client: &Client, topic: &str, partition: i32) -> Option<ProducerState> {
+    let leader = partition_leaders::topic(client, topic).await.ok()?.partitions.get(&partition)?.leader?;
+    let found =
+        producers::describe_producers(&client.control(leader).await.ok()?, topic, partition).await.ok()?;
+    found.into_iter().max_by_key(|producer| producer.last_timestamp_ms)
 }
 
 #[cfg(test)]

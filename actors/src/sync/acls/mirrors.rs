@@ -214,9 +214,11 @@ pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
     mirror.managing_node()
 }
 
-/// Returns true if the link has a mirror whose name it did not have before.
+/// Returns true if the link has a mirror whose name it did not have before, or that a revert has set up.
 pub(super) fn has_new_mirror(now: &Link, before: &Link) -> bool {
-    now.mirrors.changes_since(&before.mirrors).any(|change| change.before.is_none())
+    now.mirrors
+        .changes_since(&before.mirrors)
+        .any(|change| change.before.is_none_or(|old| old.reverted.is_some()))
 }
 
 #[cfg(test)]

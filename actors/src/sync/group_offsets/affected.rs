@@ -96,12 +96,12 @@ fn active_at_source(mirror: &MirrorTopic, consumers: &Consumers) -> RiskChange {
     }
 }
 
-fn first_error(errors: Errors) -> Result<(), String> {
+pub(super) fn first_error(errors: Errors) -> Result<(), String> {
     errors.into_iter().next().map(format_error).map_or(Ok(()), Err)
 }
 
 /// Returns a cluster's brokers, and its groups that have members.
-async fn members(
+pub(super) async fn members(
     side: Side,
     client: &Client,
 ) -> Result<(kafka::Metadata, BTreeMap<String, Subscription>), String> {

@@ -37,6 +37,7 @@
 //! - [`report`]: compares the offsets of both clusters on request.
 //! - [`late`]: brings a group forward on promoted topics, on request.
 //! - [`reset`]: makes a group that is ahead follow the source again.
+//! - `revert`: removes the commits that groups have made at the destination since a stop.
 
 mod affected;
 pub mod at_stop;
@@ -62,6 +63,7 @@ pub(crate) mod read;
 pub mod report;
 mod requests;
 pub mod reset;
+pub(crate) mod revert;
 mod round;
 mod scan;
 pub mod settings;

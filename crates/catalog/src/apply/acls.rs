@@ -112,6 +112,13 @@ impl Catalog {
         }
     }
 
+    /// Leaves the ACLs that the link has written to the destination, as if an operator had created them there.
+    pub(super) fn disown_acls(&mut self, link: &LinkId) {
+        let mut record = self.acl_record(link);
+        record.acls.retain(|_, state| *state == AclState::Withheld);
+        self.set_acls(link, record);
+    }
+
     /// Every node must refuse the same commands, so the limits rise only once all nodes know them.
     fn record_limit(&self, limit: usize) -> usize {
         if self.supports(Feature::LargeAclRecords) { limit } else { LEVEL_19_MAX }

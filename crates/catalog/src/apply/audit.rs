@@ -21,6 +21,13 @@ impl Catalog {
                 cluster: name.clone(),
                 configs: ConfigNames::of(configs.keys().map(String::as_str)),
             },
+            Action::ReplaceCluster { name, expected_id, cluster_id } => {
+                let config = |id: &str| [("cluster.id".to_owned(), id.to_owned())].into();
+                Change::ClusterUpdated {
+                    cluster: name.clone(),
+                    configs: ConfigNames::between(&config(expected_id), &config(cluster_id), None)?,
+                }
+            }
             Action::UpdateCluster { name, expected, configs } => Change::ClusterUpdated {
                 cluster: name.clone(),
                 configs: ConfigNames::between(expected, configs, None)?,

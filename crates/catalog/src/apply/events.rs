@@ -167,6 +167,7 @@ impl Catalog {
             }
             Action::Failback(requested) | Action::RestoreWithOffsets { request: requested, .. } => {
                 let cause = match requested.mode {
+                    FailbackMode::Reverse if requested.is_revert() => TransitionCause::ResumeRequested,
                     FailbackMode::Reverse => TransitionCause::ReverseRequested,
                     FailbackMode::Restore => TransitionCause::RestoreRequested,
                 };

@@ -31,6 +31,9 @@ impl MirrorTopic {
 
 impl Catalog {
     pub(super) fn failback(&mut self, request: Failback, at_ms: i64) -> ApplyResult {
+        if request.is_revert() {
+            return self.revert_mirror(request, at_ms);
+        }
         match self.promotes_first(&request) {
             true => self.promote_to_reverse(request, at_ms)?,
             false => self.try_failback(request, at_ms)?,

@@ -37,6 +37,9 @@ impl Catalog {
         if mirror.status == MirrorStatus::PendingMirror {
             mirror.set_status(MirrorStatus::Active, at_ms);
         }
+        if let Some(stopped) = mirror.reverted.take() {
+            return self.finish_revert(key, &stopped);
+        }
         let Some(former) = mirror.former_source.clone() else { return Ok(Outcome::Done) };
         // A restore has deleted the old topic, so its description is no longer needed.
         mirror.former_source.take_if(|former| former.mode == FailbackMode::Restore);
@@ -91,6 +94,14 @@ impl Catalog {
         let mirror = self.mirror_mut(key)?;
         if mirror.producer.is_some() {
             return Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)));
+        }
+        if mirror.reverted.is_some() {
+            self.abandon_revert(key, &failure.message)?;
+            // The next plan must not try to keep a log that the set-up has found to differ.
+            if failure.error == crate::MirrorError::DestinationLogDiverged {
+                self.mirror_mut(key)?.partitions[0].failure.get_or_insert(failure);
+            }
+            return Ok(Outcome::Done);
         }
         for partition in &mut mirror.partitions {
             partition.failure.get_or_insert_with(|| failure.clone());
@@ -246,7 +257,7 @@ impl Catalog {
                 self.on_promotion_dropped(key, at_ms)
             }
             Some(_) if mirror.status == MirrorStatus::Stopped => {
-                Err(mirror.illegal("has STOPPED, which cannot be undone"))
+                Err(mirror.illegal("has STOPPED, which only a revert of its link can undo"))
             }
             Some(_) => Err(mirror.illegal("is already being fenced, so the stop cannot be cancelled")),
             None => Err(mirror.illegal("is not being promoted")),

@@ -60,6 +60,7 @@ impl Catalog {
                 }
                 Ok(outcome)
             }
+            OperationRequest::Revert { topics, prepares } => self.revert_link(link, topics, prepares, cause),
             OperationRequest::CancelPromotion => self.cancel_link_promotion(link, cause),
             OperationRequest::Failback { back, topics } => self.failback_link(link, back, topics, cause),
             OperationRequest::Wave { topics, request } => self.promote_wave(link, &topics, *request, cause),
@@ -79,9 +80,7 @@ impl Catalog {
         }
         let mut topics = match link.running_operation() {
             // A reversal cannot end without the source. An older node refuses the failover once all mirrors have stopped.
-            Some(running)
-                if running.kind != OperationKind::Failback && self.supports(Feature::UnfinishedStops) =>
-            {
+            Some(running) if running.kind.stops_mirrors() && self.supports(Feature::UnfinishedStops) => {
                 reversed_topics(running)
             }
             _ => {
@@ -110,6 +109,9 @@ impl Catalog {
             let state = if mirror.producer.is_some() {
                 self.apply_part(Action::FailOverMirror { mirror: link.key(name) }, cause)?;
                 TopicState::Stopping
+            } else if mirror.reverted.is_some() {
+                self.abandon_revert(&link.key(name), "the link has failed over")?;
+                TopicState::Lost { had_topic: true }
             } else {
                 // No operator has deleted this mirror, so auto-create may create it again after a failback.
                 let deleted = self.deleted_mirrors.remove(&link.id);
@@ -218,6 +220,9 @@ impl Catalog {
                 relay,
                 "blocked for writes",
             )),
+            (OperationKind::Revert, _) if link.is_paused() => {
+                Err(illegal(link, "is paused: resume it first"))
+            }
             (OperationKind::Failback, _) if link.mirrors.is_empty() && link.operations.latest.is_none() => {
                 Err(illegal(link, "has no stopped mirror: promote it first, or fail it over"))
             }
@@ -248,7 +253,7 @@ impl Catalog {
         })
     }
 
-    fn start_operation(
+    pub(super) fn start_operation(
         &mut self,
         link: &Link,
         kind: OperationKind,
@@ -267,8 +272,7 @@ impl Catalog {
             } else {
                 Names::default()
             },
-            may_miss_topics: kind != OperationKind::Failback
-                && is_enabled(&link.configs, Link::AUTO_CREATE_KEY),
+            may_miss_topics: kind.stops_mirrors() && is_enabled(&link.configs, Link::AUTO_CREATE_KEY),
             had_ended_auto_create: link.operations.has_ended_auto_create,
             block_timeout: None,
             skipped: Default::default(),
@@ -336,7 +340,7 @@ impl Catalog {
             _ => {
                 return Err(illegal(
                     link,
-                    "has stopped its mirrors, which cannot be undone: fail back instead",
+                    "has stopped its mirrors, which cannot be cancelled: revert the link, or fail back",
                 ));
             }
         }
@@ -421,6 +425,9 @@ impl Catalog {
                 if let Some(back) = &operation.back {
                     self.activate_reverse_link(back, operation);
                 }
+                if operation.kind == OperationKind::Revert {
+                    self.end_revert(&link, operation)?;
+                }
             }
             _ => return Err(stale(&link)),
         }
@@ -457,7 +464,7 @@ impl Catalog {
             ReverseMirror::Impossible(why) => Err(why),
         };
         let operation = self.operation_mut(link)?;
-        let promoted = if operation.kind == OperationKind::Failback { None } else { link.mirrors.get(name) };
+        let promoted = if operation.kind.stops_mirrors() { link.mirrors.get(name) } else { None };
         if let Some(topic) = operation.topics.get_mut(name) {
             topic.state = created.map_or_else(TopicState::Failed, |_| TopicState::SettingUp);
             if left_out.is_some() {
@@ -515,7 +522,11 @@ impl Catalog {
     }
 }
 
-fn new_topic(source_topic: &Arc<str>, failback: Option<TopicFailback>, state: TopicState) -> OperationTopic {
+pub(super) fn new_topic(
+    source_topic: &Arc<str>,
+    failback: Option<TopicFailback>,
+    state: TopicState,
+) -> OperationTopic {
     OperationTopic { source_topic: source_topic.clone(), failback, state, promoted: None }
 }
 

@@ -26,6 +26,7 @@ mod partitions;
 mod preparation;
 mod read_only;
 mod recovery;
+mod revert;
 mod risks;
 mod schemas;
 mod takeover;
@@ -124,6 +125,9 @@ impl Catalog {
                 self.create_cluster(Cluster { name, cluster_id, configs })
             }
             Action::UpdateCluster { name, expected, configs } => self.update_cluster(name, expected, configs),
+            Action::ReplaceCluster { name, expected_id, cluster_id } => {
+                self.replace_cluster(&name, &expected_id, &cluster_id)
+            }
             Action::DeleteCluster { name } => {
                 self.delete_cluster(&name).inspect(|_| self.forget_unused_clusters())
             }

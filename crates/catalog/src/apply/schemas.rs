@@ -114,6 +114,11 @@ impl Catalog {
         Ok(())
     }
 
+    /// Lets a link import again into the registry that its stop has released.
+    pub(super) fn revert_schemas(&mut self, id: &LinkId) -> Result<(), CommandError> {
+        if self.link_mut(id)?.schemas.phase.has_ended() { self.failback_schemas(id, id) } else { Ok(()) }
+    }
+
     /// Lets the link `back` import into the registry that `forward` has read.
     pub(super) fn failback_schemas(&mut self, forward: &LinkId, back: &LinkId) -> Result<(), CommandError> {
         if self.links.get(forward).is_some_and(|link| link.syncs_schemas()) && self.supports(Feature::Schemas)

@@ -580,6 +580,12 @@ pub enum Action {
         record: Vec<u8>,
         ownership: crate::ownership::LinkOwnership,
     },
+    /// Gives a registered cluster and its links the id of the Kafka cluster that was built in its place.
+    ReplaceCluster {
+        name: Arc<str>,
+        expected_id: Arc<str>,
+        cluster_id: Arc<str>,
+    },
 }
 
 impl Action {

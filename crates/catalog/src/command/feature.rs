@@ -129,6 +129,10 @@ pub enum Feature {
     Waves,
     /// A link can leave out the topics of known tools, and records other skipped topics. An operation can skip topics.
     SkippedTopics,
+    /// A revert makes stopped mirrors follow their sources again.
+    Reverts,
+    /// A registered cluster can take the id of the cluster that was built in its place.
+    RebuiltClusters,
 }
 
 impl Feature {
@@ -191,6 +195,8 @@ impl Feature {
             | Self::ShareGroupRisks
             | Self::Waves
             | Self::RepartitionPurges
+            | Self::Reverts
+            | Self::RebuiltClusters
             | Self::SkippedTopics
             | Self::UnfinishedStops => 20,
         }

@@ -117,6 +117,10 @@ impl Action {
                 Feature::BlockTimeout.level()
             }
             Self::RequestOperation { request: OperationRequest::Wave { .. }, .. } => Feature::Waves.level(),
+            Self::RequestOperation { request: OperationRequest::Revert { .. }, .. } => {
+                Feature::Reverts.level()
+            }
+            Self::ReplaceCluster { .. } => Feature::RebuiltClusters.level(),
             Self::AdvanceDeletion { .. } | Self::ForgetTopics { .. } => Feature::DeletedTopics.level(),
             Self::RequestOperation { request: OperationRequest::Skipping { .. }, .. } => {
                 Feature::SkippedTopics.level()

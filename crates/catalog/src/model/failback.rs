@@ -52,6 +52,13 @@ pub struct FormerSource {
     pub remarks: Vec<Arc<str>>,
 }
 
+impl Failback {
+    /// Returns true if the new mirror takes the stopped mirror's place. The "former source" is then its own topic.
+    pub fn is_revert(&self) -> bool {
+        self.stopped == self.mirror.mirror
+    }
+}
+
 impl Stop {
     /// Returns the number of offsets that exist only at the source, given the source's log end offsets.
     pub fn source_only_offsets(&self, source_ends: &[i64]) -> i64 {

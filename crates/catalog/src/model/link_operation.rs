@@ -1,4 +1,4 @@
-//! The failover, promotion or failback of a whole link (ADR 23).
+//! The failover, promotion, failback or revert of a link (ADR 23).
 //!
 //! An operation records what was requested for each topic. Its progress follows from the mirrors of the link and of
 //! the reverse link, so any node can continue it.
@@ -30,16 +30,25 @@ pub struct Operations {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationKind {
     Failover,
-    Promotion { blocks_writes: bool },
+    Promotion {
+        blocks_writes: bool,
+    },
     Failback,
+    /// A failback in the original direction: the destination follows the source again.
+    Revert,
 }
 
 impl OperationKind {
+    pub fn stops_mirrors(self) -> bool {
+        matches!(self, Self::Failover | Self::Promotion { .. })
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Failover => "failover",
             Self::Promotion { .. } => "promotion",
             Self::Failback => "failback",
+            Self::Revert => "revert",
         }
     }
 }
@@ -194,6 +203,11 @@ pub enum OperationRequest {
         topics: BTreeSet<Arc<str>>,
         request: Box<OperationRequest>,
     },
+    /// Makes these stopped mirrors follow their sources again. The link's other mirrors are not concerned.
+    Revert {
+        topics: BTreeMap<Arc<str>, TopicFailback>,
+        prepares: bool,
+    },
 }
 
 impl fmt::Display for OperationRequest {
@@ -216,6 +230,10 @@ impl fmt::Display for OperationRequest {
             Self::PromoteWithin { block_timeout_ms, back } => {
                 let promotion = Self::Promote { blocks_writes: true, back: back.clone() };
                 write!(f, "{promotion} of at most {} s", block_timeout_ms / 1_000)
+            }
+            Self::Revert { topics, .. } => {
+                let lost = topics.values().map(TopicFailback::lost).fold(0, i64::saturating_add);
+                write!(f, "revert that deletes {lost} offsets that only the destination holds")
             }
             Self::Failback { topics, .. } | Self::PreparedFailback { topics, .. } => {
                 let lost = topics.values().map(TopicFailback::lost).fold(0, i64::saturating_add);
@@ -248,6 +266,11 @@ pub enum ReverseMirror {
 }
 
 impl LinkOperation {
+    /// Returns the link that gets the new mirrors of this operation of `link`.
+    pub fn receiving_link<'a>(&'a self, link: &'a Link) -> Option<&'a LinkId> {
+        if self.kind == OperationKind::Revert { Some(&link.id) } else { self.back.as_ref() }
+    }
+
     pub fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Held | Phase::Running)
     }
@@ -375,9 +398,10 @@ impl Catalog {
         &'a self,
         link: &'a Link,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Unfinished)> {
-        let stop = link.operations.latest.as_ref().filter(|latest| {
-            latest.kind != OperationKind::Failback && !matches!(latest.phase, Phase::Cancelled { .. })
-        });
+        let stop =
+            link.operations.latest.as_ref().filter(|latest| {
+                latest.kind.stops_mirrors() && !matches!(latest.phase, Phase::Cancelled { .. })
+            });
         self.unfinished_stops(&link.id)
             .filter(move |(topic, _)| stop.is_some_and(|stop| stop.topics.contains_key(*topic)))
             .map(|(topic, record)| (topic, &record.steps))
@@ -397,6 +421,14 @@ impl Catalog {
         let failed = |message: &str| TopicState::Failed(message.into());
         let failure =
             |mirror: &MirrorTopic| mirror.first_failure().map(|(_, failure)| failed(&failure.message));
+        if operation.kind == OperationKind::Revert {
+            return match link.mirrors.get(name) {
+                Some(mirror) if mirror.reverted.is_some() => TopicState::SettingUp,
+                Some(mirror) if mirror.stop.is_none() => failure(mirror).unwrap_or(TopicState::Done),
+                Some(_) if topic.state == TopicState::FailbackDue => TopicState::FailbackDue,
+                _ => failed("the mirror was stopped or deleted during the operation"),
+            };
+        }
         let back = operation.back.as_ref().and_then(|back| self.links.get(back));
         let reversed = back.and_then(|back| back.mirrors.get(&topic.source_topic));
         match (

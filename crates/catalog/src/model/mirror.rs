@@ -101,6 +101,8 @@ pub struct MirrorTopic {
     /// Set once the source has confirmed the deletion of its topic.
     pub source_deletion: Option<crate::deleted_topics::SourceDeletion>,
     pub preparation: Option<Arc<crate::preparation::Preparation>>,
+    /// The stopped mirror that a revert has replaced. It returns if the set-up does not succeed.
+    pub reverted: Option<Arc<MirrorTopic>>,
 }
 
 impl MirrorTopic {

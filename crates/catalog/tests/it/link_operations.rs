@@ -38,7 +38,11 @@ fn back_key(topic: &str) -> MirrorKey {
 }
 
 fn reversal(topic: &str, end: i64) -> OperationStep {
-    let mirror = NewMirror { mirror: back_key(topic), ..new_mirror(topic, 1) };
+    swap(topic, back_key(topic), end)
+}
+
+fn swap(topic: &str, mirror: MirrorKey, end: i64) -> OperationStep {
+    let mirror = NewMirror { mirror, ..new_mirror(topic, 1) };
     let request = Failback {
         stopped: key(topic),
         producer: Some(PRODUCER),
@@ -74,8 +78,7 @@ impl Case {
         case
     }
 
-    /// Returns the case after a cut-over, with a failback as the running operation 2.
-    fn failing_back() -> Self {
+    fn cut_over() -> Self {
         let mut case = Self::new();
         case.ok(request(CUT_OVER));
         case.move_blocks(Requested, Placed);
@@ -85,6 +88,12 @@ impl Case {
             case.stop(topic);
         }
         case.ok(step(1, END));
+        case
+    }
+
+    /// Returns the case after a cut-over, with a failback as the running operation 2.
+    fn failing_back() -> Self {
+        let mut case = Self::cut_over();
         let topics = ["a", "b"].map(|topic| (topic.into(), TopicFailback::Reverse)).into();
         case.ok(request(OperationRequest::Failback { back: ReverseLink::New(back_link()), topics }));
         case
@@ -472,4 +481,88 @@ fn a_skipped_topic_fails_no_operation_and_stays_on_its_link() {
         assert!(!case.link().running_operation().expect("running").skipped.contains("taken"));
     }
     assert_eq!(skipping("taken", promote()).level(), 20);
+}
+
+impl Case {
+    /// Returns the case after a cut-over, with a revert of `topics` as the running operation 2.
+    fn reverting(topics: &[&str]) -> Self {
+        let mut case = Self::cut_over();
+        let methods = topics.iter().map(|topic| ((*topic).into(), TopicFailback::Reverse)).collect();
+        case.ok(request(OperationRequest::Revert { topics: methods, prepares: false }));
+        for topic in topics {
+            case.ok(step(2, swap(topic, key(topic), 10)));
+        }
+        case
+    }
+}
+
+#[test]
+fn a_revert_lifts_the_block_and_resumes_auto_create_last() {
+    let mut case = Case::reverting(&["a", "b"]);
+    case.set_up(key("a"));
+    case.refused(step(2, END));
+    case.set_up(key("b"));
+    assert_eq!(case.blocks(), [Placed, Placed]);
+    assert!(!case.link().auto_creates_mirrors());
+    case.ok(step(2, END));
+    assert_eq!(case.blocks(), [Lifting, Lifting]);
+    assert!(case.link().auto_creates_mirrors());
+    assert_eq!(case.link().mirrors["a"].adopted_end(0), 10);
+    assert_eq!(case.link().mirrors["a"].former_source, None);
+}
+
+#[test]
+fn a_topic_that_is_not_reverted_stays_stopped_and_blocked() {
+    let mut failed = Case::reverting(&["a", "b"]);
+    let failure =
+        Failure { error: MirrorError::DestinationLogDiverged, offset: 0, message: "grown".into(), at_ms: 1 };
+    failed.ok(Action::FailMirror { mirror: key("b"), failure });
+    assert!(failed.link().running_operation().expect("running").has_failed());
+    for mut case in [Case::reverting(&["a"]), failed] {
+        case.set_up(key("a"));
+        case.ok(step(2, END));
+        assert_eq!(case.blocks(), [Lifting, Placed]);
+        assert_eq!(case.link().mirrors["b"].status, MirrorStatus::Stopped);
+        assert!(!case.link().auto_creates_mirrors());
+    }
+}
+
+#[test]
+fn a_failover_interrupts_a_revert_and_keeps_every_mirror() {
+    let mut case = Case::reverting(&["a", "b"]);
+    case.set_up(key("a"));
+    case.ok(request(OperationRequest::FailOver));
+    assert_eq!(case.link().mirrors["a"].status, MirrorStatus::PendingStopped);
+    assert_eq!(case.link().mirrors["b"].status, MirrorStatus::Stopped);
+    assert_eq!(case.blocks(), [Placed, Placed]);
+}
+
+#[test]
+fn neither_a_running_mirror_nor_the_source_of_a_failback_is_reverted() {
+    let topics = [("a".into(), TopicFailback::Reverse)].into();
+    Case::new().refused(request(OperationRequest::Revert { topics, prepares: false }));
+    let mut case = Case::failing_back();
+    case.ok(step(2, reversal("a", 10)));
+    let check = |topic: &str| case.0.check_revert(case.link(), &case.link().mirrors[topic]).is_ok();
+    assert_eq!(["a", "b"].map(check), [false, true]);
+}
+
+#[test]
+fn only_the_source_of_stopped_links_can_be_replaced() {
+    let replace = |name: &str, id: &str| Action::ReplaceCluster {
+        name: name.into(),
+        expected_id: format!("id-{name}").into(),
+        cluster_id: id.into(),
+    };
+    Case::new().refused(replace("east", "new"));
+    let mut case = Case::cut_over();
+    let copied =
+        AclChange { acl: blocking_acl(&"other".into()), expected: None, state: Some(AclState::Written) };
+    case.ok(Action::RecordAcls { link: new_link().id, as_of_ms: None, changes: vec![copied] });
+    case.refused(replace("west", "new"));
+    case.refused(replace("east", "id-west"));
+    case.ok(replace("east", "new"));
+    assert_eq!(&*case.link().source_cluster_id, "new");
+    assert!(case.0.write_blocks.is_empty());
+    assert!(case.0.acls.is_empty(), "the sync would delete the ACL that the new cluster lacks");
 }

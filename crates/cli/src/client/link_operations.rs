@@ -3,7 +3,7 @@
 use api_model::error::IN_DOUBT;
 use api_model::{
     FailBackLink, LinkOperationRow, PreparationAction, PreparationRow, PrepareLink, PromoteLink,
-    ReplaceCopies, ReplacedCopies,
+    ReplaceCopies, ReplacedCopies, RevertLink,
 };
 
 use super::paths::{LinkName, Query};
@@ -19,6 +19,7 @@ pub enum LinkOperation {
     Failover,
     Promote(PromoteLink),
     Failback(FailBackLink),
+    Revert(RevertLink),
 }
 
 impl Client {
@@ -96,6 +97,7 @@ impl Client {
             LinkOperation::Failover => ("failover", Method::IdempotentPost(None)),
             LinkOperation::Promote(body) if body.reverse => ("promote", Method::SlowPost(json(body)?)),
             LinkOperation::Promote(body) => ("promote", Method::IdempotentPost(Some(json(body)?))),
+            LinkOperation::Revert(body) => ("revert", Method::SlowPost(json(body)?)),
             LinkOperation::Failback(body) => ("failback", Method::SlowPost(json(body)?)),
         };
         let path = format!("{}/operation:{verb}{}", link.own_path(), Query::dry_run(dry_run));

@@ -57,6 +57,13 @@ pub struct MirrorDeletion {
     pub abandon: bool,
 }
 
+/// The cluster from which an export reads.
+#[derive(Clone, Copy, Debug)]
+pub enum ExportSide<'a> {
+    Source { back_link: Option<&'a str> },
+    Destination,
+}
+
 impl Client {
     /// Lists mirrors. The node validates `status`, because it may know more statuses than this version.
     pub fn mirrors(&self, link: &LinkName, status: Option<&str>) -> Response<Vec<MirrorRow>> {
@@ -173,15 +180,16 @@ impl Client {
     pub fn divergent_records(
         &self,
         link: &LinkName,
-        back_link: Option<&str>,
+        side: ExportSide<'_>,
         topic: &str,
         partition: u32,
         offset: i64,
     ) -> Response<DivergentRecords> {
-        let query = Query::default()
-            .with("partition", partition)
-            .with("offset", offset)
-            .optional("back_link", back_link);
+        let query = Query::default().with("partition", partition).with("offset", offset);
+        let query = match side {
+            ExportSide::Source { back_link } => query.optional("back_link", back_link),
+            ExportSide::Destination => query.flag("destination", true),
+        };
         parse(self.get(&format!(
             "{}/mirrors/{}/divergent-records{query}",
             link.own_path(),

@@ -25,7 +25,7 @@ use ureq::{Agent, RequestBuilder};
 pub use self::fleet::EventFilter;
 pub use self::link_operations::LinkOperation;
 pub use self::links::LinkDeletion;
-pub use self::mirrors::{MirrorAction, MirrorDeletion, MirrorResults};
+pub use self::mirrors::{ExportSide, MirrorAction, MirrorDeletion, MirrorResults};
 pub use self::paths::{ALL, LinkName};
 pub use self::received::Received;
 use super::connect::{CredentialArgs, Credentials, address, tls_errors};

@@ -79,6 +79,14 @@ impl Changes {
 
     /// Returns the changes that set the keys of `input` and delete the keys of `--delete-config`.
     pub fn to_request(&self, input: &Input) -> Result<Vec<ConfigChange>, Failure> {
+        let changes = self.all(input)?;
+        if changes.is_empty() {
+            return Err(Failure::usage("nothing to change: specify --config or --delete-config"));
+        }
+        Ok(changes)
+    }
+
+    pub fn all(&self, input: &Input) -> Result<Vec<ConfigChange>, Failure> {
         let sets = input.entries()?.into_iter().map(|ConfigEntry { name, value }| ConfigChange {
             name,
             value: Some(value),
@@ -89,11 +97,7 @@ impl Changes {
             value: None,
             operation: ConfigOperation::Delete,
         });
-        let changes: Vec<ConfigChange> = sets.chain(deletes).collect();
-        if changes.is_empty() {
-            return Err(Failure::usage("nothing to change: specify --config or --delete-config"));
-        }
-        Ok(changes)
+        Ok(sets.chain(deletes).collect())
     }
 }
 

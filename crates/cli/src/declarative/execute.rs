@@ -42,7 +42,10 @@ pub fn send(client: &Client, step: &Step, companions: &[String], dry_run: bool) 
         }
         (Object::Cluster(name), Verb::Delete) => client.delete_cluster(name, dry_run)?.body.warnings,
         (Object::Cluster(name), _) => {
-            client.update_cluster(name, &UpdateCluster { configs: changes(step) }, options)?.body.warnings
+            client
+                .update_cluster(name, &UpdateCluster { configs: changes(step), rebuilt: false }, options)?
+                .body
+                .warnings
         }
         (Object::Link(link), Verb::Create) => {
             let body = CreateLink { configs: entries(step), ..CreateLink::default() };

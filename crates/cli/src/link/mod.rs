@@ -130,6 +130,11 @@ enum Verb {
     #[command(after_help = "Examples:\n  lockstep link recover --destination west\n  \
                             lockstep link recover east-west --destination west")]
     Recover(recover::Recover),
+    /// Undo a failover or promotion: make the link's destination follow its source again
+    #[command(after_help = "Examples:\n  lockstep link revert east-west --dry-run\n  \
+                            lockstep link revert east-west --export test-records --wait\n  \
+                            lockstep link revert east-west --topics 'shop.*' --discard")]
+    Revert(operation::Revert),
     /// Delete a link. Its mirror topics must be STOPPED, unless you use --failover-mirrors
     #[command(after_help = "Examples:\n  lockstep link delete east-west --yes\n  \
                             lockstep link delete east-west --failover-mirrors")]
@@ -249,6 +254,7 @@ impl LinkCommand {
             Verb::Failover(failover) => failover.run(&remote, &client),
             Verb::Promote(promote) => promote.run(&remote, &client),
             Verb::Failback(failback) => failback.run(&remote, &client),
+            Verb::Revert(revert) => revert.run(&remote, &client),
             Verb::Delete(delete) => delete.run(&remote, &client),
         }
     }

@@ -4,6 +4,7 @@
 mod create;
 mod display;
 pub mod errors;
+mod export;
 mod fillers;
 mod first_copy;
 mod layout;
@@ -120,6 +121,9 @@ enum Verb {
                             lockstep mirror truncate-and-restore orders --link east-west --export lost.jsonl --wait"
     )]
     TruncateAndRestore(Restore),
+    /// Save a failed mirror's foreign records, or all records of a stopped mirror or of a deleted topic's copy
+    #[command(after_help = "Example:\n  lockstep mirror export orders --link east-west --file foreign.jsonl")]
+    Export(export::Export),
     /// Remove the risk FOREIGN_CONFIG from mirror topics, after you have compared their records or accepted the loss
     #[command(after_help = "Example:\n  lockstep mirror dismiss-foreign-config orders --link east-west")]
     DismissForeignConfig(TopicSelection),
@@ -243,6 +247,7 @@ impl MirrorCommand {
                 let did = ["Would dismiss any foreign config of", "Dismissed any foreign config of"];
                 several.run(&remote, &client, MirrorAction::DismissForeignConfig, did)
             }
+            Verb::Export(export) => export.run(&remote, &client),
             Verb::ClearOverrides(clear) => clear.run(&remote, &client),
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {

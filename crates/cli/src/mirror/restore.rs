@@ -12,7 +12,7 @@ use clap::Args;
 use super::shared_lines::{TopicLine, share};
 use super::stop::{Reporting, abbreviated_list, annotated, finish, print_rejected, started_stops, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
-use crate::client::Received;
+use crate::client::{ExportSide, Received};
 use crate::record_export::RecordExport;
 
 /// A message names at most this many groups.
@@ -86,7 +86,8 @@ impl Restore {
                 print_message(&format!("Would export the records to {}.", file.display()));
             }
             Some(file) => {
-                let records = RecordExport { client, link: &link, back_link }.write_file(&topics, &file)?;
+                let records = RecordExport { client, link: &link, side: ExportSide::Source { back_link } }
+                    .write_file(&topics, &file)?;
                 print_message(&format!(
                     "Exported {records} records to {}. Transaction markers and compacted records count as offsets, but are not exported.",
                     file.display()

@@ -67,7 +67,8 @@ pub const MIRROR_ERRORS: Family = Family {
             meaning: "Another producer wrote to the mirror topic, starting at the offset in the message.",
             consequence: "The partition has stopped, because the source's records can no longer get their \
                 offsets.",
-            fix: "Stop that producer, and check which principals have WRITE on the topic. To keep the \
+            fix: "Stop that producer, and check which principals have WRITE on the topic. Save its records \
+                with 'lockstep mirror export TOPIC --link LINK --file FILE'. To keep the \
                 mirrored records as an ordinary topic, run 'lockstep mirror failover TOPIC --link LINK'. To \
                 delete them and copy the source again, run 'lockstep mirror delete TOPIC --link LINK \
                 --delete-topic' and then 'lockstep mirror create TOPIC --link LINK'.",

@@ -5,7 +5,7 @@ use super::{Code, Family, NO_ACTION};
 pub const OUTCOMES: Family = Family {
     name: "outcome",
     title: "Outcomes",
-    about: "An outcome says what a failover, promotion or failback of a link has done with a topic or, in a \
+    about: "An outcome says what a failover, promotion, failback or revert has done with a topic or, in a \
         dry run, would do.",
     codes: &[
         Code {
@@ -21,11 +21,17 @@ pub const OUTCOMES: Family = Family {
             fix: "Keep producers away from the former source.",
         },
         Code {
+            name: "RESUMED",
+            meaning: "The destination's topic ends where mirroring ended, and a revert makes it a mirror again.",
+            consequence: "It keeps its records, and continues from its log end.",
+            fix: "Keep producers away from the destination.",
+        },
+        Code {
             name: "RESTORED",
-            meaning: "The former source topic has records that the destination never received, or has lost \
-                records.",
+            meaning: "The topic that a failback or revert turns into a mirror has diverged from the other cluster.",
             consequence: "That topic is deleted and copied again.",
-            fix: "To save those records first, run 'lockstep link failback LINK --export DIR'.",
+            fix: "To save those records first, run 'lockstep link failback LINK --export DIR' or \
+                'lockstep link revert LINK --export DIR'.",
         },
         Code {
             name: "MIRRORED",

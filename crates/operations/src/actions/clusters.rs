@@ -63,6 +63,7 @@ pub fn update<'a>(
     api: &'a Api,
     name: &'a str,
     changes: &'a [ConfigChange],
+    is_rebuilt: bool,
     options: ChangeOptions,
 ) -> BoxFuture<'a, ApiResult<Resource<ClusterRow>>> {
     Box::pin(async move {
@@ -71,17 +72,34 @@ pub fn update<'a>(
         api.caller.require_inline_values(changes.iter().map(ConfigChange::name_and_value))?;
         let applied = api.catalog();
         let cluster = find_cluster(&applied.catalog, name)?;
-        let mut checked = alter::cluster(cluster, &changes)?;
+        let mut checked = match is_rebuilt && changes.is_empty() {
+            true => alter::unchanged_cluster(cluster)?,
+            false => alter::cluster(cluster, &changes)?,
+        };
         checked.warnings.extend(left_out);
         applied.catalog.check_relay_of(&cluster.name, &checked.configs)?;
         schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
         api.check_secrets(&checked.configs, &cluster.configs).await?;
         let ChangeOptions { validate_only, should_probe } = options;
+        if is_rebuilt && !should_probe {
+            return Err(ApiError::invalid(
+                "rebuilt",
+                "needs the brokers' cluster id, so validate_cluster must be true",
+            ));
+        }
+        let mut cluster_id = cluster.cluster_id.clone();
+        let mut replacement = None;
         let mut probed = None;
         if should_probe {
             let info =
                 api.preflight.probe(&cluster.name, &checked.configs).await.map_err(ApiError::from_probe)?;
-            if info.cluster_id != *cluster.cluster_id {
+            if is_rebuilt && info.cluster_id != *cluster.cluster_id {
+                let action = rebuilt_cluster::replacement(&applied.catalog, cluster, &info.cluster_id)?;
+                api.submit(action.clone(), true).await?;
+                replacement = Some(action);
+                cluster_id = info.cluster_id.as_str().into();
+                checked.warnings.push(rebuilt_cluster::DISOWNED_ACLS.to_owned());
+            } else if info.cluster_id != *cluster.cluster_id {
                 return Err(ApiError::invalid(
                     "bootstrap.servers",
                     rebuilt_cluster::explain(cluster, &info.cluster_id),
@@ -95,12 +113,15 @@ pub fn update<'a>(
             expected: cluster.configs.clone(),
             configs: checked.configs.clone(),
         };
-        let updated = Cluster { configs: checked.configs, ..Cluster::clone(cluster) };
+        let updated = Cluster { cluster_id, configs: checked.configs, ..Cluster::clone(cluster) };
         checked.warnings.extend(schema_sync::check_cluster(api, &applied.catalog, &updated)?);
         api.submit(action, validate_only).await?;
-        let capabilities = api.current_capabilities(&cluster.cluster_id, probed);
+        if let Some(replacement) = replacement {
+            api.submit(replacement, validate_only).await?;
+        }
+        let capabilities = api.current_capabilities(&updated.cluster_id, probed);
         let mut row = views::cluster(&updated, &capabilities, state_after_change(should_probe), None);
-        api.keep_capabilities(&cluster.cluster_id, capabilities, validate_only).await;
+        api.keep_capabilities(&updated.cluster_id, capabilities, validate_only).await;
         row.body.warnings = checked.warnings;
         Ok(row)
     })

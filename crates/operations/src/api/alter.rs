@@ -47,6 +47,10 @@ pub fn cluster(cluster: &Cluster, changes: &[ConfigChange]) -> ApiResult<Validat
     Ok(draft.finish()?)
 }
 
+pub fn unchanged_cluster(cluster: &Cluster) -> ApiResult<ValidatedConfigs> {
+    Ok(apply(Owner::Cluster, cluster.configs.clone(), Vec::new())?.finish()?)
+}
+
 /// Returns true if the key is immutable, and `change` does not merely repeat its value.
 fn changes_immutable_key(configs: &BTreeMap<String, String>, change: &ConfigChange) -> bool {
     let name = canonical_name(&change.name);

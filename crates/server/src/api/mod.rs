@@ -122,6 +122,7 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::link_operation::fail_over))
         .routes(routes!(routes::link_operation::promote))
         .routes(routes!(routes::link_operation::failback))
+        .routes(routes!(routes::link_operation::revert))
         .routes(routes!(routes::kept_copies::replace))
         .routes(routes!(routes::recovery::list))
         .routes(routes!(routes::recovery::recover))

@@ -20,6 +20,8 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("cli/src/link/mod", &["link describe", "link update", "link delete", "mirror describe"]),
     ("cli/src/link/operation/", &["link failover", "link promote", "link failback"]),
     ("cli/src/link/operation/mod", &["link failback"]),
+    ("cli/src/link/operation/consent", &["link failback", "link revert"]),
+    ("console/actions/operations", &["link revert"]),
     ("cli/src/link/prepare", &["link prepare"]),
     ("views/preparation/", &["link prepare"]),
     ("views/fills", &["link create", "link failback"]),

@@ -140,7 +140,7 @@ impl ComparedPartition<'_> {
         epochs.last_start_offsets(offsets).await.map_err(|error| describe(error.to_string()))
     }
 
-    async fn first_record(&self, offsets: Range<i64>) -> Result<Option<CommittedRecord>, String> {
+    pub async fn first_record(&self, offsets: Range<i64>) -> Result<Option<CommittedRecord>, String> {
         let mut log =
             CommittedRecordReader::new(self.name, self.client, self.topic, self.at.clone(), offsets)
                 .with_others();

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use api_model::TransactionOutcome;
 use catalog::Catalog;
 use data_path::clusters::log::topic_partition;
 use data_path::config::client::client_configs;
@@ -11,8 +12,8 @@ use kafka::Error;
 use kafka::api::fetch::{self, FetchPosition};
 use kafka::api::offsets;
 use kafka::client::{Client, Dial};
-use kafka::record::batch;
 use kafka::record::records::{Records, decompress};
+use kafka::record::transactional::{AbortedTxn, Role, roles};
 
 use super::FailbackRoute;
 use crate::lifecycle::preflight::{PreflightError, source_topic, unreachable};
@@ -30,7 +31,7 @@ pub struct ExportedRecord {
     pub key: Option<Vec<u8>>,
     pub value: Option<Vec<u8>>,
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    pub is_transactional: bool,
+    pub transaction: Option<TransactionOutcome>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub struct ExportedRecordPage {
     pub records: Vec<ExportedRecord>,
     /// The offset at which the next read starts.
     pub next_offset: i64,
+    pub high_watermark: i64,
+    pub partitions: u32,
 }
 
 /// Reads one page of records from a partition of the former source, starting at offset `from`.
@@ -63,35 +66,65 @@ pub fn read<'a>(
             let message = format!("{}[{partition}] has no partition leader", at.topic);
             return Err(PreflightError::Unreachable { cluster: name, message });
         };
+        let partitions = topic.partitions.len() as u32;
         let read = async {
             let connection = client.control(leader).await?;
             let ends = offsets::log_ends(&connection, &at.topic, at.partition, leader_epoch).await?;
             let offset = from.max(ends.start_offset);
             if offset >= ends.high_watermark {
-                return Ok(ExportedRecordPage { records: Vec::new(), next_offset: offset });
+                return Ok(ExportedRecordPage {
+                    records: Vec::new(),
+                    next_offset: offset,
+                    high_watermark: ends.high_watermark,
+                    partitions,
+                });
             }
             let position =
                 FetchPosition { topic_id: topic.topic_id, offset, leader_epoch: -1, bytes_max: None };
-            let fetched = fetch::fetch_once(&connection, &at, position, READ_BYTES).await?;
+            let mut fetched = fetch::fetch_committed_once(&connection, &at, position, READ_BYTES).await?;
+            let is_stable = offset < fetched.last_stable_offset;
+            if !is_stable && fetched.error.is_none() {
+                fetched = fetch::fetch_once(&connection, &at, position, READ_BYTES).await?;
+            }
             if let Some(code) = fetched.error {
                 let what = format!("Fetch of {}[{partition}] at offset {offset}", at.topic);
                 return Err(Error::Broker { what, code });
             }
-            let found = records(&fetched.records, offset);
+            let found = records(&fetched.records, offset, is_stable.then_some(fetched.aborted));
+            let found = found.map(|page| ExportedRecordPage {
+                high_watermark: ends.high_watermark,
+                partitions,
+                ..page
+            });
             found.map_err(|reason| Error::Protocol { address: connection.address().to_owned(), reason })
         };
         read.await.map_err(|error| unreachable(&name, &error))
     })
 }
 
-/// Decodes the fetched records from offset `from`, up to the byte limit of a response.
+/// Decodes the fetched records from offset `from`, up to the byte limit of a response. `aborted` is `None` behind
+/// an open transaction, where brokers do not list the aborted ones.
 ///
 /// # Errors
 /// Returns the reason if a batch cannot be decoded or the data holds no batch at or after `from`.
-fn records(fetched: &bytes::Bytes, from: i64) -> Result<ExportedRecordPage, String> {
-    let mut page = ExportedRecordPage { records: Vec::new(), next_offset: from };
+fn records(
+    fetched: &bytes::Bytes,
+    from: i64,
+    aborted: Option<Vec<AbortedTxn>>,
+) -> Result<ExportedRecordPage, String> {
+    let mut page = ExportedRecordPage { next_offset: from, ..ExportedRecordPage::default() };
     let mut bytes = 0;
-    while let Some(batch) = batch::at_or_after(fetched, page.next_offset) {
+    let is_stable = aborted.is_some();
+    for (batch, role) in roles(fetched, aborted.unwrap_or_default()) {
+        if batch.header.next_offset() <= page.next_offset {
+            continue;
+        }
+        let transaction = match role {
+            Role::Invisible => Some(TransactionOutcome::Aborted),
+            Role::Transactional if is_stable => Some(TransactionOutcome::Committed),
+            Role::Transactional => Some(TransactionOutcome::Undecided),
+            Role::Plain | Role::CommitMarker | Role::AbortMarker => None,
+        };
         if !batch.header.is_control() {
             let plain = decompress(&batch)?;
             for record in Records::new(&batch.header, &plain)? {
@@ -110,7 +143,7 @@ fn records(fetched: &bytes::Bytes, from: i64) -> Result<ExportedRecordPage, Stri
                     key: record.key.map(owned),
                     value: record.value.map(owned),
                     headers: record.headers.map(|(name, value)| (owned(name), value.map(owned))).collect(),
-                    is_transactional: batch.header.is_transactional(),
+                    transaction: transaction.clone(),
                 });
                 page.next_offset = record.offset + 1;
             }
@@ -141,15 +174,39 @@ mod tests {
     }
 
     #[test]
+    fn each_transactional_record_has_its_outcome() {
+        const TRANSACTIONAL: u8 = 0x10;
+        let mut log = Vec::new();
+        for offset in [0, 10] {
+            let mut batch = fetched(&[offset]).to_vec();
+            batch[22] |= TRANSACTIONAL;
+            test_client::batch::update_checksum(&mut batch);
+            log.extend(batch);
+        }
+        let log = Bytes::from(log);
+        let outcomes = |aborted| {
+            let page = records(&log, 0, aborted).expect("readable");
+            [0, 10].map(|index: usize| {
+                page.records[index].transaction.clone().expect("transactional").to_string()
+            })
+        };
+        assert_eq!(
+            outcomes(Some(vec![AbortedTxn { producer_id: 5, first_offset: 10 }])),
+            ["COMMITTED", "ABORTED"]
+        );
+        assert_eq!(outcomes(None), ["UNDECIDED", "UNDECIDED"]);
+    }
+
+    #[test]
     fn records_are_read_from_the_offset_on_across_batches_and_holes() {
-        let read = records(&fetched(&[20, 40]), 25).expect("readable");
+        let read = records(&fetched(&[20, 40]), 25, None).expect("readable");
         let offsets: Vec<i64> = read.records.iter().map(|record| record.offset).collect();
         assert_eq!(offsets, (25..30).chain(40..50).collect::<Vec<i64>>());
         assert_eq!(read.next_offset, 50);
         let first = &read.records[0];
-        assert_eq!((first.timestamp_ms, first.is_transactional), (7, false));
+        assert_eq!((first.timestamp_ms, &first.transaction), (7, &None));
         assert_eq!(first.headers[0].0, b"__lockstep.filler");
-        records(&fetched(&[20]), 30)
+        records(&fetched(&[20]), 30, None)
             .expect_err("an empty page would make the caller repeat the same read forever");
     }
 }

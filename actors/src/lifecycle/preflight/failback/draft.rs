@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::command::NewMirror;
 use catalog::failback::{Failback, FailbackMode};
+use catalog::stop::StoppedPartition;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Link, MirrorStatus, TopicId};
 use data_path::clusters::temporary_cleanup_policy;
@@ -15,8 +16,8 @@ use kafka::api::topics::{ConfigSource, ConfigValue};
 use settings::link_keys::LOG_START_SYNC_ENABLE;
 use settings::topic::ALWAYS;
 
-use super::divergence_point::has_left_out;
-use super::{FailbackPlan, FailbackRoute, Overlap};
+use super::divergence_point::{copied_end, has_left_out};
+use super::{FailbackPlan, FailbackRoute, GrowthSinceStop, Overlap, revert};
 use crate::lifecycle::preflight::deleted_offsets::OffsetsPlan;
 use crate::lifecycle::preflight::kept_configs::{FailbackTopics, earlier_offsets};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, topic_configs};
@@ -139,6 +140,10 @@ impl<'a> Draft<'a> {
             let earlier = syncs_log_starts.then(|| earlier_offsets(stopped, &self.old.logs, &self.new.logs));
             topics.reverse(&mut self.configs, earlier)
         };
+        if self.route.is_revert() {
+            let warning = revert::keep_settings(stopped, self.is_restore(), &mut self.configs);
+            self.config_warnings.extend(warning);
+        }
         Ok(())
     }
 
@@ -167,12 +172,40 @@ impl<'a> Draft<'a> {
         for ((overlap, end), new) in self.overlaps.iter().zip(&self.ends).zip(&self.new.logs) {
             ranges.push(ResumeRange { start: new.start_offset, divergence: overlap.mirrored.end.min(*end) });
         }
+        // The overlap of a revert includes the fence and the gaps of a cut, where the source has records.
+        let stopped = self.route.stopped;
+        for (index, (range, ended)) in ranges.iter_mut().zip(self.stop_ends()).enumerate() {
+            range.divergence = range.divergence.min(copied_end(stopped, index, ended));
+        }
         ranges
+    }
+
+    fn stop_ends(&self) -> &[StoppedPartition] {
+        self.route.stopped.stop.as_ref().map_or(&[], |stop| &stop.ends)
+    }
+
+    fn growth(&self) -> GrowthSinceStop {
+        let stopped = self.route.stopped;
+        let old = |end| self.has_grown(&self.old, stopped.source_topic_id, end);
+        let new = |end| self.has_grown(&self.new, stopped.destination_topic_id, end);
+        let source_end: fn(&StoppedPartition) -> i64 = |ended| ended.source_end.unwrap_or(ended.records_end);
+        let destination_end: fn(&StoppedPartition) -> i64 = |ended| ended.log_end;
+        if self.route.is_revert() {
+            GrowthSinceStop { at_source: new(source_end), at_destination: old(destination_end) }
+        } else {
+            GrowthSinceStop { at_source: old(source_end), at_destination: new(destination_end) }
+        }
+    }
+
+    fn has_grown(&self, now: &TopicReading, id: TopicId, end: fn(&StoppedPartition) -> i64) -> bool {
+        let ends = if id.may_match(now.topic.topic_id.as_bytes()) { self.stop_ends() } else { &[] };
+        now.logs.iter().enumerate().any(|(index, log)| log.end_offset > ends.get(index).map_or(0, end))
     }
 
     pub fn into_plan(self) -> FailbackPlan {
         let FailbackRoute { link, stopped, back } = self.route;
         let mode = if self.is_restore() { FailbackMode::Restore } else { FailbackMode::Reverse };
+        let growth = self.growth();
         let mirror = NewMirror {
             mirror: back.key(&stopped.source_topic),
             source_topic: stopped.name.clone(),
@@ -186,7 +219,7 @@ impl<'a> Draft<'a> {
             configs: self.configs,
         };
         let command = Failback {
-            stopped: link.key(&stopped.name),
+            stopped: if self.route.is_revert() { mirror.mirror.clone() } else { link.key(&stopped.name) },
             producer: stopped.producer,
             mode,
             topic_id: TopicId(*self.old.topic.topic_id.as_bytes()),
@@ -200,6 +233,8 @@ impl<'a> Draft<'a> {
             offsets: self.offsets,
             fill: self.fill,
             config_warnings: self.config_warnings,
+            growth,
+            copied_offsets: self.new.logs.iter().map(|log| log.end_offset - log.start_offset).sum(),
         }
     }
 }

@@ -1,14 +1,17 @@
 //! The inputs and the result of a failback's plan. [`FailbackSet`] makes the plans.
 //!
 //! - `divergence_point` finds where two logs part, and [`divergent`] reads the records that only the former source has.
-//! - [`whole_link`] plans the failback of all topics of a link.
+//! - [`whole_link`] plans the failback of all topics of a link, and `writers` names the producers that remain.
+//! - [`revert`] presents a revert to the other modules as a failback.
 
 mod divergence_point;
 pub mod divergent;
 mod draft;
 mod overlaps;
+pub mod revert;
 mod set;
 pub mod whole_link;
+mod writers;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -34,6 +37,13 @@ pub struct FailbackRoute<'a> {
     pub link: &'a Link,
     pub stopped: &'a MirrorTopic,
     pub back: &'a Link,
+}
+
+impl FailbackRoute<'_> {
+    /// Returns true if `link` and `stopped` are [inverted](revert::inverted), and `back` is the real link.
+    fn is_revert(&self) -> bool {
+        self.link.id == self.back.id
+    }
 }
 
 /// Returns the links on which the mirror's source can become a mirror. They lead from the mirror's
@@ -135,6 +145,16 @@ pub struct FailbackPlan {
     pub fill: FillWork,
     /// The configs that the former source keeps, and the changes that can delete its records.
     pub config_warnings: Vec<String>,
+    pub growth: GrowthSinceStop,
+    /// The number of offsets in the new source's logs, which a restore copies.
+    pub copied_offsets: i64,
+}
+
+/// Says which of a stopped mirror's two topics have grown since the stop.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GrowthSinceStop {
+    pub at_source: bool,
+    pub at_destination: bool,
 }
 
 impl FailbackPlan {

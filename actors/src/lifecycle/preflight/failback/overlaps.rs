@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use catalog::Link;
 use data_path::clusters::log::topic_partition;
 use data_path::support::concurrency;
 use settings::link_keys::START_OFFSET;
 use tokio::sync::Semaphore;
 
-use super::FailbackSet;
 use super::Overlap;
 use super::divergence_point::{ComparedPartition, PartitionPair, copied_end};
 use super::draft::Draft;
+use super::revert::first_difference;
+use super::{FailbackRoute, FailbackSet};
 use crate::lifecycle::preflight::PreflightError;
 
 /// The number of partitions of one topic that are compared concurrently. Each comparison holds a batch of
@@ -34,7 +34,7 @@ pub(super) async fn read(
     let found = tokio::time::timeout(COMPARISON_TIMEOUT, found).await;
     let found = found
         .unwrap_or_else(|_| Err(format!("the two logs could not be compared within {COMPARISON_TIMEOUT:?}")));
-    found.map_err(|why| not_compared(set.back, &why))
+    found.map_err(|why| not_compared(topic.route, &why))
 }
 
 async fn overlap(
@@ -50,17 +50,21 @@ async fn overlap(
     }
     let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
     let mut mirrored = ended.zip(topic.new.logs.get(index)).map_or(0..0, |(ended, new)| {
-        let end = copied_end(stopped, index, ended);
+        let end = match topic.route.is_revert() {
+            // The gaps of a cut hold no record that the source lacks.
+            true => ended.records_end.min(first_difference(&stopped.partitions[index]).unwrap_or(i64::MAX)),
+            false => copied_end(stopped, index, ended),
+        };
         new.start_offset.max(stopped.start_offset(index))..end.min(new.high_watermark)
     });
     let shared = mirrored.start.max(log.start_offset)..mirrored.end.min(log.end_offset);
+    let side = |name, client, topic, at| ComparedPartition {
+        name,
+        client,
+        topic,
+        at: topic_partition(at, index as u32),
+    };
     if set.compare_logs && !shared.is_empty() {
-        let side = |name, client, topic, at| ComparedPartition {
-            name,
-            client,
-            topic,
-            at: topic_partition(at, index as u32),
-        };
         let pair = PartitionPair {
             former: side("former source", &set.clients.destination, &topic.old.topic, &stopped.source_topic),
             mirror: side("new source", &set.clients.source, &topic.new.topic, &stopped.name),
@@ -70,21 +74,37 @@ async fn overlap(
         };
         mirrored.end = Box::pin(pair.divergence_point()).await?;
     }
+    let mut log_start = log.start_offset;
+    if topic.route.is_revert()
+        && let Some(ended) = ended
+    {
+        // Neither a prefix nor a fence holds a record, so deleting them needs no consent.
+        if stopped.existing_topic().is_none() {
+            log_start = log_start.max(stopped.start_offset(index).min(mirrored.end));
+        }
+        let fence = ended.records_end.max(log_start)..ended.log_end.min(topic.last_stable_offsets[index]);
+        let own = side("destination", &set.clients.destination, &topic.old.topic, &stopped.source_topic);
+        if mirrored.end == ended.records_end && Box::pin(own.first_record(fence.clone())).await?.is_none() {
+            mirrored.end = mirrored.end.max(fence.end);
+        }
+    }
     // Kafka Streams purges the records that it has processed, so the earlier records that the new source lacks are no
     // loss. That does not hold for records that a start offset has left out.
     if stopped.is_repartition_topic() && !stopped.configs.contains_key(START_OFFSET.name) {
         mirrored.start = mirrored.start.min(log.start_offset);
     }
-    Ok(Overlap { log_start: log.start_offset, mirrored })
+    Ok(Overlap { log_start, mirrored })
 }
 
-pub(super) fn not_compared(back: &Link, why: &str) -> PreflightError {
+pub(super) fn not_compared(route: FailbackRoute<'_>, why: &str) -> PreflightError {
+    let fix = if route.is_revert() {
+        "leave the topic out with --skip-topics"
+    } else {
+        "run 'lockstep mirror truncate-and-restore TOPIC --link LINK --skip-comparison', which counts from where \
+         mirroring ended and misses records that the source wrote in place of records that it lost"
+    };
     PreflightError::Unreachable {
-        cluster: format!("source or destination of link '{}'", back.name),
-        message: format!(
-            "{why}. If this persists, run 'lockstep mirror truncate-and-restore TOPIC --link LINK \
-             --skip-comparison', which counts from where mirroring ended and \
-             misses records that the source wrote in place of records that it lost"
-        ),
+        cluster: format!("source or destination of link '{}'", route.back.name),
+        message: format!("{why}. If this persists, {fix}"),
     }
 }

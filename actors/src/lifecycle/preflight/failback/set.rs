@@ -180,7 +180,7 @@ impl FailbackSet<'_> {
                 },
             );
             let stable =
-                stable.await.map_err(|error| overlaps::not_compared(self.back, &error.to_string()))?;
+                stable.await.map_err(|error| overlaps::not_compared(topic.route, &error.to_string()))?;
             topic.last_stable_offsets = stable.into_values().collect();
         }
         Ok(())
@@ -250,6 +250,12 @@ impl FailbackSet<'_> {
         let compared = overlaps::read(self, topic, is_compacted, comparisons);
         let (overlaps, groups) = tokio::join!(biased; compared, Box::pin(self.clients.groups(self.link)));
         topic.overlaps = overlaps?;
+        // The advice for unreadable groups names a command that restores the source.
+        if topic.route.is_revert()
+            && let Err(error) = groups
+        {
+            return Err(overlaps::not_compared(topic.route, &error.message));
+        }
         topic.offsets = deleted_offsets::plan(
             groups,
             (&self.old_cluster(), &topic.route.stopped.source_topic),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api_model::DivergentPartition;
 use catalog::failback::FailbackMode;
-use catalog::link_operation::{OperationKind, OperationStep, ReverseMirror, TopicFailback, TopicState};
+use catalog::link_operation::{OperationStep, ReverseMirror, TopicFailback, TopicState};
 use catalog::{Action, Catalog, Feature, Link, MirrorError, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::kept_copy::{self, CopyContent};
@@ -19,7 +19,8 @@ use kafka::client::Dial;
 use kafka::client::confirm::topics::{Presence, Quorum, presence};
 use tokio::time::Instant;
 
-use super::{FailbackClients, FailbackPlan, FailbackSet};
+use super::revert::InvertedLink;
+use super::{FailbackClients, FailbackPlan, FailbackSet, writers};
 use crate::lifecycle::auto_create::forecast::{NewTopic, new_topics};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::acls::patterns::kept_grants_warning;
@@ -38,6 +39,8 @@ pub struct PlannedTopic {
     pub name: Arc<str>,
     pub method: TopicFailback,
     pub fill: FillWork,
+    /// See [`FailbackPlan::copied_offsets`].
+    pub copied_offsets: i64,
     mirror: ReverseMirror,
     /// The time at which the plan's first read began.
     read_at: Instant,
@@ -49,6 +52,7 @@ impl PlannedTopic {
             name: plan.command.stopped.topic.clone(),
             method: method(&plan),
             fill: plan.fill,
+            copied_offsets: plan.copied_offsets,
             mirror: ReverseMirror::Swap(Box::new(plan.command), plan.offsets.kept),
             read_at,
         }
@@ -58,6 +62,7 @@ impl PlannedTopic {
         Self {
             name: plan.source_topic.as_str().into(),
             fill: plan.prefix_work(),
+            copied_offsets: 0,
             method: TopicFailback::Mirror,
             mirror: ReverseMirror::New(plan.into_new_mirror(back)),
             read_at,
@@ -69,6 +74,7 @@ impl PlannedTopic {
             name,
             method: TopicFailback::LeaveOut(why.clone()),
             fill: FillWork::default(),
+            copied_offsets: 0,
             mirror: ReverseMirror::LeaveOut(why),
             read_at: Instant::now(),
         }
@@ -90,19 +96,19 @@ pub fn submit_plans<'a>(
     mut plans: Vec<PlannedTopic>,
 ) -> BoxFuture<'a, Result<(), String>> {
     Box::pin(async move {
-        let operation =
-            link.running_operation().filter(|operation| operation.kind == OperationKind::Failback);
+        let operation = link.running_operation().filter(|operation| !operation.kind.stops_mirrors());
         let Some(operation) = operation else { return Ok(()) };
         // A concurrent request may have started the operation with other plans.
         plans.retain(|plan| {
             let back = match &plan.mirror {
                 ReverseMirror::Swap(command, _) => Some(&command.mirror.mirror.link),
                 ReverseMirror::New(new) => Some(&new.mirror.link),
-                ReverseMirror::LeaveOut(_) => operation.back.as_ref(),
+                ReverseMirror::LeaveOut(_) => operation.receiving_link(link),
                 ReverseMirror::Impossible(_) => None,
             };
             let accepted = operation.topics.get(&plan.name).and_then(|topic| topic.failback.as_ref());
-            back == operation.back.as_ref() && accepted.is_some_and(|accepted| plan.is_current(accepted))
+            back == operation.receiving_link(link)
+                && accepted.is_some_and(|accepted| plan.is_current(accepted))
         });
         let mirrors = plans.into_iter().map(|plan| (plan.name, plan.mirror)).collect();
         submit(port, link, mirrors).await
@@ -140,8 +146,10 @@ pub(crate) async fn advance(
     due: &[&Arc<str>],
 ) -> Result<(), String> {
     let Some(operation) = link.running_operation() else { return Ok(()) };
-    let Some(back) = operation.back.as_ref().and_then(|back| catalog.links.get(back)) else { return Ok(()) };
-    if due.is_empty() || (operation.kind == OperationKind::Failback && are_plans_arriving(port, link).await) {
+    let Some(back) = operation.receiving_link(link).and_then(|back| catalog.links.get(back)) else {
+        return Ok(());
+    };
+    if due.is_empty() || (!operation.kind.stops_mirrors() && are_plans_arriving(port, link).await) {
         return Ok(());
     }
     let planner = FailbackPlanner::new(dial, catalog, link, back);
@@ -158,8 +166,8 @@ pub(crate) async fn advance(
             let mirror = match planned {
                 Ok(plan) if is_within(&plan.method, accepted[&*name]) => plan.mirror,
                 Ok(_) => ReverseMirror::Impossible(
-                    "the records that only the source holds have changed since they were counted, so nothing was deleted; \
-                     stop the producers at the source and repeat the failback".into(),
+                    "the records that would be lost have changed since they were counted, so nothing was deleted; \
+                     stop their producers and repeat the command".into(),
                 ),
                 Err(why @ PreflightError::Unreachable { .. }) => {
                     result = Err(format!("the check of topic '{name}': {why}"));
@@ -192,9 +200,12 @@ pub struct FailbackPlanner<'a> {
     catalog: &'a Catalog,
     link: &'a Link,
     back: &'a Link,
+    inverted: Option<InvertedLink>,
 }
 
 impl<'a> FailbackPlanner<'a> {
+    /// The planner plans a revert if `back` is `link`.
+    ///
     /// # Errors
     /// Fails if the client configs of the reverse link `back` are invalid.
     pub fn new(
@@ -203,7 +214,18 @@ impl<'a> FailbackPlanner<'a> {
         link: &'a Link,
         back: &'a Link,
     ) -> Result<Self, PreflightError> {
-        Ok(Self { clients: FailbackClients::new(dial, catalog, back)?, catalog, link, back })
+        let inverted = (link.id == back.id).then(|| InvertedLink::of(catalog, link));
+        Ok(Self { clients: FailbackClients::new(dial, catalog, back)?, catalog, link, back, inverted })
+    }
+
+    /// Returns the name of the cluster that the new mirrors read.
+    fn new_source(&self) -> &Arc<str> {
+        &self.inverted.as_ref().map_or(self.link, |inverted| &inverted.link).destination
+    }
+
+    /// Names the producers that still write to these topics, which are about to become mirrors.
+    pub fn writers_warning<'b>(&'b self, topics: &'b [Arc<str>]) -> BoxFuture<'b, Option<String>> {
+        Box::pin(writers::warning(&self.clients.destination, &self.back.destination, topics))
     }
 
     /// Checks that both clusters respond, so that an outage is reported once.
@@ -214,7 +236,7 @@ impl<'a> FailbackPlanner<'a> {
         Box::pin(async move {
             for (client, name) in [
                 (&self.clients.destination, &self.back.destination),
-                (&self.clients.source, &self.link.destination),
+                (&self.clients.source, self.new_source()),
             ] {
                 let unreachable = |error: kafka::Error| PreflightError::Unreachable {
                     cluster: format!("cluster '{name}'"),
@@ -231,8 +253,8 @@ impl<'a> FailbackPlanner<'a> {
     pub async fn choose(&self, mirrors: &[&MirrorTopic]) -> Vec<Result<FailbackPlan, PreflightError>> {
         let mut modes = Vec::new();
         for &mirror in mirrors {
-            let earlier =
-                self.back.mirrors.get(&mirror.source_topic).and_then(|earlier| earlier.first_failure());
+            let name = if self.inverted.is_some() { &mirror.name } else { &mirror.source_topic };
+            let earlier = self.back.mirrors.get(name).and_then(|earlier| earlier.first_failure());
             let was_refused =
                 earlier.is_some_and(|(_, failure)| failure.error == MirrorError::DestinationLogDiverged);
             let mode = match mirror.status {
@@ -241,7 +263,7 @@ impl<'a> FailbackPlanner<'a> {
             };
             modes.push((mirror, mode));
         }
-        self.swaps().plan(&modes).await
+        self.plan_swaps(&modes).await
     }
 
     /// Returns the plans of the topics that the source is not to follow, by name. Those are the `missing` topics whose
@@ -256,11 +278,22 @@ impl<'a> FailbackPlanner<'a> {
             return plans;
         }
         let client = &self.clients.source;
-        let new = &self.link.destination;
+        let new = self.new_source();
         let former = &self.back.destination;
         let mut add = |name: &str, why: String| {
             plans.insert(Arc::from(name), PlannedTopic::left_out(name.into(), why.into()));
         };
+        if self.inverted.is_some() {
+            let mirrors: Vec<_> = missing.iter().filter_map(|name| self.link.mirrors.get(*name)).collect();
+            let sources: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
+            let found = presence(client, &sources, Quorum::Majority).await;
+            for mirror in mirrors {
+                if found.get(&*mirror.source_topic) == Some(&Presence::Absent) {
+                    add(&mirror.name, format!("'{new}' lacks the topic, so it stays on '{former}' as it is"));
+                }
+            }
+            return plans;
+        }
         for (name, found) in presence(client, missing, Quorum::Majority).await {
             if found == Presence::Absent {
                 add(
@@ -377,7 +410,7 @@ impl<'a> FailbackPlanner<'a> {
         let read_at = Instant::now();
         // A reversal that misses a topic is planned once more, because a deleted former source can be restored.
         while !swapped.is_empty() {
-            let plans = self.swaps().plan(&swapped).await;
+            let plans = self.plan_swaps(&swapped).await;
             for ((mirror, mode), plan) in std::mem::take(&mut swapped).into_iter().zip(plans) {
                 if mode == Some(FailbackMode::Reverse) && is_missing(&plan) {
                     swapped.push((mirror, Some(FailbackMode::Restore)));
@@ -394,15 +427,22 @@ impl<'a> FailbackPlanner<'a> {
         results
     }
 
-    fn swaps(&self) -> FailbackSet<'_> {
+    async fn plan_swaps(
+        &self,
+        mirrors: &[(&MirrorTopic, Option<FailbackMode>)],
+    ) -> Vec<Result<FailbackPlan, PreflightError>> {
         let Self { link, back, .. } = *self;
-        FailbackSet {
+        let set = FailbackSet {
             clients: &self.clients,
             link,
             back,
             compare_logs: true,
             allows_writers: true,
             deadline: None,
+        };
+        match &self.inverted {
+            Some(inverted) => Box::pin(inverted.plan(set, mirrors)).await,
+            None => set.plan(mirrors).await,
         }
     }
 
@@ -462,6 +502,7 @@ mod tests {
                 PlannedTopic {
                     name: "t".into(),
                     fill: FillWork::default(),
+                    copied_offsets: 0,
                     method,
                     mirror: ReverseMirror::Impossible("".into()),
                     read_at: Instant::now(),

@@ -330,6 +330,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::BlockSources { link: LinkId("l".into()), topics: vec!["t".into()] },
         Action::RecordTakeover { link: LinkId("l".into()), takeover: catalog::ownership::Takeover { generation: 2, at_ms: 3 } },
         Action::RecoverLink { link: events::LinkName { name: "l".into(), destination: "w".into() }, record: vec![1], ownership: Default::default() },
+        Action::ReplaceCluster { name: "east".into(), expected_id: "old".into(), cluster_id: "new".into() },
     ]
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the export of a failback complete while the destination's retention deletes history.
+//! Keeps the export of a failback or revert complete while the other cluster's retention deletes history.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ const CONFLICT: u32 = 409;
 /// The maximum number of exports after the first. Each saves only what is new, so it is short.
 const ADDITIONS_MAX: usize = 5;
 
-type Counted = BTreeMap<String, Vec<[i64; 4]>>;
+pub(super) type Counted = BTreeMap<String, Vec<[i64; 4]>>;
 
 /// Saves the records of `deletions`, and starts the failback with consent for those alone. If the node refuses because
 /// the destination has lost more records meanwhile, it saves these too and tries again.

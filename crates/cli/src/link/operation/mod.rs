@@ -1,7 +1,8 @@
-//! `lockstep link failover`, `promote` and `failback`. Each command shows the node's plan, asks for confirmation and
+//! `lockstep link failover`, `promote`, `failback` and `revert`. Each shows the node's plan, asks for confirmation and
 //! starts the operation, which then runs in the fleet. `report` formats it, and `wait` follows it.
 
 pub mod block;
+mod consent;
 mod ends;
 mod export;
 mod report;
@@ -13,20 +14,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api_model::text::printable;
-use api_model::{FailBackLink, LinkOperationRow, OperationState, PromoteLink};
+use api_model::{FailBackLink, LinkOperationRow, OperationState, PromoteLink, RevertLink};
 use clap::Args;
 
+use self::consent::Consent;
 use self::ends::EndsFile;
 use self::report::Report;
 pub use self::report::fields;
-use crate::client::{Client, LinkName, LinkOperation, Received};
+use crate::client::{Client, ExportSide, LinkName, LinkOperation, Received};
 use crate::failure::Failure;
-use crate::output::{self, Format, counted, print_message};
-use crate::record_export::RecordExport;
+use crate::output::{self, Format, print_message};
 use crate::terminal::progress::ProgressBar;
 use crate::{Remote, Scope};
-
-const NEEDS_CONSENT: &str = "Pass --export DIR to save those records first, or --discard to lose them.";
 
 #[derive(Debug, Args)]
 pub struct OperationFlags {
@@ -108,6 +107,29 @@ pub struct Failback {
     prepare: bool,
 }
 
+#[derive(Debug, Args)]
+pub struct Revert {
+    #[command(flatten)]
+    flags: OperationFlags,
+    /// Revert only the stopped mirrors whose source topics match (default: all stopped mirrors)
+    #[arg(long, value_name = "GLOB,…", value_delimiter = ',')]
+    topics: Vec<String>,
+    /// Save the records that only the destination holds to DIR/TOPIC.jsonl before they are deleted. A dry run writes
+    /// nothing
+    #[arg(long, value_name = "DIR")]
+    export: Option<PathBuf>,
+    /// Delete the records that only the destination holds without saving them, also those written after the plan
+    #[arg(long, conflicts_with = "export")]
+    discard: bool,
+    /// Leave these mirrors stopped. No setting changes
+    #[arg(long, value_name = "TOPIC,…", value_delimiter = ',')]
+    skip_topics: Vec<String>,
+    /// Let topics whose first offsets take over a minute to fill wait for 'lockstep link prepare'. --wait then ends once
+    /// only those topics remain
+    #[arg(long)]
+    prepare: bool,
+}
+
 impl Failover {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
         Invocation::new(self.flags, remote, client)?.stop(&LinkOperation::Failover, self.ends)
@@ -155,53 +177,28 @@ impl Failback {
         let mut invocation = Invocation::new(flags, remote, client)?;
         let body = FailBackLink { back_link, discard, skip_topics, prepare, ..FailBackLink::default() };
         invocation.expects_preparation = prepare;
-        let planned = LinkOperation::Failback(body.clone());
-        let mut plan = client.plan_operation(&invocation.link, &planned)?;
-        let export = export.filter(|_| !plan.deletions.is_empty());
-        let lacks_consent = !plan.deletions.is_empty() && export.is_none() && !discard;
-        if invocation.ends_with(&plan) {
-            let notes = &mut plan.body.next_steps;
-            notes.extend(
-                export.map(|directory| format!("Would export the records to {}.", directory.display())),
-            );
-            notes.extend(lacks_consent.then(|| NEEDS_CONSENT.to_owned()));
-            return invocation.finish(&plan);
-        }
-        if lacks_consent {
-            print(&invocation.report.plan(&plan));
-            output::show(remote.output, &plan.json, String::new)?;
-            return Err(Failure::usage(format!(
-                "nothing was changed, because the failback would delete records that only cluster '{}' holds. \
-                 {NEEDS_CONSENT}",
-                plan.source_cluster
-            )));
-        }
-        invocation.confirm(&planned, &plan)?;
-        let Some(directory) = export else { return invocation.start(&planned) };
-        let link = &invocation.link;
-        let export = RecordExport { client, link, back_link: body.back_link.as_deref() };
-        let row = export::save_and_start(
-            plan.body.deletions,
-            |topics| {
-                let records = export.write_directory(topics, &directory)?;
-                print_message(&format!(
-                    "Exported {} to {}.",
-                    counted(records, "record"),
-                    directory.display()
-                ));
-                Ok(())
-            },
-            |counted_offsets| {
-                let body = FailBackLink { counted_offsets, ..body.clone() };
-                client.start_operation(link, &LinkOperation::Failback(body))
-            },
-            || Ok(client.plan_operation(link, &planned)?.body.deletions),
-        )?;
-        invocation.follow(row)
+        let consent =
+            Consent { export, discard, side: ExportSide::Source { back_link: body.back_link.as_deref() } };
+        invocation.delete_with_consent(consent, |counted_offsets| {
+            LinkOperation::Failback(FailBackLink { counted_offsets, ..body.clone() })
+        })
     }
 }
 
-/// The steps that the three commands share.
+impl Revert {
+    pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        let Self { flags, topics, export, discard, skip_topics, prepare } = self;
+        let mut invocation = Invocation::new(flags, remote, client)?;
+        invocation.expects_preparation = prepare;
+        let body = RevertLink { topics, discard, skip_topics, prepare, ..RevertLink::default() };
+        let consent = Consent { export, discard, side: ExportSide::Destination };
+        invocation.delete_with_consent(consent, |counted_offsets| {
+            LinkOperation::Revert(RevertLink { counted_offsets, ..body.clone() })
+        })
+    }
+}
+
+/// The steps that the commands share.
 struct Invocation<'a> {
     client: &'a Client,
     link: LinkName,

@@ -194,13 +194,16 @@ fn deletions(row: &LinkOperationRow) -> Option<String> {
     let topics: Vec<String> = row
         .deletions
         .iter()
-        .map(|topic| format!("{} ({})", topic.source_topic_name, topic.offsets))
+        .map(|topic| {
+            format!("{} ({})", topic.deleted_name(row.operation.kind == OperationKind::Revert), topic.offsets)
+        })
         .collect();
     let offsets = counted(row.deletions.iter().map(|topic| topic.offsets).sum::<i64>(), "offset");
     (!topics.is_empty()).then(|| {
         format!(
-            "On cluster '{}', the failback would delete {offsets} that only this cluster holds: {}.",
-            row.source_cluster,
+            "On cluster '{}', the {} would delete {offsets} that only this cluster holds: {}.",
+            row.overwritten_cluster(),
+            row.operation.kind.name().to_lowercase(),
             abbreviated_list(&topics)
         )
     })
@@ -229,8 +232,14 @@ pub fn prompt(operation: &LinkOperation, link: &str, plan: &LinkOperationRow) ->
     let route = format!("link '{link}' from cluster '{from}' to cluster '{to}'");
     let back =
         plan.operation.back_link.as_ref().map(|name| format!(" over link '{name}'")).unwrap_or_default();
+    let cluster = plan.overwritten_cluster();
+    let deletion = |discard: bool| match discard {
+        true => Some(format!("Records that only '{cluster}' holds will be lost.")),
+        false if plan.deletions.is_empty() => None,
+        false => Some(format!("Records that only '{cluster}' holds will be exported and then deleted.")),
+    };
     let sentences = match operation {
-        LinkOperation::Failover => vec![Some(format!("Fail over {route}? This cannot be undone."))],
+        LinkOperation::Failover => vec![Some(format!("Fail over {route}? Only a revert can undo this."))],
         LinkOperation::Promote(body) if plan.operation.wave => vec![
             Some(format!("Promote a wave of {} of {route}?", counted(plan.topics_total, "topic"))),
             body.block_writes.then(|| format!("Writes to these topics on '{from}' will fail from now on.")),
@@ -240,18 +249,20 @@ pub fn prompt(operation: &LinkOperation, link: &str, plan: &LinkOperationRow) ->
             Some(format!("Promote {route}?")),
             body.block_writes.then(|| format!("Writes to its topics on '{from}' will fail from now on.")),
             body.reverse.then(|| format!("Afterwards '{from}' follows '{to}'{back}.")),
-            Some("This cannot be undone once the mirrors have stopped.".to_owned()),
+            Some("Only a revert can undo this once the mirrors have stopped.".to_owned()),
         ],
         LinkOperation::Failback(body) => vec![
             Some(format!(
                 "Make cluster '{from}' follow cluster '{to}'{back}? Clients keep writing to '{to}'."
             )),
             body.block_writes.then(|| format!("Writes to its topics on '{from}' will fail from now on.")),
-            match body.discard {
-                true => Some(format!("Records that only '{from}' holds will be lost.")),
-                false if plan.deletions.is_empty() => None,
-                false => Some(format!("Records that only '{from}' holds will be exported and then deleted.")),
-            },
+            deletion(body.discard),
+        ],
+        LinkOperation::Revert(body) => vec![
+            Some(format!(
+                "Make cluster '{to}' follow cluster '{from}' again? Clients then write only to '{from}'."
+            )),
+            deletion(body.discard),
         ],
     };
     sentences.into_iter().flatten().collect::<Vec<_>>().join(" ")
@@ -271,7 +282,7 @@ pub fn fields(operation: Option<&OperationSummary>, auto_create_ended: bool) -> 
             let scope = if *wave { " of a wave" } else { "" };
             ("Operation", format!("{kind}{scope} {state}{}", details.collect::<String>()))
         });
-    let ended = "ended by a failover or promotion; to restart it, set auto.create.mirror.topics.enable to false and \
-         then to true";
+    let ended = "ended by a failover or promotion; to restart it, revert the link, or set \
+         auto.create.mirror.topics.enable to false and then to true";
     operation.into_iter().chain(auto_create_ended.then(|| ("Auto-create", ended.to_owned()))).collect()
 }

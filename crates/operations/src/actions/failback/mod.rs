@@ -4,13 +4,14 @@
 //! mirror topic on a reverse link, which is a link in the opposite direction.
 //!
 //! - `restore` truncates a former source, and mirrors the topic back to it.
-//! - `whole_link` fails back every topic of a link.
+//! - `whole_link` fails back every topic of a link, and `revert` does the same in the original direction.
 //! - `reverse_link` chooses or creates the link in the opposite direction, and `reverse_syncs` derives its configs.
 
 pub mod block;
 pub mod restore;
 pub(super) mod reverse_link;
 mod reverse_syncs;
+pub mod revert;
 pub mod whole_link;
 
 use std::collections::{BTreeMap, BTreeSet};

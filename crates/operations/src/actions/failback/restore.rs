@@ -4,7 +4,7 @@
 //! These divergent records can be exported first.
 
 use actors::lifecycle::preflight::failback::divergent::ExportedRecord;
-use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan, FailbackRoute};
+use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan, FailbackRoute, revert};
 use api_model::{
     AlterMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors,
     TruncatedPartition,
@@ -130,11 +130,49 @@ pub async fn divergent_records(
     };
     let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
     let records = found.records.into_iter().map(|record| row(partition, record)).collect();
-    Ok(DivergentRecords { records, next_offset: found.next_offset })
+    Ok(DivergentRecords { records, next_offset: found.next_offset, end_offset: None, num_partitions: None })
+}
+
+/// Reads records from the destination topic of a stopped or failed mirror, or from a kept copy.
+///
+/// Of a failed mirror, it returns only the failed partitions, from the first difference if that is known.
+pub async fn destination_records(
+    api: &Api,
+    cluster: &str,
+    link: &str,
+    topic: &str,
+    partition: u32,
+    offset: i64,
+) -> ApiResult<DivergentRecords> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, cluster, link)?;
+    api.caller.require_source(&applied.catalog, link)?;
+    let mirror = link.mirror_or_copy(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
+    let has_ended = mirror.stopped().is_ok() || mirror.source_deletion.is_some();
+    // A topic whose set-up has failed may be unrelated to the link.
+    if mirror.producer.is_none() || !(has_ended || mirror.first_failure().is_some()) {
+        return Err(ApiError::conflict(format!(
+            "mirror topic '{topic}' has neither stopped nor failed while mirroring, so it has nothing to export"
+        )));
+    }
+    let running = if has_ended { None } else { mirror.partitions.get(partition as usize) };
+    let is_healthy = running.is_some_and(|known| known.failure.is_none());
+    let first = if is_healthy { i64::MAX } else { running.and_then(revert::first_difference).unwrap_or(0) };
+    let offset = offset.max(first);
+    let stopped = &revert::inverted(mirror);
+    let route = FailbackRoute { link, stopped, back: link };
+    let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
+    let records = found.records.into_iter().map(|record| row(partition, record)).collect();
+    Ok(DivergentRecords {
+        records,
+        next_offset: found.next_offset,
+        end_offset: Some(if is_healthy { 0 } else { found.high_watermark }),
+        num_partitions: Some(found.partitions),
+    })
 }
 
 fn row(partition: u32, record: ExportedRecord) -> RecordRow {
-    let ExportedRecord { offset, timestamp_ms, key, value, headers, is_transactional } = record;
+    let ExportedRecord { offset, timestamp_ms, key, value, headers, transaction } = record;
     let text = |bytes: Vec<u8>| STANDARD.encode(bytes);
     let header = |(key, value): (Vec<u8>, Option<Vec<u8>>)| RecordHeader {
         key: String::from_utf8_lossy(&key).into_owned(),
@@ -147,6 +185,7 @@ fn row(partition: u32, record: ExportedRecord) -> RecordRow {
         key: key.map(text),
         value: value.map(text),
         headers: headers.into_iter().map(header).collect(),
-        transactional: is_transactional,
+        transactional: transaction.is_some(),
+        transaction,
     }
 }

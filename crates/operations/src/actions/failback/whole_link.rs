@@ -1,6 +1,7 @@
 //! Plans and starts the failback of a whole link.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::lifecycle::auto_create::forecast::NewTopic;
@@ -20,7 +21,7 @@ use tokio::time::Instant;
 use crate::actions::failback::{reverse_link, reverse_syncs};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{describe, find_supported_link, skipping};
-use crate::actions::schema_sync;
+use crate::actions::{rebuilt_cluster, schema_sync};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
@@ -54,6 +55,7 @@ pub fn start<'a>(
         let rest = WithoutRegistryMirrors::find(api, catalog, link, |_| true).await?;
         let link = &rest.link.skipping(&skipped)?;
         let mut plan = Plan::new(OperationKind::Failback);
+        plan.names_writers = validate_only;
         plan.closes_source = body.block_writes;
         plan.precedes_block = body.block_writes && validate_only;
         for mirror in link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped) {
@@ -72,7 +74,7 @@ pub fn start<'a>(
         let works = planned.iter().map(|topic| (&*topic.name, topic.fill)).collect();
         plan.fill = fills::forecast(works, if body.prepare { Preparing::Chosen } else { Preparing::Offered });
         if !validate_only && plan.refusal().is_none() {
-            check_consent(&plan.deletions, &body, &source_name(catalog, link))?;
+            Consent::of(&body).check(&plan.deletions, plan.kind, &source_name(catalog, link))?;
         }
         if body.block_writes && !validate_only && plan.refusal().is_none() {
             super::block::set_read_only(api, &mut back).await?;
@@ -85,39 +87,60 @@ pub fn start<'a>(
             OperationRequest::Failback { back, topics }
         };
         let row = rest.start(api, plan, skipping::request(request, skipped), validate_only).await?;
-        let started = api.catalog().catalog.links.get(&link.id).cloned();
-        if !validate_only
-            && let Some(started) = started
-            && let Err(error) = submit_plans(&api.consensus, &started, planned).await
-        {
-            tracing::info!(link = %link.name, %error, "the failback plans its remaining topics again");
+        if !validate_only {
+            hand_over_plans(api, link, planned).await;
         }
         Ok(row)
     })
 }
 
-/// Checks that the request allows every deletion of records that only the former source holds.
-fn check_consent(deletions: &[TopicDeletion], body: &FailBackLink, source: &str) -> ApiResult<()> {
-    let is_allowed = |deletion: &TopicDeletion| match body.counted_offsets.get(&deletion.mirror_topic_name) {
-        Some(counted) => deletion.beyond(counted).is_some_and(|rest| rest.offsets == 0),
-        None => body.discard,
-    };
-    let refused: Vec<_> = deletions.iter().filter(|deletion| !is_allowed(deletion)).collect();
-    if refused.is_empty() {
-        return Ok(());
+/// Spares the operation that has just started from planning its topics again.
+pub(super) async fn hand_over_plans(api: &Api, link: &Link, planned: Vec<PlannedTopic>) {
+    let started = api.catalog().catalog.links.get(&link.id).cloned();
+    if let Some(started) = started
+        && let Err(error) = submit_plans(&api.consensus, &started, planned).await
+    {
+        tracing::info!(link = %link.name, %error, "the operation plans its remaining topics again");
     }
-    let offsets: i64 = refused.iter().map(|deletion| deletion.offsets).sum();
-    let topics = text::named("topic", refused.iter().map(|deletion| &deletion.source_topic_name), NAMED_MAX);
-    let fix = match body.counted_offsets.is_empty() {
-        true => "save them with --export DIR (counted_offsets), or give them up with --discard (discard)",
-        false => {
-            "they have changed since they were counted, through a write there or through retention at the \
-             destination, so stop any producers there and repeat the failback"
+}
+
+/// The deletions that a request allows.
+pub(super) struct Consent<'a> {
+    pub discard: bool,
+    pub counted_offsets: &'a BTreeMap<String, Vec<[i64; 4]>>,
+}
+
+impl<'a> Consent<'a> {
+    fn of(body: &'a FailBackLink) -> Self {
+        Self { discard: body.discard, counted_offsets: &body.counted_offsets }
+    }
+
+    /// Checks that the request allows every deletion of records that only `cluster` holds.
+    pub fn check(&self, deletions: &[TopicDeletion], kind: OperationKind, cluster: &str) -> ApiResult<()> {
+        let is_allowed =
+            |deletion: &TopicDeletion| match self.counted_offsets.get(&deletion.mirror_topic_name) {
+                Some(counted) => deletion.beyond(counted).is_some_and(|rest| rest.offsets == 0),
+                None => self.discard,
+            };
+        let refused: Vec<_> = deletions.iter().filter(|deletion| !is_allowed(deletion)).collect();
+        if refused.is_empty() {
+            return Ok(());
         }
-    };
-    Err(ApiError::conflict(format!(
-        "the failback would delete {offsets} offsets of {topics} that only cluster '{source}' holds; {fix}"
-    )))
+        let offsets: i64 = refused.iter().map(|deletion| deletion.offsets).sum();
+        let names = refused.iter().map(|deletion| deletion.deleted_name(kind == OperationKind::Revert));
+        let topics = text::named("topic", names, NAMED_MAX);
+        let fix = match self.counted_offsets.is_empty() {
+            true => "save them with --export DIR (counted_offsets), or give them up with --discard (discard)",
+            false => {
+                "they have changed since they were counted, through a write there or through retention in the \
+                 other cluster, so stop any producers there and repeat the command"
+            }
+        };
+        Err(ApiError::conflict(format!(
+            "the {} would delete {offsets} offsets of {topics} that only cluster '{cluster}' holds; {fix}",
+            kind.name()
+        )))
+    }
 }
 
 /// Adds each topic's failback to the plan, and returns the plans of the topics that can fail back.
@@ -129,14 +152,20 @@ pub(crate) async fn plan_topics(
 ) -> ApiResult<Vec<PlannedTopic>> {
     let is_new = matches!(back, ReverseLink::New(_));
     let (mut catalog, back) = reverse_link::with_link(&api.catalog().catalog, back)?;
-    api.preflight.prepare_destination(&api.consensus, &back, api.clock.now_ms()).await?;
+    if let Err(error) = api.preflight.prepare_destination(&api.consensus, &back, api.clock.now_ms()).await {
+        return Err(explain_outage(api, link, error.into()).await);
+    }
     catalog.capabilities = api.catalog().catalog.capabilities.clone();
-    plan.back_link = Some((back.name.to_string(), is_new));
-    plan.warnings.extend(reverse_syncs::warnings(link, &back));
+    if plan.kind != OperationKind::Revert {
+        plan.back_link = Some((back.name.to_string(), is_new));
+        plan.warnings.extend(reverse_syncs::warnings(link, &back));
+    }
     plan.warnings.extend(schema_sync::check_reverse_link(api, &catalog, &back).await);
     let planner = &FailbackPlanner::new(api.preflight.dial(), &catalog, link, &back)?;
-    if !link.mirrors.is_empty() {
-        planner.check_clusters().await?;
+    if !link.mirrors.is_empty()
+        && let Err(error) = planner.check_clusters().await
+    {
+        return Err(explain_outage(api, link, error.into()).await);
     }
     let mut draft = Draft {
         catalog: &catalog,
@@ -144,6 +173,7 @@ pub(crate) async fn plan_topics(
         back: &back,
         plan,
         accepted: Vec::new(),
+        busy: Vec::new(),
         config_warnings: BTreeMap::new(),
     };
     let all = async {
@@ -176,13 +206,16 @@ pub(crate) async fn plan_topics(
         )
     };
     tokio::time::timeout(PLANS_TIMEOUT, all).await.map_err(timed_out)??;
+    if draft.plan.names_writers {
+        draft.plan.warnings.extend(planner.writers_warning(&draft.busy).await);
+    }
     draft.plan.deletions.sort_by(|a, b| a.mirror_topic_name.cmp(&b.mirror_topic_name));
     for (warning, topics) in &draft.config_warnings {
         draft.plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), NAMED_MAX)));
     }
     if draft.plan.closes_source || back.is_read_only() {
         let mut topics: BTreeSet<_> =
-            link.mirrors.values().map(|mirror| mirror.source_topic.clone()).collect();
+            link.mirrors.values().map(|mirror| draft.overwritten(mirror).clone()).collect();
         topics.extend(
             draft
                 .accepted
@@ -195,6 +228,12 @@ pub(crate) async fn plan_topics(
     Ok(draft.accepted)
 }
 
+/// Replaces an error that looks temporary if another cluster responds at the source's address.
+async fn explain_outage(api: &Api, link: &Link, error: ApiError) -> ApiError {
+    let Some(source) = api.catalog().catalog.cluster(&link.source_cluster_id).cloned() else { return error };
+    rebuilt_cluster::problem(api, &source).await.map_or(error, ApiError::conflict)
+}
+
 /// The plan of a failback while its topics are checked.
 struct Draft<'a> {
     catalog: &'a Catalog,
@@ -202,24 +241,37 @@ struct Draft<'a> {
     back: &'a Link,
     plan: &'a mut Plan,
     accepted: Vec<PlannedTopic>,
+    /// The topics to overwrite that may still have producers.
+    busy: Vec<Arc<str>>,
     /// The former source topics to which each warning applies.
     config_warnings: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Draft<'_> {
+    /// Returns the name of the topic that becomes a mirror.
+    fn overwritten<'m>(&self, mirror: &'m MirrorTopic) -> &'m Arc<str> {
+        if self.plan.kind == OperationKind::Revert { &mirror.name } else { &mirror.source_topic }
+    }
+
     fn add_mirror(
         &mut self,
         mirror: &MirrorTopic,
         chosen: Result<FailbackPlan, PreflightError>,
         read_at: Instant,
     ) {
+        let overwritten = self.overwritten(mirror);
         let chosen = match chosen {
             Ok(chosen) => chosen,
-            Err(error) => return self.refuse(&mirror.name, &error),
+            Err(error) => {
+                self.busy.push(overwritten.clone());
+                return self.refuse(&mirror.name, &error);
+            }
         };
+        self.plan.written.source.extend(chosen.growth.at_source.then(|| mirror.name.to_string()));
+        self.plan.written.destination.extend(chosen.growth.at_destination.then(|| mirror.name.to_string()));
         let at_source =
             self.catalog.links.values().filter(|other| other.destination == self.back.destination);
-        let is_mirror = at_source.into_iter().any(|other| other.mirrors.contains_key(&mirror.source_topic));
+        let is_mirror = at_source.into_iter().any(|other| other.mirrors.contains_key(overwritten));
         if is_mirror
             && let Err(error) = crate::api::dry_run(self.catalog, 0, Action::Failback(chosen.command.clone()))
         {
@@ -228,11 +280,12 @@ impl Draft<'_> {
         if registry_topic::has_default_name(&mirror.source_topic) {
             self.plan.warnings.push(format!(
                 "topic '{}' becomes a mirror on '{}', so stop the schema registry that uses it there first",
-                mirror.source_topic, self.back.destination
+                overwritten, self.back.destination
             ));
         }
         let method = method(&chosen);
         if method.lost() > 0 {
+            self.busy.push(overwritten.clone());
             self.plan.deletions.push(TopicDeletion {
                 mirror_topic_name: mirror.name.to_string(),
                 source_topic_name: mirror.source_topic.to_string(),
@@ -242,7 +295,7 @@ impl Draft<'_> {
         }
         self.plan.warnings.extend(chosen.offsets.warning.clone());
         for warning in &chosen.config_warnings {
-            self.config_warnings.entry(warning.clone()).or_default().insert(mirror.source_topic.to_string());
+            self.config_warnings.entry(warning.clone()).or_default().insert(overwritten.to_string());
         }
         self.accept(PlannedTopic::swap(chosen, read_at));
     }
@@ -290,7 +343,7 @@ impl Draft<'_> {
     }
 
     fn accept(&mut self, topic: PlannedTopic) {
-        let (outcome, mut message) = describe_failback(&topic.method, &self.back.destination);
+        let (outcome, mut message) = describe_failback(self.plan.kind, &topic.method, &self.back.destination);
         if outcome == TopicOutcome::Mirrored {
             message.push_str(&format!(
                 "; to leave a topic out, first run 'lockstep link update {} --exclude-topics NAMES'",
@@ -343,10 +396,11 @@ mod tests {
             partitions: vec![partition],
         }];
         let check = |discard, end: Option<i64>| {
-            let counted_offsets = end.map(|end| ("t".to_owned(), vec![[0, 0, 7, end]])).into_iter().collect();
-            check_consent(
+            let counted_offsets: BTreeMap<_, _> =
+                end.map(|end| ("t".to_owned(), vec![[0, 0, 7, end]])).into_iter().collect();
+            Consent { discard, counted_offsets: &counted_offsets }.check(
                 &deletions,
-                &FailBackLink { discard, counted_offsets, ..FailBackLink::default() },
+                OperationKind::Failback,
                 "east",
             )
         };
@@ -387,7 +441,11 @@ mod tests {
                 offsets: now.offsets(),
                 partitions: vec![now],
             };
-            assert_eq!(check_consent(&[deletion], &body, "east").is_ok(), is_allowed, "{now:?}");
+            assert_eq!(
+                Consent::of(&body).check(&[deletion], OperationKind::Failback, "east").is_ok(),
+                is_allowed,
+                "{now:?}"
+            );
         }
     }
 }

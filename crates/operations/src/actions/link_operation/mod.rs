@@ -30,11 +30,11 @@ pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOpe
     let link = find_link(catalog, cluster, link)?;
     let Some(operation) = &link.operations.latest else {
         return Err(ApiError::not_found(format!(
-            "link '{}' has no failover, promotion or failback",
+            "link '{}' has no failover, promotion, failback or revert",
             link.name
         )));
     };
-    let back = operation.back.as_ref().and_then(|back| catalog.links.get(back));
+    let back = operation.receiving_link(link).and_then(|back| catalog.links.get(back));
     let mut pending: Vec<_> = with_status(link, MirrorStatus::PendingStopped).collect();
     pending.extend(back.into_iter().flat_map(|back| with_status(back, MirrorStatus::PendingMirror)));
     let snapshot = match pending.len() {
@@ -46,7 +46,11 @@ pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOpe
             pending.extend(with_status(link, MirrorStatus::Stopped).take(1));
             api.fleet.mirrors(catalog, &pending).await
         }
-        0 => api.fleet.links(catalog, std::iter::once(link).chain(back)).await,
+        0 => {
+            api.fleet
+                .links(catalog, std::iter::once(link).chain(back.filter(|back| back.id != link.id)))
+                .await
+        }
     };
     let mut row = view::progress(Facts { catalog, link, snapshot: &snapshot }, operation);
     if operation.kind == OperationKind::Failover {

@@ -93,7 +93,7 @@ pub fn rebuilt(catalog: &Catalog, cluster: &ClusterFacts) -> Vec<Finding> {
         format!("{} may have been rebuilt, and no mirror can continue with a new cluster", cluster.label());
     let name = if cluster.bootstrap.is_some() { cluster.name.as_ref() } else { None };
     vec![Error.of(CONNECTION, message).fix(
-        "If it was rebuilt, save the settings with 'lockstep export'. Delete each link from it with --failover-mirrors, each link to it with --abandon-mirrors, and then the cluster. Create the cluster, links and mirrors again.",
+        "To fill a rebuilt source, fail over, run 'lockstep cluster update NAME --rebuilt' and fail back. Otherwise save the settings with 'lockstep export'. Delete each link from it with --failover-mirrors, each link to it with --abandon-mirrors, and then the cluster. Create the cluster, links and mirrors again.",
         name.map(|name| rebuilt_cluster::removal_commands(catalog, name)).unwrap_or_default(),
     )]
 }

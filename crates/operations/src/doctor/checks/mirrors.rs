@@ -198,7 +198,7 @@ fn unhealthy(scope: &Scope<'_>, health: Health, error: Option<MirrorError>, rows
         (Health::SourceUnavailable | Health::DestinationUnavailable, _) => finding.fix("Restore the connection. Mirroring then continues automatically.", []),
         (Health::Undetermined, _) => finding.fix("Check the nodes.", ["lockstep node list".to_owned()]),
         (_, Some(SourceTopicIdChanged | SourcePartitionsDecreased | UnexpectedTruncation | UnsupportedMessageFormat | ForeignWrite | DestinationLogDiverged)) => finding.fix(
-            "Mirroring cannot continue. A failover keeps the records as an ordinary topic, and cannot be undone. To copy the source again instead, run 'mirror delete --delete-topic' and 'mirror create'.",
+            "Mirroring cannot continue. A failover keeps the records as an ordinary topic. To copy the source again instead, save the records with 'mirror export', and run 'mirror delete --delete-topic' and 'mirror create'.",
             each("mirror failover"),
         ),
         (_, Some(SourceTopicMayBeDeleted)) => finding.fix(

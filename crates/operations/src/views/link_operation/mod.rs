@@ -20,7 +20,7 @@ pub const NAMED_MAX: usize = 8;
 /// Returns true until the operation has ended and no step of its stops is pending. A cancellation lasts until the
 /// writers are unblocked.
 pub fn is_running(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> bool {
-    let unblocks = matches!(operation.kind, OperationKind::Promotion { .. })
+    let unblocks = matches!(operation.kind, OperationKind::Promotion { .. } | OperationKind::Revert)
         && catalog.count_blocks(link, &[BlockState::Lifting]) > 0;
     operation.is_running()
         || unblocks
@@ -65,10 +65,16 @@ pub fn source_name(catalog: &Catalog, link: &Link) -> String {
         .to_string()
 }
 
+/// Returns the name of the cluster whose topics the operation turns into mirrors.
+fn overwritten_name(catalog: &Catalog, link: &Link, kind: OperationKind) -> String {
+    if kind == OperationKind::Revert { link.destination.to_string() } else { source_name(catalog, link) }
+}
+
 fn kind_row(kind: OperationKind) -> api_model::OperationKind {
     match kind {
         OperationKind::Failover => api_model::OperationKind::Failover,
         OperationKind::Promotion { .. } => api_model::OperationKind::Promotion,
         OperationKind::Failback => api_model::OperationKind::Failback,
+        OperationKind::Revert => api_model::OperationKind::Revert,
     }
 }

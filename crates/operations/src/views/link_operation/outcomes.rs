@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api_model::{OutcomeGroup, TopicOutcome};
 use catalog::Link;
-use catalog::link_operation::TopicFailback;
+use catalog::link_operation::{OperationKind, TopicFailback};
 use catalog::risks::Names;
 
 /// The number of different messages for one outcome. The remaining topics share one more line.
@@ -119,17 +119,28 @@ impl Outcomes {
     }
 }
 
-/// Describes a topic's failback to the cluster `source`.
-pub fn describe_failback(method: &TopicFailback, source: &str) -> (TopicOutcome, String) {
+/// Describes a topic's failback to the cluster `source`, which in a revert is the link's destination.
+pub fn describe_failback(
+    kind: OperationKind,
+    method: &TopicFailback,
+    source: &str,
+) -> (TopicOutcome, String) {
     match method {
         TopicFailback::Reverse => (
-            TopicOutcome::Reversed,
+            if kind == OperationKind::Revert { TopicOutcome::Resumed } else { TopicOutcome::Reversed },
             format!("the topic on '{source}' keeps its records and continues as a mirror"),
         ),
         TopicFailback::LeaveOut(why) => (TopicOutcome::Unchanged, why.to_string()),
         TopicFailback::Restore { ends, .. } if ends.is_empty() => (
             TopicOutcome::Restored,
             format!("the topic was deleted on '{source}', and is mirrored there again"),
+        ),
+        TopicFailback::Restore { lost: 0, .. } if kind == OperationKind::Revert => (
+            TopicOutcome::Restored,
+            format!(
+                "the topic on '{source}' cannot continue, as after a fence or a cut's gap, so it is deleted and mirrored \
+                 again, and no record is lost"
+            ),
         ),
         TopicFailback::Restore { lost: 0, .. } => (
             TopicOutcome::Restored,
@@ -150,7 +161,7 @@ pub fn describe_failback(method: &TopicFailback, source: &str) -> (TopicOutcome,
 pub(super) fn describe_lost(had_topic: bool) -> &'static str {
     match had_topic {
         true => {
-            "the failback or adoption was not finished, so the destination has at most the topic's earlier records"
+            "the revert, failback or adoption was not finished, so the destination has at most the topic's earlier records"
         }
         false => {
             "the mirror was not set up, so no record was copied and no write ACL is granted; if it left an empty topic, \

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api_model::{
     ClientComparison, FillForecast, LinkOperationRow, OperationState, OperationSummary, Protection,
-    RiskSeverity, SharedWithWave, TopicDeletion, TopicOutcome, text,
+    RiskSeverity, SharedWithWave, TopicDeletion, TopicOutcome, WrittenTopics, text,
 };
 use assessment::protection::{Facts, Finding, RESTART_ADVICE, is_stop_final};
 use catalog::link_operation::OperationKind;
@@ -16,7 +16,7 @@ use data_path::config::fill_rates::LONG_FILL;
 use settings::link_keys::ACL_SYNC_ENABLE;
 
 use super::outcomes::{Outcomes, describe_lost};
-use super::{NAMED_MAX, kind_row, source_name};
+use super::{NAMED_MAX, kind_row, overwritten_name, source_name};
 use crate::views::{clients, truncate_list};
 
 const PREPARED_DIRECTORIES: &str = "the mirrors that wait for prepared directories are removed; if their script has \
@@ -33,6 +33,9 @@ pub struct Plan {
     pub closes_source: bool,
     /// True if a failback is planned again after its write block, so that a busy topic does not refuse it yet.
     pub precedes_block: bool,
+    /// True if the plan takes the time to watch for producers.
+    pub names_writers: bool,
+    pub written: WrittenTopics,
     pub topics: Outcomes,
     pub deletions: Vec<TopicDeletion>,
     pub fill: Option<FillForecast>,
@@ -47,6 +50,8 @@ impl Plan {
         Self {
             kind,
             is_cancellation: false,
+            names_writers: false,
+            written: WrittenTopics::default(),
             closes_source: false,
             precedes_block: false,
             shared: None,
@@ -200,8 +205,13 @@ impl Plan {
             false => format!("The plan of the {name} has {}.", self.topics.planned_total()),
         };
         if let offsets @ 1.. = self.deletions.iter().map(|deletion| deletion.offsets).sum::<i64>() {
-            total.push_str(&format!(" It would delete {offsets} offsets that only '{source}' holds."));
+            let overwritten = overwritten_name(catalog, link, self.kind);
+            total.push_str(&format!(" It would delete {offsets} offsets that only '{overwritten}' holds."));
         }
+        // A refused plan has not read every topic.
+        let written = (!self.kind.stops_mirrors() && !is_refused).then(|| self.written.clone());
+        total.extend(written.iter().map(|written| describe_writes(written, &source, &link.destination)));
+        let doubt = if is_refused { None } else { self.doubt_of_direction(link, &source) };
         if let Some((back, true)) = &self.back_link {
             total.push_str(&format!(
                 " It would create the link '{back}' from '{}' to '{source}'.",
@@ -217,7 +227,7 @@ impl Plan {
         }
         let mut limits = self.limits(link, &source);
         limits.extend(self.clients.iter().flat_map(clients::routine_warnings));
-        let warnings = limits.clone().into_iter().chain(long_fill).chain(self.warnings);
+        let warnings = limits.clone().into_iter().chain(doubt).chain(long_fill).chain(self.warnings);
         LinkOperationRow {
             operation: OperationSummary {
                 kind: kind_row(self.kind),
@@ -233,6 +243,7 @@ impl Plan {
             fill: self.fill,
             deletions: self.deletions,
             ends: None,
+            written_since_stop: written,
             protection: self.protection,
             clients: self.clients,
             shared: self.shared,
@@ -243,6 +254,21 @@ impl Plan {
         }
     }
 
+    /// Returns a warning if only the cluster that the operation overwrites has been written to.
+    fn doubt_of_direction(&self, link: &Link, source: &str) -> Option<String> {
+        let Link { name, destination, .. } = link;
+        match (self.kind, self.written.source.is_empty(), self.written.destination.is_empty()) {
+            (OperationKind::Failback, false, true) => Some(format!(
+                "only '{source}' has new records; if production has stayed there, run 'lockstep link revert {name}' instead"
+            )),
+            (OperationKind::Revert, true, false) => Some(format!(
+                "only '{destination}' has new records; if production has moved there, run 'lockstep link failback {name}' \
+                 instead"
+            )),
+            _ => None,
+        }
+    }
+
     /// Returns the limits of the operation that can cost records or permissions.
     fn limits(&self, link: &Link, source: &str) -> Vec<String> {
         let mut limits = Vec::new();
@@ -250,6 +276,13 @@ impl Plan {
             limits.push(format!(
                 "sends to '{source}' fail once the block is in place, and no client retries them; first \
                  stop the producers that ignore failed sends, and super users, whom no ACL blocks"
+            ));
+        }
+        if self.kind == OperationKind::Revert {
+            limits.push(format!(
+                "stop the topics' clients on '{}' first: synced groups get the offsets of '{source}' again, and a later \
+                 write fails the mirror or is deleted with a restored topic",
+                link.destination
             ));
         }
         if self.back_link.is_some() {
@@ -271,4 +304,16 @@ impl Plan {
         }
         limits
     }
+}
+
+fn describe_writes(written: &WrittenTopics, source: &str, destination: &str) -> String {
+    let topics = |names: &[String]| match names {
+        [] => "no topic".to_owned(),
+        _ => text::named("topic", names.iter(), NAMED_MAX),
+    };
+    format!(
+        " Since mirroring ended, '{source}' was written to in {}, and '{destination}' in {}.",
+        topics(&written.source),
+        topics(&written.destination)
+    )
 }

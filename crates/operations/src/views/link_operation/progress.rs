@@ -13,7 +13,7 @@ use catalog::write_blocks::BlockState;
 use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
-use super::{has_refusal, source_name, summary};
+use super::{has_refusal, overwritten_name, source_name, summary};
 use crate::views::{preparation, stop_result};
 
 const HAS_ALL: &str = "the topic has all records that the source had";
@@ -28,25 +28,30 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     let source = source_name(catalog, link);
     let mut topics = Outcomes::default();
     let mut stopped = Vec::new();
-    let back = operation.back.as_ref().and_then(|back| catalog.links.get(back));
+    let overwritten = overwritten_name(catalog, link, operation.kind);
+    let is_revert = operation.kind == OperationKind::Revert;
+    let back = operation.receiving_link(link).and_then(|back| catalog.links.get(back));
     let mut unprepared = 0;
     for (name, topic) in &operation.topics {
         let mirror = topic.promoted.as_ref().or(link.mirrors.get(name)).map(|mirror| &**mirror);
         let mirror = mirror.filter(|mirror| mirror.stopped().is_ok());
         stopped.extend(mirror);
         let (outcome, message) = match (catalog.topic_state(link, operation, name, topic), &topic.failback) {
-            (TopicState::Done, Some(method)) => describe_failback(method, &source),
+            (TopicState::Done, Some(method)) => describe_failback(operation.kind, method, &overwritten),
             (TopicState::Done, None) => describe_stop(facts, mirror),
             (TopicState::Unchanged, _) => (TopicOutcome::Unchanged, "mirroring continues".into()),
             (TopicState::Lost { had_topic }, _) => (TopicOutcome::Lost, describe_lost(had_topic).into()),
             (TopicState::Failed(why), _) => (TopicOutcome::Failed, why.to_string()),
             (TopicState::SettingUp, _)
                 if back
-                    .and_then(|back| back.mirrors.get(&topic.source_topic))
+                    .and_then(|back| back.mirrors.get(if is_revert { name } else { &topic.source_topic }))
                     .is_some_and(|new| new.awaits_preparation()) =>
             {
                 unprepared += 1;
-                (TopicOutcome::Pending, format!("the topic waits for prepared directories on '{source}'"))
+                (
+                    TopicOutcome::Pending,
+                    format!("the topic waits for prepared directories on '{overwritten}'"),
+                )
             }
             (pending, _) => {
                 (TopicOutcome::Pending, describe_wait(facts, operation, &link.key(name), topic, &pending))
@@ -76,8 +81,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     );
     let counts = topics.counts();
     let topics_total = counts.values().sum();
-    let is_stop_result =
-        matches!(operation.phase, Phase::Ended { .. }) && operation.kind != OperationKind::Failback;
+    let is_stop_result = matches!(operation.phase, Phase::Ended { .. }) && operation.kind.stops_mirrors();
     let lacks_successor =
         operation.unmirrored.first.iter().any(|topic| link.copy_in_place_of(topic).is_some());
     let is_partial = operation.may_miss_topics || lacks_successor || (stopped.len() as u64) < topics_total;
@@ -93,7 +97,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     total.extend(cut.map(|cut| format!(" The result is {}.", cut.verdict())));
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
-        total.push_str(&format!(" It deleted {deleted} offsets that only '{source}' held."));
+        total.push_str(&format!(" It deleted {deleted} offsets that only '{overwritten}' held."));
         total.push_str(
             " Transaction markers and compacted records count as offsets, so an export can have fewer \
              records.",
@@ -112,6 +116,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         outcomes: topics.groups(),
         deletions: Vec::new(),
         ends: is_stop_result.then(|| stopped.iter().copied().map(stop_result::ends).collect()),
+        written_since_stop: None,
         fill: None,
         clients: None,
         shared: None,
@@ -138,7 +143,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
 /// Returns the messages that add nothing to the loss and the risks of a stop.
 fn routine(link: &Link, source: &str, has_last_contact: bool) -> Vec<String> {
     let mut messages = Vec::from([HAS_ALL, HAS_LAST_OFFSET, LOSS_UNKNOWN].map(str::to_owned));
-    messages.push(describe_failback(&TopicFailback::Reverse, source).1);
+    messages.push(describe_failback(OperationKind::Failback, &TopicFailback::Reverse, source).1);
     messages.push(find_clients(link, source));
     if has_last_contact {
         messages.push(TOPICS_NOT_LISTED.to_owned());
@@ -219,6 +224,9 @@ fn describe_wait(
         }
         _ if operation.phase == Phase::Held => ("the mirror runs until the whole link can stop", None),
         TopicState::Stopping => ("the mirror is stopping", Some(key.clone())),
+        TopicState::SettingUp if operation.kind == OperationKind::Revert => {
+            ("the mirror is being set up", Some(key.clone()))
+        }
         TopicState::SettingUp => (
             "the reverse mirror is being set up",
             operation.back.clone().map(|link| MirrorKey { link, topic: topic.source_topic.clone() }),
@@ -333,6 +341,13 @@ fn next_steps(
         steps.extend(after_wave(link, summary, source));
         return steps;
     }
+    if operation.kind == OperationKind::Revert {
+        steps.push(format!(
+            "The clients of the reverted topics belong on '{source}'. To see when '{destination}' protects them again, \
+             run: lockstep link describe {name} --cluster {destination}"
+        ));
+        return steps;
+    }
     if operation.kind == OperationKind::Failover && link.is_transactional() {
         steps.push(format!("First {}.", protection::RESTART_ADVICE));
     }
@@ -343,8 +358,14 @@ fn next_steps(
         ));
     }
     if catalog.count_blocks(link, &[BlockState::Intended, BlockState::Placed]) > 0 {
-        steps.push(format!("Leave the write block on '{source}' in place. A failback removes it."));
+        steps.push(format!(
+            "Leave the write block on '{source}' in place. A failback or a revert removes it."
+        ));
     }
+    let revert = match catalog.supports(catalog::Feature::Reverts) {
+        true => format!(" If production stays on '{source}', run 'lockstep link revert {name}'."),
+        false => String::new(),
+    };
     match &summary.back_link {
         Some(back) if operation.kind != OperationKind::Failback => steps.push(format!(
             "Link '{back}' now copies '{destination}' to '{source}', and may still be catching up."
@@ -357,7 +378,7 @@ fn next_steps(
         None => steps.extend([
             find_clients(link, source),
             format!(
-                "Nothing protects these topics now. To let '{source}' follow, run: lockstep link \
+                "Nothing protects these topics now.{revert} To let '{source}' follow, run: lockstep link \
                  failback {name} --cluster {destination}"
             ),
         ]),

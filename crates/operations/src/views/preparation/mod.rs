@@ -94,9 +94,11 @@ pub fn script_step(Link { name, destination, .. }: &Link) -> String {
 }
 
 fn has_due_failbacks(catalog: &Catalog, back: &Link) -> bool {
-    let running = catalog.links.values().filter_map(|link| link.running_operation());
-    running
-        .filter(|operation| operation.back.as_ref() == Some(&back.id))
+    let links = catalog.links.values();
+    links
+        .filter_map(|link| {
+            link.running_operation().filter(|running| running.receiving_link(link) == Some(&back.id))
+        })
         .any(|operation| operation.topics.values().any(|topic| topic.state == TopicState::FailbackDue))
 }
 

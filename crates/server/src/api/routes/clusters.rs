@@ -101,7 +101,7 @@ pub async fn update(
     ApiQuery(query): ApiQuery<ChangeQuery>,
     ApiJson(body): ApiJson<UpdateCluster>,
 ) -> HttpResult<Json<Resource<ClusterRow>>> {
-    Ok(Json(clusters::update(&api, &name, &body.configs, query.options()).await?))
+    Ok(Json(clusters::update(&api, &name, &body.configs, body.rebuilt, query.options()).await?))
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -1,6 +1,6 @@
 //! The operations on a whole link: `/lockstep/v1/clusters/{cluster}/links/{link}/operation`.
 
-use api_model::{FailBackLink, LinkOperationRow, PromoteLink};
+use api_model::{FailBackLink, LinkOperationRow, PromoteLink, RevertLink};
 use axum::Json;
 use operations::actions::failback::block;
 use operations::actions::{link_operation, promotion};
@@ -9,7 +9,7 @@ use super::mirror_actions::ActionQuery;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, Authenticated, LinkPath};
 use crate::api::response::HttpResult;
 
-/// Shows the latest failover, promotion or failback of a whole link.
+/// Shows the latest failover, promotion, failback or revert of a link.
 #[utoipa::path(
     get,
     path = "/lockstep/v1/clusters/{cluster}/links/{link}/operation",
@@ -85,4 +85,29 @@ pub async fn failback(
     ApiJson(body): ApiJson<FailBackLink>,
 ) -> HttpResult<Json<LinkOperationRow>> {
     Ok(Json(block::start(&api, &cluster, &link, body, query.validate_only).await?))
+}
+
+/// Makes stopped mirrors follow their sources again.
+///
+/// If any topic cannot be reverted, or would lose records that the body does not give up, the response is 409 and
+/// nothing changes.
+#[utoipa::path(
+    post,
+    path = "/lockstep/v1/clusters/{cluster}/links/{link}/operation:revert",
+    operation_id = "revertLink",
+    tag = "links",
+    params(LinkPath, ActionQuery),
+    request_body = RevertLink,
+    responses((status = 200, description = "The plan of a dry run, or the operation that has started.", body = LinkOperationRow))
+)]
+pub async fn revert(
+    Authenticated(api): Authenticated,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<RevertLink>,
+) -> HttpResult<Json<LinkOperationRow>> {
+    Ok(Json(
+        operations::actions::failback::revert::start(&api, &cluster, &link, body, query.validate_only)
+            .await?,
+    ))
 }

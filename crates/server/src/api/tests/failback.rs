@@ -159,3 +159,19 @@ async fn a_diverged_source_is_restored_only_if_it_matches_the_preview() {
     );
     assert_eq!(node.status_at_east("west-east", "more").await, "PENDING_RESTORE");
 }
+
+#[tokio::test]
+async fn a_running_mirror_is_neither_reverted_nor_exported() {
+    let node = TestNode::failed_over(&["more"]).await;
+    node.add_running("running").await;
+    let link = "/lockstep/v1/clusters/west/links/east-west";
+    for (glob, status) in [("running", 409), ("typo*", 400), ("(more)", 400)] {
+        let reply = node.post(&format!("{link}/operation:revert"), json!({"topics": [glob]})).await;
+        assert_eq!(reply.status, status, "{reply:?}");
+    }
+    for (topic, status) in [("running", 409), ("more", 200)] {
+        let query = "partition=0&offset=0&destination=true";
+        let reply = node.get(&format!("{link}/mirrors/{topic}/divergent-records?{query}")).await;
+        assert_eq!(reply.status, status, "{reply:?}");
+    }
+}

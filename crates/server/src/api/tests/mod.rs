@@ -180,10 +180,15 @@ impl Preflight for FakeClusters {
             key: None,
             value: Some(b"v".to_vec()),
             headers: vec![(b"h".to_vec(), None)],
-            is_transactional: false,
+            transaction: None,
         };
         Box::pin(async move {
-            Ok(ExportedRecordPage { records: (offset..12).map(record).collect(), next_offset: 12 })
+            Ok(ExportedRecordPage {
+                records: (offset..12).map(record).collect(),
+                next_offset: 12,
+                high_watermark: 12,
+                partitions: 2,
+            })
         })
     }
 
@@ -329,6 +334,8 @@ fn failback_plan(
         fill: Default::default(),
         offsets: Default::default(),
         config_warnings: Vec::new(),
+        growth: Default::default(),
+        copied_offsets: 0,
     }
 }
 

@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 72] = [
+const ROUTES: [&str; 73] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -66,6 +66,7 @@ const ROUTES: [&str; 72] = [
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failover",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:promote",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:failback",
+    "POST /lockstep/v1/clusters/{cluster}/links/{link}/operation:revert",
     "POST /lockstep/v1/clusters/{cluster}/links/{link}/copies:replace",
     "GET /lockstep/v1/clusters/{cluster}/recovery-records",
     "POST /lockstep/v1/clusters/{cluster}/recovery-records:recover",

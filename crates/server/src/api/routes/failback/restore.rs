@@ -61,9 +61,12 @@ pub struct DivergentQuery {
     /// The name of the reverse link, as in `mirrors:truncate-and-restore`.
     #[serde(default)]
     back_link: Option<String>,
+    /// Reads the destination's topic instead. Of a failed mirror, it returns what the source may lack.
+    #[serde(default)]
+    destination: bool,
 }
 
-/// Reads records from the source topic of a stopped mirror, a few megabytes per request.
+/// Reads records from either topic of a stopped mirror, or from a failed mirror, a few megabytes per request.
 #[utoipa::path(
     get,
     path = "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/divergent-records",
@@ -75,8 +78,13 @@ pub struct DivergentQuery {
 pub async fn divergent_records(
     Authenticated(api): Authenticated,
     ApiPath(MirrorPath { cluster, link, topic }): ApiPath<MirrorPath>,
-    ApiQuery(DivergentQuery { partition, offset, back_link }): ApiQuery<DivergentQuery>,
+    ApiQuery(DivergentQuery { partition, offset, back_link, destination }): ApiQuery<DivergentQuery>,
 ) -> HttpResult<Json<DivergentRecords>> {
+    if destination {
+        return Ok(Json(
+            restore::destination_records(&api, &cluster, &link, &topic, partition, offset).await?,
+        ));
+    }
     let back_link = back_link.as_deref();
     Ok(Json(restore::divergent_records(&api, &cluster, &link, &topic, back_link, partition, offset).await?))
 }

@@ -1,0 +1,133 @@
+//! Plans a revert as the failback of an *inverted* link, whose source and destination are swapped (ADR 15).
+//!
+//! The real link serves as its reverse link. The destination's topic is then the "former source", which is kept or
+//! counted and deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::failback::FailbackMode;
+use catalog::{Catalog, Link, MirrorError, MirrorPartition, MirrorTopic};
+use data_path::config::topic::Values;
+use settings::link_keys::START_OFFSET;
+use settings::start_offset::StartOffsetSpec;
+use tokio::sync::OnceCell;
+
+use super::{FailbackPlan, FailbackSet};
+use crate::lifecycle::preflight::PreflightError;
+use crate::lifecycle::preflight::deleted_offsets::named_groups;
+use crate::sync::group_offsets::revert::DestinationGroups;
+
+/// The time limit for reading the groups of both clusters, which equals that of the other reads for a whole link.
+const GROUPS_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Returns the mirror with the names and ids of its two topics swapped.
+pub fn inverted(mirror: &MirrorTopic) -> MirrorTopic {
+    MirrorTopic {
+        name: mirror.source_topic.clone(),
+        source_topic: mirror.name.clone(),
+        source_topic_id: mirror.destination_topic_id,
+        destination_topic_id: mirror.source_topic_id,
+        ..mirror.clone()
+    }
+}
+
+/// Returns the offset from which the partition was found to differ from its source while it was mirrored.
+pub fn first_difference(partition: &MirrorPartition) -> Option<i64> {
+    let foreign = partition.failure.iter().filter(|failure| failure.error == MirrorError::ForeignWrite);
+    foreign
+        .map(|failure| failure.offset)
+        .chain(partition.divergence.map(|divergence| divergence.offset))
+        .min()
+}
+
+/// Gives the new mirror the stopped mirror's own settings. Returns a warning if its start changes.
+pub(super) fn keep_settings(stopped: &MirrorTopic, is_restore: bool, configs: &mut Values) -> Option<String> {
+    let setting = |key: &str| Some((key.to_owned(), stopped.configs.get(key)?.clone()));
+    configs.extend(setting(Link::GAP_FILL_KEY));
+    if !is_restore {
+        return None;
+    }
+    if StartOffsetSpec::from_configs(&stopped.configs) == StartOffsetSpec::Latest {
+        return Some(format!(
+            "the new copy starts at the source's first record, because {START_OFFSET}=latest would leave out what was \
+             mirrored before"
+        ));
+    }
+    configs.extend(setting(START_OFFSET.name));
+    None
+}
+
+pub(super) struct InvertedLink {
+    /// Its mirrors keep their names at the real destination as their keys.
+    pub link: Link,
+    groups: OnceCell<DestinationGroups>,
+}
+
+impl InvertedLink {
+    pub fn of(catalog: &Catalog, link: &Link) -> Self {
+        let source =
+            catalog.cluster(&link.source_cluster_id).map_or(&link.source_cluster_id, |source| &source.name);
+        let stopped = link.mirrors.values().filter(|mirror| mirror.stop.is_some());
+        let mirrors = stopped.map(|mirror| (mirror.name.clone(), Arc::new(inverted(mirror)))).collect();
+        Self { link: Link { destination: source.clone(), mirrors, ..link.clone() }, groups: OnceCell::new() }
+    }
+
+    pub async fn plan(
+        &self,
+        set: FailbackSet<'_>,
+        mirrors: &[(&MirrorTopic, Option<FailbackMode>)],
+    ) -> Vec<Result<FailbackPlan, PreflightError>> {
+        let groups = match self.groups.get_or_try_init(|| self.read_groups(set)).await {
+            Ok(groups) => groups,
+            Err(error) => return vec![Err(error); mirrors.len()],
+        };
+        let mut requests = Vec::new();
+        for &(mirror, mode) in mirrors {
+            // A new mirror would know nothing of the fillers that the stopped one has left.
+            let has_fillers = mirror.waits_for_filler_removal() || mirror.fillers().next().is_some();
+            let mode = if has_fillers { Some(FailbackMode::Restore) } else { mode };
+            requests.push((&*self.link.mirrors[&mirror.name], mode));
+        }
+        let plans = FailbackSet { link: &self.link, ..set }.plan(&requests).await;
+        let mut local: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+        for (group, positions) in &groups.local {
+            for at in positions.keys() {
+                local.entry(&at.topic).or_default().insert(group);
+            }
+        }
+        let destination = &set.back.destination;
+        let add_groups = |mut plan: FailbackPlan| {
+            let topic = &plan.command.stopped.topic;
+            if let Some(group) = groups.with_members.get(topic).and_then(BTreeSet::first) {
+                return Err(PreflightError::GroupInUse {
+                    group: group.clone(),
+                    cluster: format!("'{destination}'"),
+                });
+            }
+            plan.offsets.kept.retain(|group, _| !groups.following.contains_key(group));
+            plan.config_warnings.extend(local.get(&**topic).map(|local| {
+                format!(
+                    "'{destination}' keeps the offsets of {}, which the link does not copy from the source; delete \
+                     those that only a test has used",
+                    named_groups(local.iter().copied())
+                )
+            }));
+            Ok(plan)
+        };
+        plans.into_iter().map(|plan| plan.and_then(add_groups)).collect()
+    }
+
+    async fn read_groups(&self, set: FailbackSet<'_>) -> Result<DestinationGroups, PreflightError> {
+        let topics = self.link.mirrors.keys().cloned().collect();
+        let read = DestinationGroups::read(&set.clients.source, &set.clients.destination, set.back, &topics);
+        let read = tokio::time::timeout(GROUPS_TIMEOUT, Box::pin(read)).await;
+        read.unwrap_or_else(|_| Err(format!("no response within {GROUPS_TIMEOUT:?}"))).map_err(|why| {
+            PreflightError::Unreachable {
+                cluster: format!("source or destination of link '{}'", set.back.name),
+                message: format!("the groups cannot be read: {why}"),
+            }
+        })
+    }
+}

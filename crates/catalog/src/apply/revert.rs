@@ -1,0 +1,157 @@
+//! Applies a revert: a new mirror takes the place of a stopped one, and is set up as in a failback (ADR 15).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::ApplyResult;
+use super::events::Cause;
+use super::link_operation::new_topic;
+use crate::command::{CommandError, Outcome};
+use crate::failback::{Failback, FailbackMode, FormerSource};
+use crate::link_operation::{LinkOperation, OperationKind, TopicFailback, TopicState};
+use crate::model::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
+use crate::risks::RiskKind;
+
+impl Catalog {
+    /// Checks that a mirror may follow its source again.
+    ///
+    /// # Errors
+    /// Fails if the mirror has not stopped, or if its source is about to follow it.
+    pub fn check_revert(&self, link: &Link, mirror: &MirrorTopic) -> Result<(), CommandError> {
+        mirror.stopped()?;
+        for back in self.links.values().filter(|back| back.is_reverse_of(link)) {
+            if let Some(opposite) = back.mirrors.get(&mirror.source_topic)
+                && opposite.source_topic == mirror.name
+                && opposite.status != MirrorStatus::Stopped
+            {
+                return Err(mirror.illegal(&format!(
+                    "is the source of a mirror on link '{}': finish that failback, or delete that mirror",
+                    back.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn revert_link(
+        &mut self,
+        link: &Link,
+        planned: BTreeMap<Arc<str>, TopicFailback>,
+        prepares: bool,
+        cause: &Cause,
+    ) -> ApplyResult {
+        if let Some(running) = link.running_operation()
+            && running.kind == OperationKind::Revert
+            && planned.keys().all(|name| running.topics.contains_key(name))
+        {
+            return Ok(Outcome::Unchanged);
+        }
+        self.check_operation_start(link, OperationKind::Revert)?;
+        let mut topics = crate::PersistentMap::new();
+        for (name, method) in planned {
+            let mirror =
+                link.mirrors.get(&name).ok_or_else(|| CommandError::not_found("mirror topic", &name))?;
+            self.check_revert(link, mirror)?;
+            topics.insert(name, new_topic(&mirror.source_topic, Some(method), TopicState::FailbackDue));
+        }
+        self.start_operation(link, OperationKind::Revert, None, topics, cause)?;
+        let started = self.link_mut(&link.id)?;
+        started.operations.has_ended_auto_create = link.operations.has_ended_auto_create;
+        started.is_preparing = prepares;
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn revert_mirror(&mut self, request: Failback, at_ms: i64) -> ApplyResult {
+        let Failback { stopped: key, producer, mode, topic_id, ends, mirror: new, .. } = request;
+        let stale = || CommandError::Stale(format!("mirror topic '{}'", key.topic));
+        let stopped =
+            self.mirror(&key).filter(|mirror| mirror.producer == producer).cloned().ok_or_else(stale)?;
+        self.check_revert(&self.links[&key.link], &stopped)?;
+        let keeps_records = mode == FailbackMode::Reverse;
+        if keeps_records && stopped.stopped()?.difference(&ends).is_some() {
+            return Err(
+                stopped.illegal("has changed since the plan, so nothing was deleted; repeat the revert")
+            );
+        }
+        self.check_new_mirror(&new, true)?;
+        // A refusal must change nothing, so every check belongs above this line.
+        self.link_mut(&key.link)?.mirrors.remove(&key.topic);
+        self.forget_exclusion(&key.link, &stopped.source_topic);
+        self.create_mirror(new, at_ms)?;
+        let topic = self.existing_topic(topic_id, ends);
+        let mirror = self.mirror_mut(&key)?;
+        mirror.former_source =
+            Some(Arc::new(FormerSource { mode, stopped_mirror: key.clone(), topic, remarks: Vec::new() }));
+        mirror.history = stopped.history.clone();
+        if keeps_records {
+            mirror.inherit_omissions(&stopped);
+        }
+        mirror.reverted = Some(stopped);
+        Ok(Outcome::Done)
+    }
+
+    /// Completes the set-up of a mirror that has replaced `stopped`.
+    pub(super) fn finish_revert(&mut self, key: &MirrorKey, stopped: &MirrorTopic) -> ApplyResult {
+        let mirror = self.mirror_mut(key)?;
+        let kept = mirror.existing_topic().cloned();
+        // The syncs trust the ACLs and offsets of a former source, so a revert does not make a topic one.
+        if kept.is_none() || stopped.former_source.is_none() {
+            mirror.former_source = None;
+            mirror.adopted = kept.map(Arc::new);
+        }
+        self.revert_schemas(&key.link)?;
+        Ok(Outcome::Done)
+    }
+
+    /// Puts the stopped mirror back, so that the operator can choose between a revert and a failback again.
+    pub(super) fn abandon_revert(&mut self, key: &MirrorKey, why: &str) -> ApplyResult {
+        self.unassign_all(key)?;
+        self.restored_offsets.remove(key);
+        let mirror = self.mirror_mut(key)?;
+        if let Some(stopped) = mirror.reverted.take() {
+            *mirror = MirrorTopic { history: mirror.history.clone(), ..Arc::unwrap_or_clone(stopped) };
+        }
+        let operation = self.link_mut(&key.link)?.operations.latest.as_mut().map(Arc::make_mut);
+        if let Some(topic) = operation.and_then(|operation| operation.topics.get_mut(&key.topic)) {
+            topic.state = TopicState::Failed(why.into());
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Opens the source topics that are mirrored again. Auto-create resumes once no stopped mirror is left.
+    pub(super) fn end_revert(&mut self, link: &Link, operation: &LinkOperation) -> Result<(), CommandError> {
+        for name in operation.topics.keys() {
+            if link.mirrors.get(name).is_some_and(|mirror| mirror.stop.is_none()) {
+                self.release_block(&link.key(name));
+            }
+        }
+        let ended = self.link_mut(&link.id)?;
+        ended.is_preparing = false;
+        if link
+            .mirrors
+            .values()
+            .all(|mirror| mirror.stop.is_none() || operation.skipped.contains(&mirror.name))
+        {
+            ended.operations.has_ended_auto_create = false;
+            ended.risks.remove(&RiskKind::ActiveAtSource);
+            self.revert_schemas(&link.id)?;
+        }
+        Ok(())
+    }
+}
+
+impl MirrorTopic {
+    /// A topic that keeps its records still lacks what its earlier mirror has left out.
+    fn inherit_omissions(&mut self, stopped: &MirrorTopic) {
+        for (partition, before) in self.partitions.iter_mut().zip(stopped.partitions.clone()) {
+            partition.prefix = before.prefix;
+            partition.lost = before.lost;
+            partition.keyless = before.keyless;
+            partition.missed_deletions = before.missed_deletions;
+            partition.deleted_early = before.deleted_early;
+            partition.fillers_revision = before.fillers_revision;
+        }
+        self.risks = stopped.risks.clone();
+        self.risks.retain(|kind, _| *kind == RiskKind::ForeignConfig);
+    }
+}

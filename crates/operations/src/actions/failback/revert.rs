@@ -1,0 +1,144 @@
+//! Plans and starts the revert of a link's stopped mirrors. `whole_link` plans it as a failback over the link itself.
+
+use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
+use api_model::{LinkOperationRow, RevertLink, TopicOutcome, text};
+use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
+use catalog::write_blocks::BlockState;
+use catalog::{Action, Link};
+use futures_util::future::BoxFuture;
+use settings::filters::Filters;
+
+use super::whole_link::{Consent, hand_over_plans, plan_topics};
+use crate::actions::link_operation::{self, describe, skipping};
+use crate::api::{Api, find_link};
+use crate::error::{ApiError, ApiResult};
+use crate::views::fills::{self, Preparing};
+use crate::views::link_operation::{NAMED_MAX, Plan, source_name};
+
+const PREPARED_RESTORE: &str = "a restored topic with a long fill is deleted first, and then waits for \
+    'lockstep link prepare'; until then it is not protected, and the revert does not end";
+/// A stopped link has no measured rate, so the plan states this one. It is 50 MB/s with records of 1 kB.
+const ASSUMED_OFFSETS_PER_S: i64 = 50_000;
+
+/// Makes the destination of stopped mirrors follow the source again.
+pub fn start<'a>(
+    api: &'a Api,
+    cluster: &'a str,
+    name: &'a str,
+    body: RevertLink,
+    validate_only: bool,
+) -> BoxFuture<'a, ApiResult<LinkOperationRow>> {
+    Box::pin(async move {
+        let applied = api.catalog();
+        let catalog = &applied.catalog;
+        let link = find_link(catalog, cluster, name)?;
+        api.caller.require_source(catalog, link)?;
+        let request = |topics| OperationRequest::Revert { topics, prepares: body.prepare };
+        catalog
+            .may_propose(&Action::RequestOperation { link: link.id.clone(), request: request([].into()) })?;
+        let skipped = skipping::parse(catalog, &body.skip_topics)?;
+        let selected = select(link, &body.topics)?.skipping(&skipped)?;
+        if is_repetition(&selected) {
+            return describe(api, cluster, name).await;
+        }
+        catalog.check_operation_start(link, OperationKind::Revert)?;
+        check_has_work(&selected)?;
+        let mut plan = Plan::new(OperationKind::Revert);
+        plan.names_writers = validate_only;
+        for mirror in selected.mirrors.values() {
+            if let Err(error) = catalog.check_revert(link, mirror) {
+                plan.topics.set(&mirror.name, TopicOutcome::Failed, error.to_string());
+            }
+        }
+        let mut planned = Vec::new();
+        if plan.refusal().is_none() {
+            let itself = ReverseLink::Existing(link.id.clone());
+            planned = Box::pin(plan_topics(api, &selected, &itself, &mut plan)).await?;
+        }
+        let skipped = plan.skip(link, skipped);
+        let works = planned.iter().map(|topic| (&*topic.name, topic.fill)).collect();
+        plan.fill = fills::forecast(works, if body.prepare { Preparing::Chosen } else { Preparing::Offered });
+        plan.warnings.extend(unprotected_warning(&planned));
+        plan.warnings.extend(body.prepare.then(|| PREPARED_RESTORE.to_owned()));
+        if catalog.count_blocks(link, &[BlockState::Intended, BlockState::Placed]) > 0 {
+            let source = source_name(catalog, link);
+            plan.warnings
+                .push(format!("the topics' write block on '{source}' is lifted when the revert ends"));
+        }
+        if !validate_only && plan.refusal().is_none() {
+            let consent = Consent { discard: body.discard, counted_offsets: &body.counted_offsets };
+            consent.check(&plan.deletions, plan.kind, &link.destination)?;
+        }
+        let topics = planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
+        let request = skipping::request(request(topics), skipped);
+        let row = link_operation::start(api, link, plan, request, validate_only).await?;
+        if !validate_only {
+            hand_over_plans(api, link, planned).await;
+        }
+        Ok(row)
+    })
+}
+
+/// Returns the link with only the mirrors that match the globs and whose stop is final.
+fn select(link: &Link, globs: &[String]) -> ApiResult<Link> {
+    let parse = |globs| Filters::of_globs(globs).map_err(|why| ApiError::invalid("topics", why));
+    let filters = parse(globs)?;
+    for glob in globs {
+        let filter = parse(std::slice::from_ref(glob))?;
+        let latest = link.operations.latest.iter().flat_map(|latest| latest.topics.values());
+        let mirrored = link.mirrors.values().map(|mirror| &mirror.source_topic);
+        if !mirrored.chain(latest.map(|topic| &topic.source_topic)).any(|topic| filter.includes(topic)) {
+            return Err(ApiError::invalid(
+                "topics",
+                format!("'{glob}' matches no topic of link '{}'", link.name),
+            ));
+        }
+    }
+    let mut selected = link.clone();
+    selected.mirrors.retain(|_, mirror| {
+        (mirror.is_fenced() || mirror.is_landing())
+            && (globs.is_empty() || filters.includes(&mirror.source_topic))
+    });
+    Ok(selected)
+}
+
+/// Returns true if the latest operation is a revert that leaves nothing to do for the selected mirrors.
+fn is_repetition(selected: &Link) -> bool {
+    let Some(latest) = &selected.operations.latest else { return false };
+    latest.kind == OperationKind::Revert
+        && match latest.is_running() {
+            true => selected.mirrors.keys().all(|name| latest.topics.contains_key(name)),
+            false => selected.mirrors.is_empty() && !latest.has_failed(),
+        }
+}
+
+/// A revert without topics can still resume auto-create, or replace a revert whose failed topics were resolved.
+fn check_has_work(selected: &Link) -> ApiResult<()> {
+    let why = match &selected.operations.latest {
+        _ if !selected.mirrors.is_empty() => return Ok(()),
+        Some(latest) if latest.back.is_some() => {
+            "; to move the clients of reversed topics back, promote the reverse link"
+        }
+        Some(latest) if selected.operations.has_ended_auto_create || latest.kind == OperationKind::Revert => {
+            return Ok(());
+        }
+        _ => "",
+    };
+    Err(ApiError::conflict(format!("link '{}' has no stopped mirror to revert{why}", selected.name)))
+}
+
+fn unprotected_warning(planned: &[PlannedTopic]) -> Option<String> {
+    let restored: Vec<_> =
+        planned.iter().filter(|topic| matches!(topic.method, TopicFailback::Restore { .. })).collect();
+    if restored.is_empty() {
+        return None;
+    }
+    let offsets: i64 = restored.iter().map(|topic| topic.copied_offsets).sum();
+    let seconds = offsets / ASSUMED_OFFSETS_PER_S + 1;
+    Some(format!(
+        "nothing protects {} until up to {offsets} offsets are copied again, which takes {} at {ASSUMED_OFFSETS_PER_S} \
+         records a second, plus any fill",
+        text::named("topic", restored.iter().map(|topic| &topic.name), NAMED_MAX),
+        if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
+    ))
+}
