@@ -18,19 +18,22 @@ pub struct Content {
 }
 
 impl Content {
-    pub fn parse(body: &Value, flavor: Flavor, keeps_rule_sets: bool) -> Result<Content> {
+    pub fn parse(body: &Value, flavor: Flavor, keeps_rule_sets: bool, normalizes: bool) -> Result<Content> {
         let text = body["schema"].as_str().filter(|text| !text.is_empty()).ok_or(Error::INVALID_SCHEMA)?;
         let schema_type = body["schemaType"].as_str().unwrap_or("AVRO");
         let is_karapace = flavor == Flavor::Karapace;
         let text = match (schema_type, serde_json::from_str::<Value>(text)) {
             ("PROTOBUF", _) if is_karapace => text.to_owned(),
             ("PROTOBUF", _) => without_comments(text),
-            ("AVRO", Ok(parsed)) if is_karapace => sorted(parsed).to_string(),
+            ("AVRO" | "JSON", Ok(parsed)) if is_karapace || normalizes => sorted(parsed).to_string(),
             ("AVRO" | "JSON", Ok(_)) => without_white_space(text),
             _ => return Err(Error::INVALID_SCHEMA),
         };
         let listed = body["references"].as_array().into_iter().flatten();
         let references: Vec<_> = listed.map(reference).collect::<Option<_>>().ok_or(Error::INVALID_SCHEMA)?;
+        if is_karapace && schema_type == "JSON" && !references.is_empty() {
+            return Err(Error::INVALID_SCHEMA);
+        }
         let mut fields = json!({ "schema": text });
         for (key, is_kept) in [
             ("schemaType", schema_type != "AVRO"),

@@ -88,6 +88,19 @@ impl Context {
         Ok(version)
     }
 
+    /// Stores a client's new version, and erases the subject's soft-deleted versions of the same schema.
+    pub fn register(&mut self, subject: &str, content: Content) -> Result<Version> {
+        self.check_compatibility(subject, &content)?;
+        let new = self.store(subject, content, None, None)?;
+        let versions = self.versions(subject, true)?.into_iter();
+        let erased: Vec<_> =
+            versions.filter(|old| old.is_deleted && old.id == new.id).map(|old| old.number).collect();
+        for number in erased {
+            self.hard_delete(subject, number);
+        }
+        Ok(new)
+    }
+
     pub fn soft_delete(&mut self, subject: &str, number: i32) {
         if let Some(version) = self.subjects.get_mut(subject).and_then(|versions| versions.get_mut(&number)) {
             version.is_deleted = true;

@@ -10,6 +10,7 @@ impl Error {
     pub const BAD_REQUEST: Error = Error(400, "The request is malformed");
     pub const NO_ROUTE: Error = Error(404, "HTTP 404 Not Found");
     pub const METHOD_NOT_ALLOWED: Error = Error(405, "Method Not Allowed");
+    pub const INCOMPATIBLE: Error = Error(409, "The schema is incompatible with an earlier schema");
     pub const NO_SUBJECT: Error = Error(40401, "Subject not found");
     pub const NO_VERSION: Error = Error(40402, "Version not found");
     pub const NO_SCHEMA: Error = Error(40403, "Schema not found");

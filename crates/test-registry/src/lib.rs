@@ -2,11 +2,13 @@
 //! schema sync cannot hide itself.
 //!
 //! [`Registry`] is a pure value, and [`Server`] serves it on loopback. It follows the OpenAPI description of
-//! Confluent's registry, and what Confluent 8.1.0 and Karapace 6.2.0 did in trials. That includes the requests that
+//! Confluent's registry, and what Confluent 8.1.0, 8.3.1 and Karapace 6.2.0 did in trials. That includes the requests that
 //! destroy schemas without an error, which `tests.rs` lists. A comment says "assumed" where neither source applies.
 //!
-//! The registry checks no compatibility, and parses no Protobuf.
+//! The registry checks only the top-level fields of Avro records for compatibility, and parses no Protobuf. It has no
+//! Kafka client, so a test that needs its storage topic writes [`Registry::storage_keys`] there.
 
+mod compatibility;
 mod content;
 mod context;
 mod error;
@@ -24,8 +26,10 @@ pub use target::encode;
 /// The product that a [`Registry`] imitates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flavor {
-    /// Confluent's community edition.
+    /// Confluent's community edition 8.1.
     Confluent,
+    /// Release 8.3 marks deleted versions, and protects what soft-deleted versions reference.
+    Confluent83,
     /// Karapace refuses to change its mode, ignores ids, and has neither contexts nor GUIDs.
     Karapace,
     /// This registry accepts the mode IMPORT, and then ignores the id and the version of a registration.

@@ -31,6 +31,18 @@ impl Registry {
         Registry { keeps_rule_sets: true, ..self }
     }
 
+    /// Returns the keys of the registry's compacted storage topic. A registry writes the first one when it starts.
+    pub fn storage_keys(&self) -> Vec<String> {
+        let versions = self.all_versions(true).map(|(name, version)| {
+            json!({ "keytype": "SCHEMA", "subject": name.qualified(), "version": version.number, "magic": 1 })
+        });
+        [json!({ "keytype": "NOOP", "magic": 0 })]
+            .into_iter()
+            .chain(versions)
+            .map(|key| key.to_string())
+            .collect()
+    }
+
     /// Handles one request, and returns the status and the body of the response.
     pub fn handle(&mut self, method: &str, path_and_query: &str, body: &[u8]) -> (u16, String) {
         let body = match method {
@@ -51,6 +63,12 @@ impl Registry {
     fn route(&mut self, method: &str, target: &Target, body: &Value) -> Result<Value> {
         let segments: Vec<_> = target.segments.iter().map(String::as_str).collect();
         let name = target.name(segments.get(1).copied().unwrap_or_default());
+        let alias =
+            self.context(name).ok().and_then(|context| context.alias(name.subject)).map(str::to_owned);
+        let name = match &alias {
+            Some(alias) if segments[0] == "subjects" => Name::parse(alias, name.context),
+            _ => name,
+        };
         let (with_deleted, keeps_rule_sets) = (target.flag("deleted"), self.keeps_rule_sets);
         match (method, segments.as_slice()) {
             ("GET", ["contexts"]) if !self.is_karapace() => {
@@ -67,16 +85,19 @@ impl Registry {
                 Ok(target.page(versions.into_iter(), usize::MAX, |version| json!(version.number)))
             }
             ("GET", ["subjects", _, "versions", number]) => self.search(name, |name| {
-                Ok(show(name, self.context(name)?.version(name.subject, number, with_deleted)?))
+                Ok(self.show(name, self.context(name)?.version(name.subject, number, with_deleted)?))
             }),
             ("POST", ["subjects", _]) => self.search(name, |name| {
                 let context = self.context(name)?;
                 context.versions(name.subject, with_deleted)?;
-                Ok(show(name, context.find(name.subject, &self.content(name, body)?, with_deleted)?))
+                Ok(self.show(
+                    name,
+                    context.find(name.subject, &self.content(name, target, body)?, with_deleted)?,
+                ))
             }),
             ("POST", ["subjects", _, "versions"]) => {
-                let version = self.register(name, body)?;
-                Ok(if self.is_karapace() { json!({ "id": version.id }) } else { show(name, &version) })
+                let version = self.register(name, target, body)?;
+                Ok(if self.is_karapace() { json!({ "id": version.id }) } else { self.show(name, &version) })
             }
             ("DELETE", ["subjects", _]) => self.delete_subject(name, target.flag("permanent")),
             ("DELETE", ["subjects", _, "versions", number]) => {
@@ -157,7 +178,20 @@ impl Registry {
                 all.into_iter().skip(older).map(move |version| (name, version))
             });
         let limit_max = if self.is_karapace() { usize::MAX } else { SCHEMAS_PER_PAGE_MAX };
-        target.page(versions, limit_max, |(name, version)| show(name, version))
+        target.page(versions, limit_max, |(name, version)| {
+            let mut fields = self.show(name, version);
+            if target.flag("aliases") {
+                fields["aliases"] = json!(self.aliases_of(name));
+            }
+            fields
+        })
+    }
+
+    /// It is assumed that a list names each alias in the entries of its target.
+    fn aliases_of(&self, name: Name) -> Vec<String> {
+        let context = &self.contexts[name.context];
+        let aliases = context.configs.keys().filter(|subject| context.alias(subject) == Some(name.subject));
+        aliases.map(|subject| Name { context: name.context, subject }.qualified()).collect()
     }
 
     /// Serves `/schemas/ids/ID`, and the paths below it.
@@ -187,8 +221,10 @@ impl Registry {
     }
 
     /// Parses the schema in a request, and checks that its references exist. They may be soft-deleted.
-    fn content(&self, name: Name, body: &Value) -> Result<Content> {
-        let content = Content::parse(body, self.flavor, self.keeps_rule_sets)?;
+    fn content(&self, name: Name, target: &Target, body: &Value) -> Result<Content> {
+        let setting = self.context(name).ok().and_then(|context| context.setting(name.subject, "normalize"));
+        let normalizes = target.flag("normalize") || setting.and_then(Value::as_bool) == Some(true);
+        let content = Content::parse(body, self.flavor, self.keeps_rule_sets, normalizes)?;
         for (subject, number) in &content.references {
             let referenced = Name::parse(subject, name.context);
             self.context(referenced)
@@ -198,9 +234,9 @@ impl Registry {
         Ok(content)
     }
 
-    fn register(&mut self, name: Name, body: &Value) -> Result<Version> {
-        let content = self.content(name, body)?;
-        let imports = self.flavor == Flavor::Confluent;
+    fn register(&mut self, name: Name, target: &Target, body: &Value) -> Result<Version> {
+        let content = self.content(name, target, body)?;
+        let imports = matches!(self.flavor, Flavor::Confluent | Flavor::Confluent83);
         let positive = |key: &str| {
             let number = body[key].as_i64().filter(|number| imports && *number > 0);
             number.map(i32::try_from).transpose().map_err(|_| Error::BAD_REQUEST)
@@ -213,7 +249,7 @@ impl Registry {
         context.check_not_read_only(name.subject)?;
         match (id, imports && context.mode(name.subject) == IMPORT) {
             (Some(_), true) => context.store(name.subject, content, id, number),
-            (None, false) => context.store(name.subject, content, None, None),
+            (None, false) => context.register(name.subject, content),
             (Some(_), false) => Err(Error::NOT_IMPORTING),
             (None, true) => Err(Error::NOT_WRITABLE),
         }
@@ -242,10 +278,11 @@ impl Registry {
         Ok(json!(numbers))
     }
 
-    /// Deletes versions of one subject, unless a live version refers to one of them.
+    /// Deletes versions of one subject, unless another version refers to one of them.
     fn delete(&mut self, name: Name, numbers: &[i32], is_permanent: bool) -> Result<()> {
         self.context(name)?.check_not_read_only(name.subject)?;
-        let is_referenced = self.all_versions(false).any(|(referrer, version)| {
+        let counts_deleted = is_permanent && self.flavor == Flavor::Confluent83;
+        let is_referenced = self.all_versions(counts_deleted).any(|(referrer, version)| {
             version.content.references.iter().any(|(subject, number)| {
                 numbers.contains(number)
                     && Name::parse(subject, referrer.context).qualified() == name.qualified()
@@ -258,13 +295,15 @@ impl Registry {
         numbers.iter().for_each(|number| delete(self.context_mut(name), name.subject, *number));
         Ok(())
     }
-}
 
-/// Renders a version. No field says whether it is soft-deleted.
-fn show(name: Name, version: &Version) -> Value {
-    let mut fields = version.content.fields.clone();
-    fields["subject"] = json!(name.qualified());
-    fields["version"] = json!(version.number);
-    fields["id"] = json!(version.id);
-    fields
+    fn show(&self, name: Name, version: &Version) -> Value {
+        let mut fields = version.content.fields.clone();
+        fields["subject"] = json!(name.qualified());
+        fields["version"] = json!(version.number);
+        fields["id"] = json!(version.id);
+        if self.flavor == Flavor::Confluent83 {
+            fields["deleted"] = json!(version.is_deleted);
+        }
+        fields
+    }
 }

@@ -69,6 +69,15 @@ impl Context {
         Ok(())
     }
 
+    /// Returns a field of the subject's config, or else of the context's.
+    pub fn setting(&self, subject: &str, key: &str) -> Option<&Value> {
+        [subject, ""].into_iter().find_map(|scope| self.configs.get(scope)?.get(key))
+    }
+
+    pub fn alias(&self, subject: &str) -> Option<&str> {
+        self.configs.get(subject)?["alias"].as_str().filter(|alias| !alias.is_empty())
+    }
+
     pub fn config(&self, name: Name, inherits: bool) -> Result<Value> {
         match self.configs.get(name.subject) {
             Some(own) => Ok(own.clone()),
@@ -84,7 +93,8 @@ impl Context {
     /// Changes the fields that `body` has, and keeps the others.
     pub fn update_config(&mut self, name: Name, body: &Value, keeps_rule_sets: bool) -> Result<Value> {
         self.check_not_read_only(name.subject)?;
-        let mut config = self.config(name, false).unwrap_or_else(|_| json!({}));
+        let mut config =
+            self.config(name, false).unwrap_or_else(|_| json!({ "compatibilityLevel": "BACKWARD" }));
         match &body["compatibility"] {
             Value::Null => {}
             level if LEVELS.iter().any(|known| level == known) => {

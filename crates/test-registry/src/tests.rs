@@ -202,3 +202,61 @@ fn two_flavors_ignore_the_id() {
         assert_eq!(registry.get("/subjects/a/versions"), json!([1]));
     }
 }
+
+#[test]
+fn an_alias_redirects_the_routes_of_its_subject_but_not_the_lists() {
+    let mut registry = importing();
+    registry.import("old", 1, 8, LONG);
+    registry.send("PUT", "/config/old", json!({ "alias": "a" }));
+    assert_eq!(registry.get("/subjects/old/versions/1")["id"], 7);
+    assert_eq!(registry.get("/schemas?subjectPrefix=old")[0]["id"], 8);
+    assert_eq!(registry.get("/schemas?aliases=true&latestOnly=true")[0]["aliases"], json!(["old"]));
+    assert_eq!(registry.get("/config/old")["compatibilityLevel"], "BACKWARD");
+}
+
+#[test]
+fn normalization_rewrites_an_import_and_karapace_sorts_json_schemas() {
+    let mut body = json!({ "schemaType": "JSON", "schema": r#"{"type":"object","title":"T"}"#, "id": 8 });
+    let sorted = r#"{"title":"T","type":"object"}"#;
+    let mut registry = importing();
+    registry.send("PUT", "/config", json!({ "normalize": true }));
+    assert_eq!(registry.post("b", body.clone())["schema"], sorted);
+    let mut karapace = Registry::new(Flavor::Karapace);
+    karapace.post("b", body.clone());
+    assert_eq!(karapace.get("/schemas/ids/1")["schema"], sorted);
+    body["references"] = referrer(9, "b")["references"].take();
+    assert_eq!(karapace.post("c", body)["error_code"], 42201);
+}
+
+#[test]
+fn only_an_import_skips_the_compatibility_check() {
+    let record = |field: &str| json!({ "fields": [{ "name": field, "type": "int" }] }).to_string();
+    let mut registry = Registry::new(Flavor::Confluent);
+    registry.add("a", &record("one"));
+    assert_eq!(registry.add("a", &record("two"))["error_code"], 409);
+    registry.set_mode("/mode/a?force=true", "IMPORT");
+    assert_eq!(registry.import("a", 2, 2, &record("two"))["id"], 2);
+}
+
+#[test]
+fn registering_a_soft_deleted_schema_erases_its_old_version() {
+    let mut registry = Registry::new(Flavor::Confluent);
+    registry.add("a", INT);
+    registry.remove("/subjects/a");
+    assert_eq!(registry.add("a", INT)["id"], 1);
+    assert_eq!(registry.get("/subjects/a/versions?deleted=true"), json!([2]));
+    assert_eq!(registry.storage_keys().len(), 2);
+}
+
+#[test]
+fn only_the_newer_release_marks_deleted_versions_and_protects_their_references() {
+    for (flavor, is_newer) in [(Flavor::Confluent, false), (Flavor::Confluent83, true)] {
+        let mut registry = Registry::new(flavor);
+        registry.add("a", INT);
+        registry.post("b", referrer(0, "a"));
+        registry.remove("/subjects/b");
+        registry.remove("/subjects/a");
+        assert_eq!(registry.get("/schemas?deleted=true")[0]["deleted"] == true, is_newer);
+        assert_eq!(registry.remove("/subjects/a?permanent=true")["error_code"] == 42206, is_newer);
+    }
+}

@@ -27,7 +27,7 @@ pub fn answer(status: u16, body: &str) -> Answer {
 }
 
 pub fn avro(field: &str) -> Value {
-    json!({ "schema": json!({ "type": "record", "name": "R", "fields": [{ "name": field, "type": "int" }] }).to_string() })
+    json!({ "schema": json!({ "type": "record", "name": "R", "fields": [{ "name": field, "type": "int", "default": 0 }] }).to_string() })
 }
 
 pub fn referring(field: &str, subject: &str, version: i32) -> Value {

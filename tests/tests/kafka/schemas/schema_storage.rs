@@ -3,6 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use broker::{Acl, TcpCluster, TopicConfigs};
 use serde_json::Value;
+use test_registry::{Flavor, Registry};
 use tests::kafka::client::{topic_names, write_key};
 use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::lockstep::rounds::{Task, wait_rounds};
@@ -20,7 +21,8 @@ fn create_empty(cluster: &TcpCluster, topic: &str) {
 
 /// Writes the record that Confluent's registry writes when it starts.
 fn start_registry(cluster: &TcpCluster, topic: &str) -> Result<()> {
-    write_key(&cluster.bootstrap, topic, 0, r#"{"keytype":"NOOP","magic":0}"#, None)
+    let keys = Registry::new(Flavor::Confluent).storage_keys();
+    keys.iter().try_for_each(|key| write_key(&cluster.bootstrap, topic, 0, key, None))
 }
 
 fn create_storage(cluster: &TcpCluster, topic: &str) -> Result<()> {

@@ -135,7 +135,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 /// Registers a subject's next version, and returns the version's path.
 fn register(registry: &Server, subject: u32, version: u32) -> Result<String> {
-    let field = |index| json!({ "name": format!("field_{index}_of_{version}"), "type": "string" });
+    let field =
+        |index| json!({ "name": format!("field_{index}_of_{version}"), "type": "string", "default": "" });
     let fields: Value = (0..FIELDS).map(field).collect();
     let schema = json!({ "type": "record", "name": format!("Record{subject}"), "fields": fields });
     let path = format!("/subjects/topic-{subject}-value/versions");
