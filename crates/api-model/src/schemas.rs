@@ -44,9 +44,13 @@ pub struct SchemaSyncRow {
     /// The time since the pass began. An unchanged result is recorded only every 30 s.
     #[schema(required = true)]
     pub age_ms: Option<i64>,
-    /// Once the sync is RELEASED, the destination gives out only ids above this one.
+    /// The destination gives out only ids above this one. With `schema.sync.release=link`, that holds once the sync is
+    /// RELEASED.
     #[schema(required = true)]
     pub reserved_id: Option<i32>,
+    /// True while the sync goes on, and the subjects of a stopped topic are not writable yet.
+    #[serde(default)]
+    pub is_releasing_subjects: bool,
     /// The reason why the last pass or the release failed.
     #[schema(required = true)]
     pub error: Option<String>,

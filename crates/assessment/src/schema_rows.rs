@@ -10,13 +10,19 @@ pub fn row(link: &Link, now_ms: i64, listed_max: usize) -> Option<SchemaSyncRow>
     let (state, reserved_id) = match sync.phase {
         SchemaPhase::Idle if !link.syncs_schemas() => return None,
         SchemaPhase::Idle | SchemaPhase::Fencing => (SchemaSyncState::Starting, None),
-        SchemaPhase::Importing => (SchemaSyncState::Importing, None),
+        SchemaPhase::Importing => (SchemaSyncState::Importing, link.reserved_schema_id()),
         SchemaPhase::Refused => (SchemaSyncState::Refused, None),
         SchemaPhase::Releasing { reserved_id } => (SchemaSyncState::Releasing, Some(reserved_id)),
         SchemaPhase::Released { reserved_id } => (SchemaSyncState::Released, reserved_id),
     };
     let error = sync.error.as_deref().map(str::to_owned);
-    let row = SchemaSyncRow { state, reserved_id, error, ..SchemaSyncRow::default() };
+    let row = SchemaSyncRow {
+        state,
+        reserved_id,
+        is_releasing_subjects: link.is_releasing_subjects(),
+        error,
+        ..SchemaSyncRow::default()
+    };
     let Some(report) = &sync.report else { return Some(row) };
     Some(SchemaSyncRow {
         subjects: Some(report.subjects),

@@ -224,7 +224,7 @@ impl Catalog {
         }
         self.exclude_from_auto_create(&of.link, stopped.source_topic.clone(), stopped.source_topic_id);
         self.create_mirror(new, at_ms)?;
-        self.failback_schemas(&of.link, &key.link)?;
+        self.failback_schemas(&of, &key.link)?;
         let topic = self.existing_topic(topic_id, ends);
         let mirror = self.mirror_mut(&key)?;
         mirror.former_source =

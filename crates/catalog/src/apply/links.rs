@@ -61,6 +61,7 @@ impl Catalog {
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            schema_scope: Default::default(),
             manager: Default::default(),
             kept_copies: Default::default(),
             deleted_mirror_ids: Default::default(),

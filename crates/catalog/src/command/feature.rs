@@ -87,6 +87,8 @@ pub enum Feature {
     Risks,
     /// A link can copy schemas, and every node knows the keys of a schema registry.
     Schemas,
+    /// The catalog records what a schema sync holds, and subjects can be released with their topics.
+    SchemaScope,
     /// An operator can clear a mirror's config overrides.
     OverridesCleared,
     /// A failover's verdict names the link of a topic outside the cut, and a link records the offsets that no link syncs.
@@ -185,6 +187,7 @@ impl Feature {
             | Self::BlockTimeout
             | Self::DeletedTopics
             | Self::Managers
+            | Self::SchemaScope
             | Self::SourceStarts
             | Self::LargeFailbacks
             | Self::OffsetsOutsideLink

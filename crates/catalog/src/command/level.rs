@@ -11,6 +11,7 @@ use crate::fillers::FIRST_COPY;
 use crate::link_operation::{OperationRequest, OperationStep};
 use crate::model::{Link, is_enabled};
 use crate::risks::RiskKind;
+use crate::schemas::SchemaStep;
 
 impl Action {
     /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action.
@@ -139,6 +140,10 @@ impl Action {
             | Self::MirrorReachedCut { .. } => Feature::Cuts.level(),
             Self::AdvanceManager { .. } => Feature::Managers.level(),
             Self::RecordSourceStarts { .. } => Feature::SourceStarts.level(),
+            Self::AdvanceSchemas {
+                step: SchemaStep::Context { .. } | SchemaStep::SubjectsReleased { .. },
+                ..
+            } => Feature::SchemaScope.level(),
             Self::AdvanceSchemas { .. } => Feature::Schemas.level(),
             Self::AdvanceFirstCopy { .. } => Feature::FirstCopy.level(),
             Self::RecordUnfinished { .. } | Self::AdvanceUnfinished { .. } | Self::RetryUnfinished { .. } => {

@@ -29,6 +29,7 @@ pub struct Link {
     pub operations: crate::link_operation::Operations,
     pub cuts: crate::cuts::LinkCuts,
     pub schemas: crate::schemas::SchemaSync,
+    pub schema_scope: crate::schema_scope::SchemaScope,
     pub manager: crate::manager::LinkManager,
     /// The retired mirrors of deleted source topics, by their name at the destination.
     pub kept_copies: PersistentMap<Arc<str>, Arc<MirrorTopic>>,

@@ -17,6 +17,7 @@
 //! - [`ordering`]: the mirrors for which group offsets wait.
 //! - [`cuts`]: the consistent cut on which a failover lands.
 //! - [`deleted_topics`]: the copies of the topics that a source has deleted.
+//! - [`schema_scope`]: the contexts, ids and subjects that a schema sync holds.
 //! - [`schemas`]: the phases and findings of the schema sync.
 //! - [`link_operation`] and [`write_blocks`]: operations on a whole link, and the ACLs of a cut-over.
 //! - [`read_only`]: the ACLs that keep other writers out of mirrors.
@@ -54,6 +55,7 @@ pub mod relays;
 pub mod replaced_configs;
 pub mod restored_offsets;
 pub mod risks;
+pub mod schema_scope;
 pub mod schemas;
 pub mod secret_keys;
 pub mod stop;

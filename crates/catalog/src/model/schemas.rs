@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::is_enabled;
+use crate::schema_scope::{ContextIds, MAIN_CONTEXT};
 use crate::{Catalog, Link};
 
 pub const SYNC_ENABLE_KEY: &str = "schema.sync.enable";
@@ -20,6 +21,8 @@ pub const REPORT_REFRESH_MS: i64 = 30_000;
 /// The start of the remark that names the contexts which are left out unasked. Stored reports have this text, so it
 /// must not change.
 pub const OMITTED_CONTEXTS: &str = "the source has contexts that this link does not copy: ";
+/// The start of the remark that a range of ids is nearly used up. It must not change either.
+pub const FEW_IDS_LEFT: &str = "few schema ids are left: ";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SchemaSync {
@@ -96,9 +99,9 @@ pub enum ConflictKind {
     OnlyAtSource,
     /// The id is kept, but the GUID, the metadata or the rule set differs.
     Altered,
-    /// The id is kept, but the subject's version has another id at the destination.
+    /// The id is kept, but the subject has other versions at the destination.
     VersionTaken,
-    /// A soft deletion or a setting differs.
+    /// A setting differs, or a subject that the source's producers no longer use.
     Setting,
 }
 
@@ -127,9 +130,36 @@ pub enum SchemaStep {
     End,
     /// The link is deleted although its release has not succeeded.
     Abandon,
+    /// The task is about to import into this context, or has reserved ids in it.
+    Context {
+        name: String,
+        ids: ContextIds,
+    },
+    /// The subjects of the stops up to this number are writable.
+    SubjectsReleased {
+        last_stop: u64,
+    },
 }
 
 impl SchemaReport {
+    /// Adds the report of a further context.
+    pub fn add_context(&mut self, context: &str, other: SchemaReport) {
+        self.subjects += other.subjects;
+        self.versions += other.versions;
+        self.conflict_count += other.conflict_count;
+        for conflict in other.conflicts {
+            self.conflicts
+                .push(SchemaConflict { subject: format!(":.{context}:{}", conflict.subject), ..conflict });
+        }
+        self.conflicts.sort();
+        self.conflicts.truncate(NAMED_CONFLICTS_MAX);
+        for remark in other.remarks {
+            if !self.remarks.contains(&remark) {
+                self.remarks.push(remark);
+            }
+        }
+    }
+
     /// Returns the list of the source's contexts that are not copied, although nobody has left them out.
     pub fn omitted_contexts(&self) -> Option<&str> {
         self.remarks.iter().find_map(|remark| remark.strip_prefix(OMITTED_CONTEXTS))
@@ -168,6 +198,20 @@ impl Link {
 
     pub fn source_schema_context(&self) -> &str {
         context(&self.configs, SOURCE_CONTEXT_KEY)
+    }
+
+    fn yields_schemas_to(&self, opposite: &Link) -> bool {
+        if !self.releases_subjects_by_topic() {
+            return opposite.schemas.phase.holds_registry();
+        }
+        let has_begun = |link: &Link| link.schemas.phase != SchemaPhase::Idle || link.schemas.takes_over;
+        // A standby link must not close the subjects of a source that may still be in use.
+        if self.mirrors.is_empty() && !has_begun(self) {
+            return has_begun(opposite);
+        }
+        let share_subjects = opposite.releases_subjects_by_topic()
+            && (self.schema_scope.has_returned || opposite.schema_scope.has_returned);
+        opposite.schemas.phase.holds_registry() && !share_subjects
     }
 
     /// Returns true if this link reads the context that `other` writes, and writes the one that it reads.
@@ -231,16 +275,25 @@ impl Catalog {
 
     /// Returns another link that imports into the same context as `link`.
     pub fn competing_schema_sync(&self, link: &Link) -> Option<&Link> {
+        self.other_importer(link, link.schema_context())
+    }
+
+    /// Returns another link that imports into this context of the destination of `link`.
+    pub fn other_importer(&self, link: &Link, context: &str) -> Option<&Link> {
         self.importing_links().find(|other| {
+            let is_further = context != MAIN_CONTEXT && other.schema_scope.contexts.contains_key(context);
             other.id != link.id
                 && other.destination_cluster_id == link.destination_cluster_id
-                && other.schema_context() == link.schema_context()
+                && (other.schema_context() == context || is_further)
         })
     }
 
-    /// Returns the link that imports in the opposite direction. While there is one, `link` has nothing to copy.
+    /// Returns the link in the opposite direction because of which `link` has nothing to copy.
     pub fn opposite_schema_sync(&self, link: &Link) -> Option<&Link> {
-        self.importing_links().find(|other| other.id != link.id && other.copies_schemas_back_from(link))
+        let mut links = self.links.values().map(Arc::as_ref);
+        links.find(|other| {
+            other.id != link.id && other.copies_schemas_back_from(link) && link.yields_schemas_to(other)
+        })
     }
 
     fn importing_links(&self) -> impl Iterator<Item = &Link> {

@@ -133,6 +133,7 @@ pub fn create<'a>(
             operations: Default::default(),
             cuts: Default::default(),
             schemas: Default::default(),
+            schema_scope: Default::default(),
             manager: Default::default(),
             kept_copies: Default::default(),
             deleted_mirror_ids: Default::default(),
