@@ -142,6 +142,8 @@ enum Command {
     Relays(Runs),
     /// Fail a whole link over and bring it back twice, each run in its own process
     RoundTrips(Runs),
+    /// Stop a whole link and revert the stop twice, each run in its own process
+    Drills(Runs),
     /// Move a link in three waves, each run in its own process
     Waves(Runs),
     /// Recover a link from a fleet that is not dead, each run in its own process
@@ -189,6 +191,9 @@ fn main() -> ExitCode {
         }
         Command::Relays(runs) => {
             runner::reserved::run("relay", scenarios::relays::seed_of, &runs, processors())
+        }
+        Command::Drills(runs) => {
+            runner::reserved::run("drill", scenarios::round_trip::drill_seed_of, &runs, processors())
         }
         Command::RoundTrips(runs) => {
             runner::reserved::run("round trip", scenarios::round_trip::seed_of, &runs, processors())

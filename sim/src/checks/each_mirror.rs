@@ -5,7 +5,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::failback::FailbackMode;
 use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 
@@ -40,7 +39,10 @@ impl EachMirror {
     }
 
     fn record_catalog(&mut self, applied: &Applied) {
-        self.mirrors.retain(|key, _| applied.catalog.mirror(key).is_some());
+        // A revert puts a new mirror in the place of a stopped one.
+        self.mirrors.retain(|key, checked| {
+            applied.catalog.mirror(key).is_some_and(|now| now.producer == checked.mirror.producer)
+        });
         for link in applied.catalog.links.values() {
             // A former source holds its own records until it is set up as a mirror.
             for mirror in link.mirrors_with_source().filter(|mirror| mirror.producer.is_some()) {
@@ -58,8 +60,7 @@ impl EachMirror {
 
 impl CheckedMirror {
     fn new(link: &Link, mirror: &Arc<MirrorTopic>) -> Self {
-        let is_reversed =
-            mirror.former_source.as_ref().is_some_and(|former| former.mode == FailbackMode::Reverse);
+        let is_reversed = mirror.existing_topic().is_some();
         Self {
             mirror: mirror.clone(),
             is_at_north: *link.destination == *SOURCE.name,

@@ -31,7 +31,7 @@ pub const BESIDE_KAFKA: [&str; 7] = [
 ];
 /// The first of the reserved seeds that restart the Raft leader, refuse a stop, or have prepared logs.
 const SCRIPTS: &str =
-    "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002";
+    "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002 22000000000";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
 /// The longest run of the suite takes minutes, but in the second tier its low priority can make it wait until the tests
@@ -92,6 +92,7 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("two-fleets --first={seed} --count=40"),
         format!("round-trips --first={seed} --count=40"),
         format!("waves --first={seed} --count=30"),
+        format!("drills --first={seed} --count=40"),
         format!("ordered --first={seed} --count=60"),
         format!("cuts --first={seed} --count=85"),
         format!("long-transactions --first={seed} --count=35"),

@@ -131,6 +131,11 @@ impl Invariant for KeepsTopics {
                     applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name)
                 {
                     self.copies.record_link(link);
+                    for mirror in link.mirrors.values() {
+                        if mirror.reverted.is_some() && mirror.existing_topic().is_none() {
+                            self.deleted.insert(mirror.name.to_string());
+                        }
+                    }
                 }
                 self.topics.retain(|topic| must_stay(topic, &self.staging));
             }

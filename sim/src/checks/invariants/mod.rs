@@ -10,6 +10,7 @@ mod ct1_catalogs_agree;
 mod ct2_epochs_rise;
 mod ct3_no_writes_after_stop;
 mod ct4_promotion_complete;
+mod ct5_reverts;
 mod ct5_safe_group_offsets;
 mod ct6_durable_commands;
 mod ct7_copies;
@@ -86,6 +87,7 @@ pub fn of_whole_link(journal: SharedJournal) -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<ct1_catalogs_agree::CatalogsAgree>::default(),
         Box::<ct2_epochs_rise::EpochsRise>::default(),
+        Box::<ct5_reverts::OnlyRevertsRemoveCommits>::default(),
         Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
         Box::<ct10_catalog_is_consistent::CatalogIsConsistent>::default(),
         Box::<ct11_no_work_skipped::NoWorkIsSkipped>::default(),

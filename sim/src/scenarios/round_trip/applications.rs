@@ -109,10 +109,28 @@ impl<'a> Applications<'a> {
         Ok(())
     }
 
+    /// Writes test records to one topic at the destination, and lets the group read ahead there in all topics. Neither
+    /// may outlast a revert.
+    pub async fn rehearse(&mut self, topic: &str) -> Result<()> {
+        self.write(Side::Destination, topic).await?;
+        self.keep_records_of(Side::Source, topic);
+        for (key, offset) in &self.positions {
+            eventually("a commit is acknowledged", async || {
+                commit(Side::Destination, GROUP_ID, key, offset + 1).await
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
     /// Gives up the records of a topic that follow the last one that the destination has.
     pub fn accept_loss(&self, topic: &str) {
+        self.keep_records_of(Side::Destination, topic);
+    }
+
+    fn keep_records_of(&self, side: Side, topic: &str) {
         for key in self.partitions().iter().filter(|key| key.0 == topic) {
-            let last = self.records(Side::Destination, key).into_keys().next_back();
+            let last = self.records(side, key).into_keys().next_back();
             self.stage.producers.oracle.truncate(key, last.map_or(0, |last| last + 1));
         }
     }

@@ -1,11 +1,12 @@
 //! Runs in which a whole link fails over, fails back and returns, twice in a row and under random faults. They have a
 //! reserved range of seeds, so they change no other seed.
 //!
-//! - `script` holds the steps and their faults.
+//! - `script` holds the steps and their faults, and `drill` those of the runs that revert each stop instead.
 //! - `waves` moves the same applications in waves instead, with seeds of its own.
 //! - `applications` writes records, commits offsets and changes ACLs, and checks that a cluster holds them.
 
 pub mod applications;
+mod drill;
 pub mod script;
 pub mod waves;
 
@@ -16,6 +17,14 @@ use crate::scenarios::scripted::ScriptedScene;
 const FIRST_SEED: u64 = 11_000_000_000;
 const SEEDS: u64 = 1_000_000_000;
 
+/// The seeds that revert their stops.
+const DRILLS: std::ops::Range<u64> = 22_000_000_000..23_000_000_000;
+
+/// Returns the seed of one drill.
+pub fn drill_seed_of(run: u64) -> u64 {
+    DRILLS.start + run % SEEDS
+}
+
 /// Returns the seed of one run.
 pub fn seed_of(run: u64) -> u64 {
     FIRST_SEED + run % SEEDS
@@ -23,7 +32,9 @@ pub fn seed_of(run: u64) -> u64 {
 
 /// Returns the options of a reserved seed, or `None` for any other seed.
 pub fn options_of(seed: u64) -> Option<SimOptions> {
-    let is_reserved = (FIRST_SEED..FIRST_SEED + SEEDS).contains(&seed) || waves::SEEDS.contains(&seed);
+    let is_reserved = (FIRST_SEED..FIRST_SEED + SEEDS).contains(&seed)
+        || waves::SEEDS.contains(&seed)
+        || DRILLS.contains(&seed);
     is_reserved.then(|| ScriptedScene::RoundTrip.apply(SimOptions::without_scene(seed)))
 }
 

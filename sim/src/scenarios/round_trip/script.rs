@@ -28,7 +28,7 @@ pub(super) const AWAY: Side = Side::Destination;
 /// The API path of the reverse link, below its version.
 const BACK: &str = "clusters/north/links/north-south-back";
 /// This topic takes writes while the nodes cannot reach it, so it must be restored.
-const DIVERGING: &str = "orders";
+pub(super) const DIVERGING: &str = "orders";
 
 const TRIPS: u32 = 2;
 /// Faults may last for this long. The run ends earlier, with its script.
@@ -78,6 +78,9 @@ pub async fn run(stage: &Stage) -> Result<()> {
     if super::waves::SEEDS.contains(&stage.producers.options.seed) {
         return script.move_in_waves().await;
     }
+    if super::DRILLS.contains(&stage.producers.options.seed) {
+        return script.drill().await;
+    }
     let is_copied = || !blocked_topics(stage, HOME).is_empty();
     tokio::select! {
         biased;
@@ -113,7 +116,7 @@ impl Script<'_> {
         self.wait_in_step(FORWARD, HOME).await
     }
 
-    async fn protect(&mut self, new: &str) -> Result<()> {
+    pub(super) async fn protect(&mut self, new: &str) -> Result<()> {
         self.applications.create_topic(HOME, new, 1).await?;
         self.applications.set_access(HOME, new, true);
         self.schedule_faults(AT_ONCE_MS);
