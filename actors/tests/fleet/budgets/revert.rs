@@ -1,0 +1,156 @@
+//! Tests the revert of a stop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::lifecycle::preflight::failback::FailbackPlan;
+use actors::lifecycle::preflight::failback::whole_link::{
+    FailbackPlanner, PlannedTopic, method, submit_plans,
+};
+use broker::{ApiKey, Cluster};
+use catalog::link_operation::{OperationRequest, TopicFailback};
+use catalog::{Action, MirrorStatus, MirrorTopic};
+use tokio::time::{Instant, sleep};
+
+use super::link::{LinkFleet, RECORDS, Shape, allows_writes, committed, topic};
+use crate::SECOND;
+use crate::fake_consensus::FakeCatalogPort;
+use crate::world::node;
+
+async fn protected(topics: usize) -> LinkFleet {
+    LinkFleet::protected(Shape { nodes: 1, delay_max: Duration::ZERO, ..Shape::of(topics) }).await
+}
+
+async fn plan(world: &LinkFleet) -> Vec<FailbackPlan> {
+    let catalog = world.consensus.catalog();
+    let link = world.link();
+    let planner = FailbackPlanner::new(world.counted_dial(), &catalog, &link, &link).expect("valid");
+    let stopped: Vec<&MirrorTopic> =
+        link.mirrors.values().map(Arc::as_ref).filter(|mirror| mirror.is_fenced()).collect();
+    planner.choose(&stopped).await.into_iter().map(|plan| plan.expect("a plan")).collect()
+}
+
+fn request(plans: &[FailbackPlan]) -> OperationRequest {
+    let topics = plans.iter().map(|plan| (plan.command.stopped.topic.clone(), method(plan))).collect();
+    OperationRequest::Revert { topics, prepares: false }
+}
+
+/// Requests the revert as the API does, and waits for its end.
+async fn revert(world: &LinkFleet, plans: Vec<FailbackPlan>) {
+    world.request(request(&plans));
+    let port = FakeCatalogPort { group: world.consensus.clone(), node: node(1) };
+    let plans = plans.into_iter().map(|plan| PlannedTopic::swap(plan, Instant::now())).collect();
+    submit_plans(&port, &world.link(), plans).await.expect("submitted");
+    world.wait_until_ended().await;
+}
+
+fn end(cluster: &Cluster, topic: &str) -> Option<i64> {
+    cluster.with(|state| Some(state.partition(topic, 0)?.log.end()))
+}
+
+async fn until_protected(world: &LinkFleet) {
+    assert_eq!(world.count(MirrorStatus::Active), world.shape.topics, "{:?}", world.link().operations);
+    assert!(world.link().auto_creates_mirrors());
+    let is_copied = |topic: String| end(&world.east, &topic) == end(&world.west, &topic);
+    world.wait_until("records are copied", || world.topics().all(is_copied)).await;
+    world.wait_until("offsets are synced", || world.unequal_offset().is_none()).await;
+    let is_closed = |topic: String| allows_writes(&world.east, &topic) && !allows_writes(&world.west, &topic);
+    world.wait_until("only east is writable", || world.topics().all(is_closed)).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_revert_copies_only_diverged_topics_and_undoes_a_tests_commits() {
+    let world = protected(4).await;
+    for stop in [OperationRequest::FailOver, OperationRequest::Promote { blocks_writes: true, back: None }] {
+        println!("{stop}");
+        world.operate(stop).await;
+        world.append(&world.west, &topic(0));
+        world.append(&world.east, &topic(1));
+        world.commit_all(&world.west, RECORDS);
+        world.commit(&world.west, "local", &topic(0), 2 * RECORDS);
+        world.commit(&world.west, "local", &topic(1), 3);
+        let plans = plan(&world).await;
+        assert_eq!(method(&plans[0]).lost(), RECORDS);
+        assert!(plans[1..].iter().all(|plan| method(plan) == TopicFailback::Reverse), "{plans:?}");
+        assert_eq!(
+            Vec::from_iter(plans.iter().map(|plan| plan.growth.at_source)),
+            [false, true, false, false]
+        );
+        assert_eq!(
+            Vec::from_iter(plans.iter().map(|plan| plan.growth.at_destination)),
+            [true, false, false, false]
+        );
+        revert(&world, plans).await;
+        until_protected(&world).await;
+        let local = || [0, 1].map(|number| committed(&world.west, "local", &topic(number)));
+        world.wait_until("the local group is back", || local() == [Some(RECORDS), Some(3)]).await;
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_record_written_after_the_plan_survives_until_the_next_revert_counts_it() {
+    let world = protected(4).await;
+    world.operate(OperationRequest::FailOver).await;
+    world.append(&world.west, &topic(0));
+    let plans = plan(&world).await;
+    world.append(&world.west, &topic(0));
+    world.append(&world.west, &topic(1));
+    revert(&world, plans).await;
+    assert!(allows_writes(&world.west, &topic(0)));
+    let plans = plan(&world).await;
+    assert_eq!(Vec::from_iter(plans.iter().map(|plan| method(plan).lost())), [2 * RECORDS, RECORDS]);
+    revert(&world, plans).await;
+    until_protected(&world).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn one_topic_of_a_running_link_is_reverted_even_if_its_plan_is_lost() {
+    let world = protected(4).await;
+    world
+        .consensus
+        .apply(Action::FailOverMirror { mirror: world.link().key(&topic(0).into()) })
+        .expect("accepted");
+    world.wait_until("the mirror has stopped", || world.count(MirrorStatus::Stopped) == 1).await;
+    world.append(&world.west, &topic(0));
+    world.request(request(&plan(&world).await));
+    assert!(world.link().auto_creates_mirrors());
+    world.wait_until_ended().await;
+    until_protected(&world).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_topic_that_the_source_has_deleted_stays() {
+    let world = protected(4).await;
+    world.operate(OperationRequest::FailOver).await;
+    world.append(&world.west, &topic(0));
+    let plans = plan(&world).await;
+    world.east.with(|state| state.delete_topic(&topic(0)));
+    world.operate(request(&plans)).await;
+    assert!(
+        !world.link().operations.latest.as_ref().expect("a revert").has_failed(),
+        "{:?}",
+        world.link().operations
+    );
+    assert_eq!(end(&world.west, &topic(0)), Some(2 * RECORDS));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_revert_works_in_bulk_and_its_plan_names_the_writers() {
+    let world = protected(100).await;
+    world.operate(OperationRequest::FailOver).await;
+    world.topics().step_by(2).for_each(|topic| world.append(&world.west, &topic));
+    let catalog = world.consensus.catalog();
+    let link = world.link();
+    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, &link).expect("valid");
+    let topics = Vec::from_iter(link.mirrors.keys().cloned());
+    assert_eq!(planner.writers_warning(&topics).await, None);
+    let write = async {
+        sleep(SECOND).await;
+        world.append(&world.west, &topic(0));
+    };
+    let (warning, ()) = tokio::join!(biased; planner.writers_warning(&topics), write);
+    assert!(warning.expect("a writer").contains("still write to topic 'topic-0' on 'west'"));
+    let cost = world.measure(async { revert(&world, plan(&world).await).await }).await;
+    assert!(cost.entries <= 40 && cost.requests_of(ApiKey::DeleteTopics) <= 4, "{cost}");
+    until_protected(&world).await;
+}
