@@ -1,5 +1,5 @@
 // @ts-check
-// Makes the user download or discard the records that only the former source holds, before a failback deletes them.
+// Makes the user download or discard the records that only one cluster holds, before a failback or revert deletes them.
 
 /** @import { Deletion, DivergentPartition, LinkAddress } from '../types.js' */
 import { getSlowly, path } from '../api.js';
@@ -33,10 +33,11 @@ const offsetCount = topic => sum(topic.partitions.flatMap(onlyAtSource).map(({ s
  * @param {Deletion[]} deletions
  * @param {string} [backLink]
  */
-async function* readLines(at, deletions, backLink) {
+async function* readLines(at, deletions, backLink, isRevert = false) {
   const ranges = deletions.flatMap(({ mirror_topic_name: topic, partitions }) => partitions.flatMap(onlyAtSource).map(range => ({ topic, ...range })));
   for (const { topic, partition, start, end } of ranges) {
-    const target = at.own + path`/mirrors/${topic}/divergent-records?partition=${partition}` + (backLink ? path`&back_link=${backLink}` : '');
+    const target = at.own + path`/mirrors/${topic}/divergent-records?partition=${partition}` + (backLink ? path`&back_link=${backLink}` : '')
+      + (isRevert ? '&destination=true' : '');
     for (let next = start; next < end; ) {
       /** @type {{ records: { offset: number, timestamp_ms: number }[], next_offset: number }} */
       const page = await getSlowly(`${target}&offset=${next}`);
@@ -64,11 +65,12 @@ function save(name, parts) {
 /**
  * Returns the user's consent to the deletions of one dry run. It covers only the records that this dry run has counted.
  * @param {LinkAddress} at
- * @param {string} cluster The former source.
+ * @param {string} cluster The cluster that loses the records.
  * @param {Deletion[]} deletions
  * @param {string} [backLink]
  */
 export function deletionConsent(at, cluster, deletions, backLink) {
+  const isRevert = cluster === at.cluster;
   const total = sum(deletions.map(offsetCount));
   const file = `${at.name}-only-on-${cluster}.jsonl`;
   const state = { isReading: false, isDownloaded: false, isTicked: false, records: 0, error: '' };
@@ -80,7 +82,7 @@ export function deletionConsent(at, cluster, deletions, backLink) {
     try {
       const parts = [];
       let bytes = 0;
-      for await (const lines of readLines(at, deletions, backLink)) {
+      for await (const lines of readLines(at, deletions, backLink, isRevert)) {
         if (!review?.isConnected) return;
         const part = new Blob(lines);
         bytes += part.size;
@@ -118,7 +120,7 @@ export function deletionConsent(at, cluster, deletions, backLink) {
       topic.partitions.map(row => [row.log_start_offset, row.mirrored_start_offset, row.mirrored_end_offset, row.log_end_offset])])),
     view: () => total > 0 && notice('bad',
       h('strong', `This deletes up to ${count(total, 'record')} that only ${cluster} has.`),
-      nameList(deletions.map(topic => `${topic.source_topic_name ?? topic.mirror_topic_name} (${number(offsetCount(topic))})`)),
+      nameList(deletions.map(topic => `${(!isRevert && topic.source_topic_name) || topic.mirror_topic_name} (${number(offsetCount(topic))})`)),
       state.error && h('p', h('strong', 'Nothing was downloaded. '), sentence(state.error)),
       state.isReading ? spinner(`Read ${count(state.records, 'record')}…`) : choice()),
   };

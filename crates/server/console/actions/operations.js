@@ -1,5 +1,5 @@
 // @ts-check
-// Fails over, promotes and fails back a whole link. Each is one request, after which the link's page shows the progress.
+// Fails over, promotes, fails back and reverts a link. Each is one request, after which the link's page shows the progress.
 
 /** @import { Link, Operation } from '../types.js' */
 import { linkAt, poll, request } from '../api.js';
@@ -177,6 +177,39 @@ export function failBackLink(link) {
         button: 'Fail back',
         /** @param {Preview} preview */
         run: ({ consent }) => requests(link, 'failback', { back_link, skip_topics, counted_offsets: consent.countedOffsets }).run(),
+      };
+    },
+  });
+}
+
+/** @param {Link} link */
+export function revertLink(link) {
+  const at = addressOf(link);
+  const source = sourceOf(link);
+  /** @typedef {{ row: Operation, consent: ReturnType<typeof deletionConsent> }} Preview */
+  openDialog({
+    title: `Revert: make ${at.cluster} follow ${source} again`,
+    fields: () => [{ name: 'globs', label: 'Topics to revert (optional)', hint: 'Names or globs, separated by commas. By default, all stopped mirrors.' }, SKIPPED],
+    /** @param {{ globs?: string, skip?: string }} options */
+    plan({ globs, skip }) {
+      const body = { topics: parseNames(globs), skip_topics: parseNames(skip) };
+      return {
+        about: `The stopped topics on ${at.cluster} become mirrors again. Use this only if production is on ${source}, and stop the clients on ${at.cluster} first.`,
+        /** @param {Preview} [preview] */
+        command: preview => linkCommand('revert', at, body.topics.length > 0 && ['--topics', body.topics.join(',')], skipFlag(body.skip_topics),
+          preview?.consent.isNeeded && (preview.consent.discards() ? '--discard' : ['--export', `only-on-${at.cluster}`])),
+        async dryRun() {
+          const row = await requests(link, 'revert', body).dryRun();
+          return { row, consent: deletionConsent(at, at.cluster, row.deletions) };
+        },
+        /** @param {Preview} preview */
+        review: ({ row, consent }) => [facts([['Clients then write to', source]]), outcomes(row), consent.view()],
+        /** @param {Preview} preview */
+        isAllowed: ({ consent }) => consent.isGiven(),
+        confirm: at.name,
+        button: 'Revert',
+        /** @param {Preview} preview */
+        run: ({ consent }) => requests(link, 'revert', { ...body, counted_offsets: consent.countedOffsets }).run(),
       };
     },
   });

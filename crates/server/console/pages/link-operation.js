@@ -2,7 +2,7 @@
 // A link's latest operation, and the next step of its round trip. Both come from the node, so a reload loses nothing.
 
 /** @import { Link, Operation } from '../types.js' */
-import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink } from '../actions/operations.js';
+import { addressOf, cancelLinkPromotion, failBackLink, failOverLink, promoteLink, revertLink } from '../actions/operations.js';
 import { get, poll } from '../api.js';
 import { runningCount, sourceOf, stageOf, stoppedCount } from '../stage.js';
 import { h } from '../ui/dom.js';
@@ -39,8 +39,9 @@ export function operationButtons(link, successor) {
   const canFailBack = stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'FAILBACK');
   const repeat = () => (kind === 'FAILOVER' ? failOverLink(link) : promoteLink(link, { reverse: Boolean(link.operation?.back_link) }));
   return [
-    stage === 'unfinished' && kind !== 'FAILBACK' && !isMirroring && change('operator', `Repeat the ${kind?.toLowerCase()}`, repeat, 'primary'),
+    stage === 'unfinished' && kind !== 'FAILBACK' && kind !== 'REVERT' && !isMirroring && change('operator', `Repeat the ${kind?.toLowerCase()}`, repeat, 'primary'),
     canFailBack && change('operator', 'Fail back link', () => failBackLink(link), isMirroring ? '' : 'primary'),
+    (stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'REVERT')) && change('operator', 'Revert link', () => revertLink(link)),
     isMirroring && change('operator', 'Promote link', () => promoteLink(link)),
     failOver,
   ];
@@ -66,7 +67,7 @@ function describeStage(link, successor) {
     case 'stopped':
       return ['warn', `${name} ${stop || 'has stopped mirroring'} to ${destination}`,
         `This link no longer protects ${count(stoppedCount(link), 'topic')} on ${destination}. When ${source} is available, fail back to mirror `
-        + `from ${destination} to ${source}. Clients stay on ${destination} meanwhile.`];
+        + `from ${destination} to ${source}. Clients stay on ${destination} meanwhile. If production has stayed on ${source}, revert instead.`];
     case 'failed-back':
       return ['busy', `${source} now follows ${destination}`,
         `Clients write to ${destination}, and ${successor?.link_name} mirrors their topics. To return, move the clients to ${source}. `
