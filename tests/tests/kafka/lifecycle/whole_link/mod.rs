@@ -6,4 +6,5 @@ mod fixture;
 mod producer;
 mod read_only;
 mod refusals;
+mod revert;
 mod round_trip;
