@@ -94,7 +94,11 @@ fn rounded_up(counter: u64) -> u64 {
 }
 
 fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
+    // Until a revert has set its mirror up, the topic counts as stopped.
+    let original = original.reverted.as_deref().unwrap_or(original);
     let mut mirror = MirrorTopic {
+        reverted: None,
+        cut_outcomes: Default::default(),
         history: Default::default(),
         manager: Default::default(),
         writers: Writers { fence: FenceDecision::Needed(FenceReason::Recovered), ..Writers::default() },
@@ -162,7 +166,9 @@ fn of_catalog(catalog: &Catalog, link: &Link, keeps: ConfigFilter) -> Catalog {
     rest.acls.extend(catalog.acls.get(id).map(|acls| (id.clone(), acls.clone())));
     rest.deleted_mirrors.extend(catalog.deleted_mirrors.get(id).map(|topics| (id.clone(), topics.clone())));
     for (key, offsets) in &catalog.restored_offsets {
-        if key.link == *id && link.mirrors.contains_key(&key.topic) {
+        if key.link == *id
+            && link.mirrors.get(&key.topic).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped)
+        {
             rest.restored_offsets.insert(key.clone(), offsets.clone());
         }
     }

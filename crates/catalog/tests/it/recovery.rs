@@ -122,6 +122,7 @@ fn routine_work_does_not_change_the_record() {
     link_mut(&mut old).schemas.report_ms = 2;
     link_mut(&mut old).cuts.as_of_ms = 2;
     orders_mut(&mut old).cut.sealed = Some(Arc::default());
+    orders_mut(&mut old).cut_outcomes.insert(0, Arc::default());
     assert!(!next(&old).differs_from(&first));
     for action in [
         Action::AddPartitions { mirror: key("orders"), partitions: 2 },
@@ -216,6 +217,21 @@ fn a_damaged_or_newer_record_is_refused() {
         LinkRecord::decode(&wrapped(&codec::encode_catalog(&old))),
         Err(RecordError::Damaged(_))
     ));
+}
+
+#[test]
+fn an_unfinished_revert_is_left_out_and_deep_nesting_is_refused() {
+    let mut old = old_fleet(&[]);
+    let before = record(&old);
+    let nest = |catalog: &mut Catalog| {
+        let mirror = orders_mut(catalog);
+        mirror.reverted = Some(Arc::new(mirror.clone()));
+        mirror.producer = None;
+    };
+    nest(&mut old);
+    assert_eq!(record(&old), before);
+    (0..40).for_each(|_| nest(&mut old));
+    assert!(codec::decode_catalog(&codec::encode_catalog(&old)).is_err());
 }
 
 fn random_id(seed: impl Hash) -> TopicId {

@@ -65,7 +65,8 @@ fn every_stored_type_uses_the_plain_derived_encoding() {
     found.retain(|line| {
         !line.ends_with(" for PersistentMap<K, V> {") && !line.ends_with(" for PersistentSet<K> {")
     });
-    let checks = ["unnested", "unnested", "super::batch::unnested"];
+    found.sort();
+    let checks = ["shallow", "super::batch::unnested", "unnested", "unnested"];
     assert_eq!(found, checks.map(|check| format!(r#"#[serde(deserialize_with = "{check}")]"#)));
 }
 
