@@ -216,7 +216,7 @@ impl SetUp {
         }
         let applies = |step: &Step| match step {
             Measure | HoldLong => phase == Some(&PreparationPhase::Measuring),
-            ResetGroups => self.mirror.reverted.is_some(),
+            ResetGroups => self.mirror.is_reverting,
             CheckReplicas => phase == Some(&PreparationPhase::Creating),
             _ => true,
         };

@@ -164,7 +164,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         partitions: vec![Default::default(); plan.partitions as usize],
         history: Default::default(),
         former_source: None,
-        reverted: None,
+        is_reverting: false,
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),

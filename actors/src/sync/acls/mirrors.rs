@@ -216,9 +216,7 @@ pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
 
 /// Returns true if the link has a mirror whose name it did not have before, or that a revert has set up.
 pub(super) fn has_new_mirror(now: &Link, before: &Link) -> bool {
-    now.mirrors
-        .changes_since(&before.mirrors)
-        .any(|change| change.before.is_none_or(|old| old.reverted.is_some()))
+    now.mirrors.changes_since(&before.mirrors).any(|change| change.before.is_none_or(|old| old.is_reverting))
 }
 
 #[cfg(test)]

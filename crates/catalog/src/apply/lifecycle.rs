@@ -37,8 +37,8 @@ impl Catalog {
         if mirror.status == MirrorStatus::PendingMirror {
             mirror.set_status(MirrorStatus::Active, at_ms);
         }
-        if let Some(stopped) = mirror.reverted.take() {
-            return self.finish_revert(key, &stopped);
+        if std::mem::take(&mut mirror.is_reverting) {
+            return self.finish_revert(key);
         }
         let Some(former) = mirror.former_source.clone() else { return Ok(Outcome::Done) };
         // A restore has deleted the old topic, so its description is no longer needed.
@@ -95,7 +95,7 @@ impl Catalog {
         if mirror.producer.is_some() {
             return Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)));
         }
-        if mirror.reverted.is_some() {
+        if mirror.is_reverting {
             self.abandon_revert(key, &failure.message)?;
             // The next plan must not try to keep a log that the set-up has found to differ.
             if failure.error == crate::MirrorError::DestinationLogDiverged {

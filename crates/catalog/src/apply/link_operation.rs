@@ -109,7 +109,7 @@ impl Catalog {
             let state = if mirror.producer.is_some() {
                 self.apply_part(Action::FailOverMirror { mirror: link.key(name) }, cause)?;
                 TopicState::Stopping
-            } else if mirror.reverted.is_some() {
+            } else if mirror.is_reverting {
                 self.abandon_revert(&link.key(name), "the link has failed over")?;
                 TopicState::Lost { had_topic: true }
             } else {
@@ -464,7 +464,7 @@ impl Catalog {
             ReverseMirror::Impossible(why) => Err(why),
         };
         let operation = self.operation_mut(link)?;
-        let promoted = if operation.kind.stops_mirrors() { link.mirrors.get(name) } else { None };
+        let promoted = if operation.kind == OperationKind::Failback { None } else { link.mirrors.get(name) };
         if let Some(topic) = operation.topics.get_mut(name) {
             topic.state = created.map_or_else(TopicState::Failed, |_| TopicState::SettingUp);
             if left_out.is_some() {

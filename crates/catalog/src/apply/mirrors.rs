@@ -54,7 +54,7 @@ impl Catalog {
             partitions: vec![MirrorPartition::default(); new.partitions as usize],
             history: Default::default(),
             former_source: None,
-            reverted: None,
+            is_reverting: false,
             adopted: None,
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),

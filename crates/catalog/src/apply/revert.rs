@@ -8,7 +8,7 @@ use super::events::Cause;
 use super::link_operation::new_topic;
 use crate::command::{CommandError, Outcome};
 use crate::failback::{Failback, FailbackMode, FormerSource};
-use crate::link_operation::{LinkOperation, OperationKind, TopicFailback, TopicState};
+use crate::link_operation::{LinkOperation, OperationKind, OperationTopic, TopicFailback, TopicState};
 use crate::model::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use crate::risks::RiskKind;
 
@@ -86,20 +86,24 @@ impl Catalog {
         if keeps_records {
             mirror.inherit_omissions(&stopped);
         }
-        mirror.reverted = Some(stopped);
+        mirror.is_reverting = true;
         Ok(Outcome::Done)
     }
 
-    /// Completes the set-up of a mirror that has replaced `stopped`.
-    pub(super) fn finish_revert(&mut self, key: &MirrorKey, stopped: &MirrorTopic) -> ApplyResult {
+    /// Completes the set-up of a mirror that has replaced a stopped one.
+    pub(super) fn finish_revert(&mut self, key: &MirrorKey) -> ApplyResult {
+        let stopped = self.reverted_topic(key)?.promoted.take();
         let mirror = self.mirror_mut(key)?;
         let kept = mirror.existing_topic().cloned();
         // The syncs trust the ACLs and offsets of a former source, so a revert does not make a topic one.
-        if kept.is_none() || stopped.former_source.is_none() {
+        if kept.is_none() || stopped.is_none_or(|stopped| stopped.former_source.is_none()) {
             mirror.former_source = None;
             mirror.adopted = kept.map(Arc::new);
         }
-        self.revert_schemas(&key.link)?;
+        let source_topic = mirror.source_topic.clone();
+        if self.link_mut(&key.link)?.syncs_schemas() {
+            self.resume_schemas(&key.link, &source_topic)?;
+        }
         Ok(Outcome::Done)
     }
 
@@ -107,15 +111,20 @@ impl Catalog {
     pub(super) fn abandon_revert(&mut self, key: &MirrorKey, why: &str) -> ApplyResult {
         self.unassign_all(key)?;
         self.restored_offsets.remove(key);
-        let mirror = self.mirror_mut(key)?;
-        if let Some(stopped) = mirror.reverted.take() {
+        let topic = self.reverted_topic(key)?;
+        topic.state = TopicState::Failed(why.into());
+        if let Some(stopped) = topic.promoted.take() {
+            let mirror = self.mirror_mut(key)?;
             *mirror = MirrorTopic { history: mirror.history.clone(), ..Arc::unwrap_or_clone(stopped) };
         }
-        let operation = self.link_mut(&key.link)?.operations.latest.as_mut().map(Arc::make_mut);
-        if let Some(topic) = operation.and_then(|operation| operation.topics.get_mut(&key.topic)) {
-            topic.state = TopicState::Failed(why.into());
-        }
         Ok(Outcome::Done)
+    }
+
+    /// A revert runs for as long as one of its mirrors is not set up, so it has this topic.
+    fn reverted_topic(&mut self, key: &MirrorKey) -> Result<&mut OperationTopic, CommandError> {
+        let operation = self.link_mut(&key.link)?.operations.latest.as_mut().map(Arc::make_mut);
+        let topic = operation.and_then(|operation| operation.topics.get_mut(&key.topic));
+        topic.ok_or_else(|| CommandError::not_found("reverted topic", &key.topic))
     }
 
     /// Opens the source topics that are mirrored again. Auto-create resumes once no stopped mirror is left.
@@ -134,7 +143,10 @@ impl Catalog {
         {
             ended.operations.has_ended_auto_create = false;
             ended.risks.remove(&RiskKind::ActiveAtSource);
-            self.revert_schemas(&link.id)?;
+            // No set-up has resumed the sync if the revert had no topic to mirror.
+            if link.syncs_schemas() && link.schemas.phase.has_ended() {
+                self.resume_schemas(&link.id, "")?;
+            }
         }
         Ok(())
     }

@@ -150,11 +150,6 @@ impl Catalog {
         Ok(())
     }
 
-    /// Lets a link import again into the registry that its stop has released.
-    pub(super) fn revert_schemas(&mut self, id: &LinkId) -> Result<(), CommandError> {
-        if self.link_mut(id)?.schemas.phase.has_ended() { self.failback_schemas(id, id) } else { Ok(()) }
-    }
-
     /// Lets the link `back` import into the registry that `forward` has read.
     pub(super) fn failback_schemas(
         &mut self,

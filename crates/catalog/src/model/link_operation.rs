@@ -103,7 +103,8 @@ pub struct OperationTopic {
     pub failback: Option<TopicFailback>,
     /// The recorded state. [`Catalog::topic_state`] returns the current one.
     pub state: TopicState,
-    /// The promoted mirror that a reversal has replaced, which holds the result of the promotion.
+    /// The promoted mirror that a reversal has replaced, which holds the result of the promotion. In a revert, it is the
+    /// stopped mirror, which returns if the set-up does not succeed.
     pub promoted: Option<Arc<MirrorTopic>>,
 }
 
@@ -423,7 +424,7 @@ impl Catalog {
             |mirror: &MirrorTopic| mirror.first_failure().map(|(_, failure)| failed(&failure.message));
         if operation.kind == OperationKind::Revert {
             return match link.mirrors.get(name) {
-                Some(mirror) if mirror.reverted.is_some() => TopicState::SettingUp,
+                Some(mirror) if mirror.is_reverting => TopicState::SettingUp,
                 Some(mirror) if mirror.stop.is_none() => failure(mirror).unwrap_or(TopicState::Done),
                 Some(_) if topic.state == TopicState::FailbackDue => TopicState::FailbackDue,
                 _ => failed("the mirror was stopped or deleted during the operation"),

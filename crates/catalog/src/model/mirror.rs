@@ -1,10 +1,9 @@
 //! A mirror topic, its status and its producer identity.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use super::{Assignment, Failure, MirrorPartition, NodeId, TopicId};
 use crate::adoption::ExistingTopicState;
@@ -102,26 +101,8 @@ pub struct MirrorTopic {
     /// Set once the source has confirmed the deletion of its topic.
     pub source_deletion: Option<crate::deleted_topics::SourceDeletion>,
     pub preparation: Option<Arc<crate::preparation::Preparation>>,
-    /// The stopped mirror that a revert has replaced. It returns if the set-up does not succeed.
-    #[serde(deserialize_with = "shallow")]
-    pub reverted: Option<Arc<MirrorTopic>>,
-}
-
-/// Refuses deeply nested mirrors, with which a recovery record could overflow the stack. A fleet nests only one.
-fn shallow<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Arc<MirrorTopic>>, D::Error> {
-    /// The random catalogs of the codec's tests stay below this depth.
-    const DEPTH_MAX: u8 = 32;
-    thread_local! {
-        static DEPTH: Cell<u8> = const { Cell::new(0) };
-    }
-    let depth = DEPTH.get();
-    if depth == DEPTH_MAX {
-        return Err(serde::de::Error::custom("the mirrors are nested too deeply"));
-    }
-    DEPTH.set(depth + 1);
-    let mirror = Option::deserialize(deserializer);
-    DEPTH.set(depth);
-    mirror
+    /// True until the mirror that a revert has created is set up. The link's operation holds the stopped one meanwhile.
+    pub is_reverting: bool,
 }
 
 impl MirrorTopic {

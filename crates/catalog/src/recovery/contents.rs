@@ -61,6 +61,14 @@ impl LinkRecord {
             ownership: Default::default(),
             ..link.clone()
         };
+        // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.
+        for (name, topic) in link.running_operation().into_iter().flat_map(|running| &running.topics) {
+            if let Some(stopped) = &topic.promoted
+                && link.mirrors.get(name).is_some_and(|mirror| mirror.is_reverting)
+            {
+                recorded.mirrors.insert(name.clone(), Arc::new(of_mirror(stopped)));
+            }
+        }
         recorded.configs.retain(|name, value| keeps(name, value));
         recorded.risks.remove(&RiskKind::RecoveryRecordNotWritten);
         let rest = of_catalog(catalog, &recorded, keeps);
@@ -94,12 +102,10 @@ fn rounded_up(counter: u64) -> u64 {
 }
 
 fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
-    // Until a revert has set its mirror up, the topic counts as stopped.
-    let original = original.reverted.as_deref().unwrap_or(original);
     let mut mirror = MirrorTopic {
-        reverted: None,
         cut_outcomes: Default::default(),
         history: Default::default(),
+        is_reverting: false,
         manager: Default::default(),
         writers: Writers { fence: FenceDecision::Needed(FenceReason::Recovered), ..Writers::default() },
         ..original.clone()

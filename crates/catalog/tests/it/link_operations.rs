@@ -566,3 +566,10 @@ fn only_the_source_of_stopped_links_can_be_replaced() {
     assert!(case.0.write_blocks.is_empty());
     assert!(case.0.acls.is_empty(), "the sync would delete the ACL that the new cluster lacks");
 }
+
+#[test]
+fn a_recovery_record_has_the_stop_of_an_unfinished_revert() {
+    let record =
+        |case: Case| recovery::LinkRecord::of(&case.0, case.link(), |_, _| true, &mut Default::default());
+    assert_eq!(record(Case::reverting(&["a"])), record(Case::cut_over()));
+}

@@ -219,21 +219,6 @@ fn a_damaged_or_newer_record_is_refused() {
     ));
 }
 
-#[test]
-fn an_unfinished_revert_is_left_out_and_deep_nesting_is_refused() {
-    let mut old = old_fleet(&[]);
-    let before = record(&old);
-    let nest = |catalog: &mut Catalog| {
-        let mirror = orders_mut(catalog);
-        mirror.reverted = Some(Arc::new(mirror.clone()));
-        mirror.producer = None;
-    };
-    nest(&mut old);
-    assert_eq!(record(&old), before);
-    (0..40).for_each(|_| nest(&mut old));
-    assert!(codec::decode_catalog(&codec::encode_catalog(&old)).is_err());
-}
-
 fn random_id(seed: impl Hash) -> TopicId {
     let mut hasher = DefaultHasher::new();
     TopicId(std::array::from_fn(|_| {

@@ -37,7 +37,7 @@ impl Invariant for OnlyRevertsRemoveCommits {
 impl OnlyRevertsRemoveCommits {
     fn record_catalog(&mut self, applied: &Applied) {
         for mirror in applied.catalog.links.values().flat_map(|link| link.mirrors.values()) {
-            if mirror.reverted.is_some() {
+            if mirror.is_reverting {
                 self.reverting.insert(mirror.name.to_string());
             } else if self.reverting.remove(&*mirror.name) && mirror.stop.is_none() {
                 self.reverted.insert(mirror.name.to_string());

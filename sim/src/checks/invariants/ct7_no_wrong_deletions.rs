@@ -132,7 +132,7 @@ impl Invariant for KeepsTopics {
                 {
                     self.copies.record_link(link);
                     for mirror in link.mirrors.values() {
-                        if mirror.reverted.is_some() && mirror.existing_topic().is_none() {
+                        if mirror.is_reverting && mirror.existing_topic().is_none() {
                             self.deleted.insert(mirror.name.to_string());
                         }
                     }

@@ -66,7 +66,7 @@ fn every_stored_type_uses_the_plain_derived_encoding() {
         !line.ends_with(" for PersistentMap<K, V> {") && !line.ends_with(" for PersistentSet<K> {")
     });
     found.sort();
-    let checks = ["shallow", "super::batch::unnested", "unnested", "unnested"];
+    let checks = ["super::batch::unnested", "unnested", "unnested"];
     assert_eq!(found, checks.map(|check| format!(r#"#[serde(deserialize_with = "{check}")]"#)));
 }
 
