@@ -220,7 +220,7 @@ impl Catalog {
                 relay,
                 "blocked for writes",
             )),
-            (OperationKind::Revert, _) if link.is_paused() => {
+            (OperationKind::Revert, _) if link.is_paused() && link.ownership.generation == 0 => {
                 Err(illegal(link, "is paused: resume it first"))
             }
             (OperationKind::Failback, _) if link.mirrors.is_empty() && link.operations.latest.is_none() => {

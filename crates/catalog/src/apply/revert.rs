@@ -47,6 +47,7 @@ impl Catalog {
             return Ok(Outcome::Unchanged);
         }
         self.check_operation_start(link, OperationKind::Revert)?;
+        self.resume_recovered(link, cause)?;
         let mut topics = crate::PersistentMap::new();
         for (name, method) in planned {
             let mirror =
