@@ -21,20 +21,6 @@ async fn a_taken_id_and_its_referrer_are_named_and_the_rest_is_copied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_recreated_subject_keeps_both_ids() {
-    let pair = Pair::new();
-    let old_id = pair.source.register("orders", avro("old"));
-    let (old, mut copier) = (pair.source.schema(old_id), pair.copier());
-    pass(&mut copier).await.expect("a pass");
-    pair.source.delete("/subjects/orders");
-    pair.source.delete("/subjects/orders?permanent=true");
-    let new_id = pair.source.register("orders", avro("new"));
-    assert_eq!(conflicts(&pass(&mut copier).await.expect("a pass")), [(VersionTaken, "orders")]);
-    assert_eq!([old_id, new_id].map(|id| pair.destination.schema(id)), [old, pair.source.schema(new_id)]);
-    assert_eq!(pair.destination.get("/subjects"), json!(["orders"]));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_dropped_rule_set_and_a_refused_config_are_named() {
     let pair = Pair::new().filled();
     let mut ruled = avro("card");

@@ -4,4 +4,6 @@ mod conflicts;
 mod copying;
 mod faults;
 mod modes;
+mod repairs;
+mod seeded;
 mod support;

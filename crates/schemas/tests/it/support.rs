@@ -1,6 +1,7 @@
 //! Two registries with a request log and a hook for faults.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use catalog::schemas::{ConflictKind, SchemaReport};
@@ -88,6 +89,37 @@ impl Remote {
         self.get(&format!("/schemas/ids/{id}"))["schema"].clone()
     }
 
+    /// Returns what a consumer gets for an id: the schema, and those that it references.
+    pub fn meaning(&self, id: i64) -> Value {
+        self.resolve(&self.get(&format!("/schemas/ids/{id}")))
+    }
+
+    fn resolve(&self, version: &Value) -> Value {
+        let referenced = version["references"].as_array().into_iter().flatten().map(|reference| {
+            let subject = encode(reference["subject"].as_str().expect("a name"));
+            self.resolve(
+                &self.get(&format!("/subjects/{subject}/versions/{}?deleted=true", reference["version"])),
+            )
+        });
+        [version["schema"].clone()].into_iter().chain(referenced).collect()
+    }
+
+    /// Returns the id that a producer with `use.latest.version` gets.
+    pub fn latest(&self, subject: &str) -> Option<i64> {
+        self.get(&format!("/subjects/{subject}/versions/latest"))["id"].as_i64()
+    }
+
+    /// Deletes a subject or a version softly and then permanently, as far as the registry allows it.
+    pub fn erase(&self, path: &str) {
+        for query in ["", "?permanent=true"] {
+            self.call("DELETE", &format!("/subjects/{path}{query}"), &Value::Null);
+        }
+    }
+
+    pub fn set_alias(&self, subject: &str, target: &str) {
+        self.call("PUT", &format!("/config/{subject}"), &json!({ "alias": target }));
+    }
+
     pub fn writes(&self) -> Vec<String> {
         self.log.lock().iter().map(|(_, line)| line.clone()).filter(|line| !line.starts_with("GET")).collect()
     }
@@ -127,6 +159,11 @@ pub struct Pair {
 impl Pair {
     pub fn new() -> Self {
         Self::of(Flavor::Confluent, Flavor::Confluent)
+    }
+
+    /// Returns one pair for each kind of destination that imports.
+    pub fn of_each_kind() -> Vec<Self> {
+        [Flavor::Confluent, Flavor::Confluent83].map(|flavor| Self::of(Flavor::Confluent83, flavor)).into()
     }
 
     pub fn of(source: Flavor, destination: Flavor) -> Self {
@@ -177,6 +214,23 @@ impl Pair {
         self.copier_with(None, true)
     }
 
+    /// Runs a pass whose node dies after this many requests. Returns true if the pass has ended before that.
+    pub async fn sync_until(&self, requests: usize) -> bool {
+        let sent = Arc::new(AtomicUsize::new(0));
+        for remote in [&self.source, &self.destination] {
+            let sent = sent.clone();
+            remote.hook(move |_| {
+                (sent.fetch_add(1, Ordering::Relaxed) >= requests)
+                    .then(|| Err(Error::Unavailable("dead".into())))
+            });
+        }
+        let result = pass(&mut self.copier()).await;
+        self.source.hook(|_| None);
+        self.destination.hook(|_| None);
+        assert!(result.is_ok() || sent.load(Ordering::Relaxed) > requests, "{result:?}");
+        result.is_ok()
+    }
+
     pub async fn sync(&self) -> SchemaReport {
         pass(&mut self.copier()).await.expect("the pass ends")
     }
@@ -197,4 +251,14 @@ pub async fn pass(copier: &mut Copier) -> Result<SchemaReport, Error> {
 
 pub fn conflicts(report: &SchemaReport) -> Vec<(ConflictKind, &str)> {
     report.conflicts.iter().map(|conflict| (conflict.kind, conflict.subject.as_str())).collect()
+}
+
+/// A linear congruential generator, so that a seed means the same in every build.
+pub struct Random(pub u64);
+
+impl Random {
+    pub fn below(&mut self, limit: usize) -> usize {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) as usize % limit
+    }
 }

@@ -61,7 +61,8 @@ fn a_conflict_weighs_by_what_it_does_to_records() {
         (ConflictKind::NotImported, AtRisk, "DEGRADED", false),
         (ConflictKind::Altered, Partial, "OK", false),
         (ConflictKind::OnlyAtSource, Partial, "OK", false),
-        (ConflictKind::VersionTaken, Partial, "OK", true),
+        (ConflictKind::VersionTaken, Partial, "OK", false),
+        (ConflictKind::Setting, Partial, "OK", true),
     ] {
         let mut case = importing(&["a"]);
         add_conflict(&mut case, kind);
