@@ -2,6 +2,7 @@
 //!
 //! The link's manager runs it.
 
+mod contexts;
 mod registries;
 mod work;
 
@@ -19,7 +20,7 @@ use data_path::support::catalog_port::CatalogPort;
 use kafka::client::Dial;
 use tokio::time::sleep;
 
-pub use self::registries::{check_destination, check_source};
+pub use self::registries::{check_destination, check_source, preview_sync};
 use crate::sync::round_report::RoundReport;
 use crate::sync::{first_owner, runner};
 
@@ -39,6 +40,7 @@ pub(crate) struct SchemaTask {
 enum Job {
     Rest,
     Import,
+    ReleaseStopped,
     Release { reserved_id: i32 },
     Compare,
 }
@@ -46,6 +48,7 @@ enum Job {
 fn job(catalog: &Catalog, link: &Link) -> Job {
     match link.schemas.phase {
         SchemaPhase::Releasing { reserved_id } => Job::Release { reserved_id },
+        _ if link.is_releasing_subjects() => Job::ReleaseStopped,
         _ if !link.syncs_schemas() || link.is_paused() => Job::Rest,
         SchemaPhase::Released { reserved_id: Some(_) } if !link.mirrors.is_empty() => Job::Compare,
         SchemaPhase::Released { .. } | SchemaPhase::Refused => Job::Rest,
@@ -67,6 +70,11 @@ impl SchemaTask {
                     Job::Rest => std::future::pending().await,
                     Job::Import => self.import(self.open(copier).await).await,
                     Job::Compare => self.compare(self.open(copier).await).await,
+                    Job::ReleaseStopped => {
+                        let destination =
+                            self.open(|| registries::destination(catalog, link, &self.dial)).await;
+                        self.release_stopped(&destination).await
+                    }
                     Job::Release { reserved_id } => {
                         let destination =
                             self.open(|| registries::destination(catalog, link, &self.dial)).await;

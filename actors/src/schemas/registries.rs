@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ::schemas::{Copier, Error, Method, Registry, Response, SubjectFilter, Transport, mode};
+use ::schemas::{Copier, Error, Method, Registry, Response, SubjectFilter, Survey, Transport, mode, preview};
 use catalog::{Catalog, Link};
 use data_path::config::client::cluster_configs;
 use futures_util::future::BoxFuture;
 use kafka::client::Dial;
 use kafka::registry::{self, RegistryConfig, RegistryHttp, URL_KEY};
 use settings::link_keys::SCHEMA_REQUEST_RATE;
+
+use super::contexts::Copiers;
 
 const SOURCE: &str = "source";
 const DESTINATION: &str = "destination";
@@ -86,6 +88,36 @@ pub fn check_destination(
         let destination = in_context(config, dial, DESTINATION, context, CHECK_REQUESTS_PER_SECOND).await?;
         mode::check(&destination, takes_over).await.map_err(|error| error.to_string())
     })
+}
+
+/// Returns warnings about colliding ids and read-only subjects in the contexts that a link would copy.
+pub fn preview_sync<'a>(
+    catalog: &'a Catalog,
+    link: &'a Link,
+    dial: Arc<dyn Dial>,
+) -> BoxFuture<'a, Result<Vec<String>, String>> {
+    Box::pin(async move {
+        let mut copiers = Copiers::new(copier(catalog, link, &dial).await?);
+        let check = async {
+            let mut survey = copiers.main.survey().await?;
+            copiers.choose(catalog, link, &mut survey.omitted_contexts);
+            let mut warnings = preview_context(&copiers.main, &survey).await?;
+            for copier in copiers.further.values_mut() {
+                let survey = copier.survey().await?;
+                warnings.extend(preview_context(copier, &survey).await?);
+            }
+            Ok::<_, Error>(warnings)
+        };
+        check.await.map_err(|error| error.to_string())
+    })
+}
+
+async fn preview_context(copier: &Copier, survey: &Survey) -> Result<Vec<String>, Error> {
+    match preview::check_ids(copier).await {
+        Ok(()) => Ok(Vec::from_iter(preview::read_only_subjects(copier, survey).await?)),
+        Err(Error::Unsuitable(why)) => Ok(vec![why]),
+        Err(error) => Err(error),
+    }
 }
 
 async fn open(

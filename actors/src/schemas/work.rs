@@ -1,17 +1,19 @@
-//! The task's three jobs: importing, releasing the destination, and comparing afterwards.
+//! The task's jobs: importing, releasing subjects or the whole destination, and comparing afterwards.
 
 use std::time::Duration;
 
 use ::schemas::{Copier, Error, Registry, Survey, mode};
-use catalog::Action;
+use catalog::schema_scope::{MAIN_CONTEXT, Side, topic_of};
 use catalog::schemas::{
     REPORT_REFRESH_MS, SYNC_ENABLE_KEY, SchemaPhase, SchemaReport, SchemaStep, SchemaSync,
 };
+use catalog::{Action, Link};
 use data_path::status::task_rounds::{RoundResult, count_round};
 use runtime::backoff::ExponentialBackoff;
-use settings::link_keys::{SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_MS};
+use settings::link_keys::SCHEMA_SYNC_MS;
 use tokio::time::{Instant, sleep};
 
+use super::contexts::Copiers;
 use super::{POLL_INTERVAL, SchemaTask, TASK};
 
 const RETRY: ExponentialBackoff =
@@ -40,27 +42,16 @@ impl SchemaTask {
         }
     }
 
-    /// Lists the source. A context is not omitted if a person has left it out, or if another link syncs it.
-    async fn survey(&self, copier: &mut Copier) -> Result<Survey, Error> {
-        let mut survey = copier.survey().await?;
-        let catalog = &self.catalog.applied().catalog;
-        let link = self.link_in(catalog);
-        if SCHEMA_SOURCE_CONTEXT.configured(&link.configs).is_some() {
-            survey.omitted_contexts.clear();
-        }
-        survey.omitted_contexts.retain(|context| !catalog.syncs_context_elsewhere(&link, context));
-        Ok(survey)
-    }
-
-    pub(super) async fn import(&self, mut copier: Copier) {
+    pub(super) async fn import(&self, copier: Copier) {
+        let mut copiers = Copiers::new(copier);
         let (mut failures, mut number) = (0, 0);
         loop {
             let (link, began) = (self.link(), Instant::now());
             let mut sync = link.schemas.clone();
             if std::mem::replace(&mut number, sync.wanted_pass) != sync.wanted_pass {
-                copier.forget();
+                copiers.all().for_each(Copier::forget);
             }
-            let result = self.import_once(&mut copier, &mut sync).await;
+            let result = self.import_once(&mut copiers, &mut sync).await;
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
             if let Err(error) = result {
                 self.record_failure(&sync, error).await;
@@ -78,25 +69,13 @@ impl SchemaTask {
     }
 
     /// Runs one pass. `sync` follows the changes of phase that the pass makes.
-    async fn import_once(&self, copier: &mut Copier, sync: &mut SchemaSync) -> Result<(), Error> {
+    async fn import_once(&self, copiers: &mut Copiers, sync: &mut SchemaSync) -> Result<(), Error> {
         let began_ms = self.clusters.now_ms();
-        let survey = self.survey(copier).await?;
-        self.record_id_max(copier, sync).await?;
+        let survey = self.survey(copiers).await?;
+        self.record_id_max(&copiers.main, sync).await?;
         self.check_other_links(&survey)?;
-        let is_fenced = mode::check(copier.destination(), sync.takes_over).await?;
-        if !is_fenced || sync.phase != SchemaPhase::Importing {
-            // The catalog must know of the mode before it is set, so that a stop always ends it.
-            self.enter(sync, SchemaStep::Claim, SchemaPhase::Fencing).await?;
-            if !is_fenced {
-                mode::fence(copier.source(), copier.destination()).await?;
-            }
-            mode::probe(copier.destination()).await?;
-            self.enter(sync, SchemaStep::Fenced, SchemaPhase::Importing).await?;
-            tracing::info!(link = %self.link().name, "{TASK}: the destination's schema registry is in the mode IMPORT");
-            copier.forget();
-        }
-        let report = copier.pass(&survey).await?;
-        self.record_id_max(copier, sync).await?;
+        let report = self.pass(copiers, &survey, sync).await?;
+        self.record_id_max(&copiers.main, sync).await?;
         self.record_report(sync, began_ms, report).await
     }
 
@@ -131,10 +110,19 @@ impl SchemaTask {
             let attempt = async {
                 // A former leader must not make a registry writable that another link has taken over since.
                 let current = self.catalog.read().await.map_err(catalog_error)?;
-                if self.link_in(&current.catalog).schemas.phase != (SchemaPhase::Releasing { reserved_id }) {
+                let link = self.link_in(&current.catalog);
+                if link.schemas.phase != (SchemaPhase::Releasing { reserved_id }) {
                     return Ok(());
                 }
                 let is_reserved = mode::release(destination, reserved_id).await?;
+                for (name, ids) in &link.schema_scope.contexts {
+                    if let Some(id) = ids.reserved_id
+                        && name != MAIN_CONTEXT
+                    {
+                        mode::release(&destination.in_context(name), id).await?;
+                    }
+                }
+                release_subjects(destination, &link, &|_| true).await?;
                 tracing::info!(link = %self.link().name, reserved_id, is_reserved, "{TASK}: the destination's schema registry has left the mode IMPORT");
                 self.submit(&sync, SchemaStep::Released { is_reserved }).await
             };
@@ -144,17 +132,44 @@ impl SchemaTask {
         }
     }
 
+    /// Releases the subjects of the topics that have stopped. It does not need the source.
+    pub(super) async fn release_stopped(&self, destination: &Registry) {
+        for failures in 0.. {
+            let attempt = async {
+                let current = self.catalog.read().await.map_err(catalog_error)?;
+                let link = self.link_in(&current.catalog);
+                if !link.is_releasing_subjects() {
+                    return Ok(());
+                }
+                let scope = &link.schema_scope;
+                let rules = current.catalog.subject_rules(&link);
+                let is_due = |subject: &str| {
+                    let stop = topic_of(subject).and_then(|topic| scope.stopped_topics.get(topic));
+                    stop > Some(&scope.last_released_stop)
+                        && rules.side_of(subject) == Some(Side::Destination)
+                };
+                release_subjects(destination, &link, &is_due).await?;
+                self.submit(&link.schemas, SchemaStep::SubjectsReleased { last_stop: scope.last_stop }).await
+            };
+            let Err(error) = attempt.await else { return };
+            self.record_failure(&self.link().schemas, error).await;
+            sleep(RETRY.delay(failures)).await;
+        }
+    }
+
     /// A lost source is normal after a stop, so a failure only lets the report age.
-    pub(super) async fn compare(&self, mut copier: Copier) {
+    pub(super) async fn compare(&self, copier: Copier) {
+        let mut copiers = Copiers::new(copier);
         let mut has_reported = false;
         loop {
             let (link, began_ms) = (self.link(), self.clusters.now_ms());
             // The first report is recorded even if it is unchanged, because it shows that the stop lost no schema.
             let report_ms = if has_reported { link.schemas.report_ms } else { 0 };
-            let sync = SchemaSync { report_ms, ..link.schemas.clone() };
+            let mut sync = SchemaSync { report_ms, ..link.schemas.clone() };
             let attempt = async {
-                let survey = self.survey(&mut copier).await?;
-                self.record_report(&sync, began_ms, copier.pass(&survey).await?).await
+                let survey = self.survey(&mut copiers).await?;
+                let report = self.pass(&mut copiers, &survey, &mut sync).await?;
+                self.record_report(&sync, began_ms, report).await
             };
             match attempt.await {
                 Ok(()) => has_reported = true,
@@ -166,12 +181,17 @@ impl SchemaTask {
         }
     }
 
-    async fn submit(&self, sync: &SchemaSync, step: SchemaStep) -> Result<(), Error> {
+    pub(super) async fn submit(&self, sync: &SchemaSync, step: SchemaStep) -> Result<(), Error> {
         let action = Action::AdvanceSchemas { link: self.link.clone(), term: sync.term, step };
         self.catalog.submit(action).await.map(drop).map_err(catalog_error)
     }
 
-    async fn enter(&self, sync: &mut SchemaSync, step: SchemaStep, phase: SchemaPhase) -> Result<(), Error> {
+    pub(super) async fn enter(
+        &self,
+        sync: &mut SchemaSync,
+        step: SchemaStep,
+        phase: SchemaPhase,
+    ) -> Result<(), Error> {
         self.submit(sync, step).await?;
         (sync.phase, sync.term, sync.report) = (phase, sync.term + 1, None);
         Ok(())
@@ -224,6 +244,22 @@ impl SchemaTask {
             tracing::warn!(link = %link.name, "{TASK}: {text}");
         }
     }
+}
+
+/// Only a context with reserved ids has fenced subjects.
+async fn release_subjects(
+    destination: &Registry,
+    link: &Link,
+    selects: &(dyn Fn(&str) -> bool + Sync),
+) -> Result<(), Error> {
+    for (name, ids) in &link.schema_scope.contexts {
+        match name.as_str() {
+            _ if ids.reserved_id.is_none() => {}
+            MAIN_CONTEXT => destination.release_subjects(selects).await?,
+            name => destination.in_context(name).release_subjects(selects).await?,
+        }
+    }
+    Ok(())
 }
 
 fn catalog_error(error: impl std::fmt::Display) -> Error {

@@ -144,8 +144,9 @@ fn schemas_field(protection: Option<&Protection>) -> Option<Field> {
         let (versions, subjects) = (counted(versions, "version"), counted(subjects, "subject"));
         text.push_str(&format!(": {versions} of {subjects}, {}", counted(sync.conflict_count, "conflict")));
     }
-    let reserved = sync.reserved_id.filter(|_| sync.state == SchemaSyncState::Released);
-    text.extend(reserved.map(|id| format!("; new schemas get ids above {id}")));
+    if sync.state != SchemaSyncState::Releasing {
+        text.extend(sync.reserved_id.map(|id| format!("; new schemas get ids above {id}")));
+    }
     text.extend(sync.remarks.iter().map(|remark| format!("; {remark}")));
     Some(("Schemas", text))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::schemas::{check_destination, check_source};
+use actors::schemas::{check_destination, check_source, preview_sync};
 use assessment::registries::are_separate;
 use catalog::relays::relay_of;
 use catalog::{Catalog, Link};
@@ -52,11 +52,24 @@ pub async fn probe(
     takes_over: bool,
 ) -> Result<RegistryProbe, String> {
     let (source, destination) = of_link(catalog, link)?;
+    let takes_over = takes_over || link.releases_subjects_by_topic();
     let (source, destination) = tokio::join!(
         limited("source", check_source(source, dial.clone(), link.source_schema_context())),
         limited("destination", check_destination(destination, dial, link.schema_context(), takes_over)),
     );
     Ok(RegistryProbe { source, destination })
+}
+
+/// Returns warnings about the destination's own ids and modes, or one that they were not checked.
+pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Vec<String> {
+    let why = match timeout(PROBE_TIMEOUT, preview_sync(catalog, link, dial)).await {
+        Ok(Ok(warnings)) => return warnings,
+        Ok(Err(why)) => why,
+        Err(_) => format!("the comparison takes more than {} s", PROBE_TIMEOUT.as_secs()),
+    };
+    vec![format!(
+        "the schema registries were not checked for colliding ids, so wait for the sync's first pass before consumers read the mirrors: {why}"
+    )]
 }
 
 async fn limited<T>(side: &str, check: impl Future<Output = Result<T, String>>) -> Result<T, String> {

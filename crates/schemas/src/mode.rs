@@ -8,12 +8,12 @@ use crate::registry::{Registry, WHOLE_CONTEXT};
 use crate::version::Version;
 use crate::{RESERVED_IDS_SUBJECT, Result};
 
-const IMPORT: &str = "IMPORT";
-const WRITABLE: &str = "READWRITE";
+pub(crate) const IMPORT: &str = "IMPORT";
+pub(crate) const WRITABLE: &str = "READWRITE";
 /// A placeholder is a fixed value of this size, so that a record with its id fails to decode.
 const PLACEHOLDER_BYTES: u32 = 64 * 1024 * 1024;
 
-async fn imports(registry: &Registry, subject: &str) -> Result<bool> {
+pub(crate) async fn imports(registry: &Registry, subject: &str) -> Result<bool> {
     Ok(registry.mode(subject).await?.as_deref() == Some(IMPORT))
 }
 
@@ -56,18 +56,27 @@ pub async fn check(destination: &Registry, takes_over: bool) -> Result<bool> {
 /// # Errors
 /// After [`Error::Unsuitable`] the destination is not in that mode. After any other error it may be.
 pub async fn fence(source: &Registry, destination: &Registry) -> Result<()> {
-    let source_before = optional(imports(source, WHOLE_CONTEXT).await, is_answer)?;
-    destination.set_mode(WHOLE_CONTEXT, IMPORT).await.map_err(|error| match error {
+    enter_import(source, destination, WHOLE_CONTEXT).await
+}
+
+/// Works like [`fence`], but only for the subject of the placeholders. A pass then fences the subjects that it copies.
+pub async fn fence_placeholders(source: &Registry, destination: &Registry) -> Result<()> {
+    enter_import(source, destination, RESERVED_IDS_SUBJECT).await
+}
+
+async fn enter_import(source: &Registry, destination: &Registry, scope: &str) -> Result<()> {
+    let source_before = optional(imports(source, scope).await, is_answer)?;
+    destination.set_mode(scope, IMPORT).await.map_err(|error| match error {
         Error::Status { status: 401 | 403, message, .. } => Error::Unsuitable(message),
         error => as_unsuitable(error),
     })?;
-    if !imports(destination, WHOLE_CONTEXT).await? {
+    if !imports(destination, scope).await? {
         return Err(Error::Invalid(
             "the destination's schema registry accepted the mode IMPORT, but does not report it".into(),
         ));
     }
-    if source_before == Some(false) && imports(source, WHOLE_CONTEXT).await? {
-        destination.set_mode(WHOLE_CONTEXT, WRITABLE).await?;
+    if source_before == Some(false) && imports(source, scope).await? {
+        destination.set_mode(scope, WRITABLE).await?;
         return Err(Error::Unsuitable(
             "both clusters use the same schema registry; turn schema.sync.enable off".into(),
         ));
@@ -126,10 +135,10 @@ pub async fn release(destination: &Registry, reserved_id: i32) -> Result<bool> {
     Ok(is_reserved)
 }
 
-async fn reserve(destination: &Registry, id: i32, is_fenced: bool) -> Result<()> {
+pub(crate) async fn reserve(destination: &Registry, id: i32, is_fenced: bool) -> Result<()> {
     if destination.holder(id).await?.is_none() {
         if !is_fenced {
-            // Someone else has made the context writable, and its next id is still too low.
+            // The context is writable, and its next id is still too low.
             destination.set_mode(RESERVED_IDS_SUBJECT, IMPORT).await?;
         }
         destination.import(&placeholder(id)).await?;

@@ -1,29 +1,33 @@
 //! A pass finds the subjects that may have changed, checks them, and sums up what is known of all subjects.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use catalog::schemas::{NAMED_CONFLICTS_MAX, OMITTED_CONTEXTS, SchemaConflict, SchemaReport};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use catalog::schema_scope::{ContextIds, SubjectRules};
+use catalog::schemas::{ConflictKind, NAMED_CONFLICTS_MAX, OMITTED_CONTEXTS, SchemaConflict, SchemaReport};
+use futures_util::{StreamExt, stream};
 
 use crate::client::{Error, quote};
+use crate::config::subject_conflict;
 use crate::import::Importer;
-use crate::listing::{Latest, is_answer};
+use crate::listing::{CONCURRENT_SUBJECTS, Head, is_answer};
 use crate::registry::{Registry, WHOLE_CONTEXT, split_context};
 use crate::subject::Findings;
+use crate::vanished::is_suspicious;
 use crate::{KEPT_IDS_SUBJECT, RESERVED_IDS_SUBJECT, Result};
 
-const CONCURRENT_SUBJECTS: usize = 8;
 /// No list shows a changed config or an older version's deletion, so each pass rechecks this many unchanged subjects.
 const RECHECKS_PER_PASS: usize = 10;
 const RECHECK_AFTER_PASSES: u64 = 5;
 
-/// A subject of a context that is not copied is passed as `:.CONTEXT:SUBJECT`.
+/// A subject of a further context is passed as `:.CONTEXT:SUBJECT`.
 pub type SubjectFilter = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
 /// The selected subjects of the source, with their latest live versions.
 pub struct Survey {
-    subjects: BTreeMap<String, Option<Latest>>,
+    pub(crate) subjects: BTreeMap<String, Head>,
+    unselected: BTreeSet<String>,
     /// The other contexts that have selected subjects, without their dots.
     pub omitted_contexts: BTreeSet<String>,
 }
@@ -35,15 +39,20 @@ impl Survey {
 }
 
 struct Checked {
-    latest: Option<Latest>,
+    /// A subject that has vanished from the source has none.
+    head: Option<Head>,
     pass: u64,
     findings: Findings,
 }
 
 /// Copies one context. It remembers a few numbers for each subject, and no schema.
 pub struct Copier {
-    importer: Importer,
-    filter: Option<SubjectFilter>,
+    pub(crate) importer: Importer,
+    filter: Option<Arc<SubjectFilter>>,
+    /// The source's subjects, and those that have vanished there and may still be live at the destination.
+    tracked: BTreeSet<String>,
+    /// True if the next pass must search the destination for vanished subjects.
+    is_search_due: bool,
     checked: BTreeMap<String, Checked>,
     passes: u64,
     source_id_max: i32,
@@ -53,7 +62,63 @@ impl Copier {
     /// A copier that `writes` needs a destination in the mode IMPORT. Otherwise it only compares.
     pub fn new(source: Registry, destination: Registry, filter: Option<SubjectFilter>, writes: bool) -> Self {
         let importer = Importer::new(source, destination, writes);
-        Self { importer, filter, checked: BTreeMap::new(), passes: 0, source_id_max: 0 }
+        Self {
+            importer,
+            filter: filter.map(Arc::new),
+            tracked: BTreeSet::new(),
+            is_search_due: true,
+            checked: BTreeMap::new(),
+            passes: 0,
+            source_id_max: 0,
+        }
+    }
+
+    /// Returns a copier for a further context, which keeps its name at the destination.
+    pub fn for_context(&self, context: &str) -> Self {
+        let prefix = format!(":.{context}:");
+        let filter = self.filter.clone().map(|filter| {
+            Box::new(move |subject: &str| filter(&format!("{prefix}{subject}"))) as SubjectFilter
+        });
+        Self::new(
+            self.source().in_context(context),
+            self.destination().in_context(context),
+            filter,
+            self.importer.writes,
+        )
+    }
+
+    pub fn writes(&self) -> bool {
+        self.importer.writes
+    }
+
+    pub fn rules(&self) -> &SubjectRules {
+        &self.importer.rules
+    }
+
+    /// The next pass checks the subjects that the new rules treat differently.
+    pub fn set_rules(&mut self, rules: Arc<SubjectRules>) {
+        let old = &self.importer.rules;
+        let is_alike = old.has_opposite == rules.has_opposite && old.has_returned == rules.has_returned;
+        self.checked.retain(|name, _| is_alike && old.side_of(name) == rules.side_of(name));
+        self.importer.rules = rules;
+    }
+
+    /// Returns what the catalog should record of the destination's ids.
+    pub fn ids(&self) -> Option<ContextIds> {
+        self.importer.ranges.lock().record
+    }
+
+    pub fn set_ids(&mut self, ids: Option<ContextIds>) {
+        self.importer.ranges.lock().record = ids;
+    }
+
+    /// Reserves the ids of the surveyed source in a context that stays writable. It must precede each pass there.
+    pub async fn reserve_ids(&mut self) -> Result<()> {
+        self.importer.read_ranges().await?;
+        if self.importer.restore_placeholder().await? {
+            self.forget();
+        }
+        self.importer.keep_ranges_apart(self.source_id_max).await
     }
 
     pub fn source(&self) -> &Registry {
@@ -71,6 +136,8 @@ impl Copier {
     /// Makes the next pass check every subject. If that pass fails, the one after it continues.
     pub fn forget(&mut self) {
         self.checked.clear();
+        self.importer.unrepairable.lock().clear();
+        self.is_search_due = true;
     }
 
     fn selects(&self, subject: &str) -> bool {
@@ -81,35 +148,15 @@ impl Copier {
     /// Lists the source, and learns its highest id, also among the subjects that are not selected.
     pub async fn survey(&mut self) -> Result<Survey> {
         let source = &self.importer.source;
-        let names = source.subjects().await?;
-        let latest = match source.list_latest(&names).await? {
-            Some(latest) => latest,
-            None => {
-                let polled: Vec<String> = names
-                    .iter()
-                    .filter(|name| self.checked.is_empty() || self.selects(name))
-                    .cloned()
-                    .collect();
-                let read = |name: String| async move {
-                    Ok::<_, Error>(source.latest(&name).await?.map(|latest| (name, latest)))
-                };
-                let found: Vec<_> = stream::iter(polled)
-                    .map(read)
-                    .buffer_unordered(CONCURRENT_SUBJECTS)
-                    .try_collect()
-                    .await?;
-                found.into_iter().flatten().collect()
-            }
-        };
-        if let Some(known_id) = latest.values().map(|latest| latest.id).max() {
+        let mut subjects = source.heads(&|name| self.checked.is_empty() || self.selects(name)).await?;
+        let known_id = subjects.values().filter_map(|head| head.latest).map(|latest| latest.id).max();
+        if let Some(known_id) = known_id {
             self.source_id_max = self.source_id_max.max(source.id_max(known_id).await?);
         }
-        let omitted_contexts = self.omitted_contexts().await?;
-        let selected = names.iter().filter(|name| self.selects(name));
-        Ok(Survey {
-            subjects: selected.map(|name| (name.clone(), latest.get(name).copied())).collect(),
-            omitted_contexts,
-        })
+        subjects.remove(RESERVED_IDS_SUBJECT);
+        let unselected: BTreeSet<_> = subjects.keys().filter(|name| !self.selects(name)).cloned().collect();
+        subjects.retain(|name, _| !unselected.contains(name));
+        Ok(Survey { subjects, unselected, omitted_contexts: self.omitted_contexts().await? })
     }
 
     /// A person who has chosen a named context has left the others out.
@@ -132,8 +179,18 @@ impl Copier {
     /// Fails if any subject could not be checked. The other subjects are copied as long as both registries answer.
     pub async fn pass(&mut self, survey: &Survey) -> Result<SchemaReport> {
         self.passes += 1;
-        self.checked.retain(|name, checked| survey.subjects.get(name) == Some(&checked.latest));
-        let (mut due, mut failures) = (self.due(survey), Failures::default());
+        self.checked.retain(|name, checked| survey.subjects.get(name) == checked.head.as_ref());
+        self.tracked.extend(survey.subjects.keys().cloned());
+        let mut failures = Failures::default();
+        let mut due = self.due(survey);
+        self.check(due.clone(), survey, &mut failures).await?;
+        // The search comes second, because the destination lists an alias only once it has the target.
+        let mut context_conflicts = Vec::from_iter(self.track_subjects(survey).await?);
+        due.retain(|name| {
+            self.checked.get(name).is_some_and(|checked| checked.findings.refused_deletions > 0)
+        });
+        let unchecked = self.tracked.iter().filter(|name| !self.checked.contains_key(*name));
+        due.extend(unchecked.filter(|name| !survey.subjects.contains_key(*name)).cloned());
         let mut refused_before = usize::MAX;
         while !due.is_empty() {
             self.check(due.clone(), survey, &mut failures).await?;
@@ -146,18 +203,43 @@ impl Copier {
             refused_before = refused;
         }
         // With a filter, the context's own settings also govern subjects that the link does not copy.
-        let context_conflict = match self.filter {
-            None => self.importer.sync_config(WHOLE_CONTEXT).await?,
-            Some(_) => None,
-        };
+        if self.filter.is_none() && self.importer.writes {
+            context_conflicts.extend(self.importer.sync_context_config().await?);
+        }
         match failures.first {
-            None => Ok(self.report(survey, context_conflict)),
+            None => Ok(self.report(survey, &context_conflicts)),
             Some((_, error)) => Err(Error::Invalid(format!(
                 "{} of {} subjects could not be checked; {error}",
                 failures.count,
                 survey.subjects.len()
             ))),
         }
+    }
+
+    /// Updates the tracked subjects. Returns a conflict if too many have vanished to withdraw their copies.
+    async fn track_subjects(&mut self, survey: &Survey) -> Result<Option<SchemaConflict>> {
+        if self.is_search_due && self.importer.writes {
+            let is_missing = |name: &str| self.selects(name) && !survey.subjects.contains_key(name);
+            let vanished = self.importer.find_vanished(&is_missing).await?;
+            self.tracked.extend(vanished);
+            if self.rules().is_by_topic && !survey.unselected.is_empty() {
+                self.destination().release_subjects(&|name| survey.unselected.contains(name)).await?;
+            }
+            self.is_search_due = false;
+        }
+        let vanished = self.tracked.len() - survey.subjects.len();
+        if !self.importer.writes || !is_suspicious(vanished, survey.subjects.len() + survey.unselected.len())
+        {
+            return Ok(None);
+        }
+        self.tracked.retain(|name| survey.subjects.contains_key(name));
+        self.checked.retain(|_, checked| checked.head.is_some());
+        self.is_search_due = true;
+        let detail = format!(
+            "the source has lost most of its subjects ({vanished}), so their copies stay live; if that loss is intended, \
+             soft-delete them at the destination"
+        );
+        Ok(Some(subject_conflict(ConflictKind::Setting, WHOLE_CONTEXT, detail)))
     }
 
     /// Returns the new and changed subjects, and then those whose last check is the oldest.
@@ -178,9 +260,14 @@ impl Copier {
         let mut results = stream::iter(subjects).map(check).buffer_unordered(CONCURRENT_SUBJECTS);
         while let Some((result, name)) = results.next().await {
             match result {
+                Ok(findings) if findings.conflict_count == 0 && !survey.subjects.contains_key(&name) => {
+                    self.checked.remove(&name);
+                    self.tracked.remove(&name);
+                }
                 Ok(findings) => {
                     self.source_id_max = self.source_id_max.max(findings.id_max);
-                    let checked = Checked { latest: survey.subjects[&name], pass: self.passes, findings };
+                    let checked =
+                        Checked { head: survey.subjects.get(&name).copied(), pass: self.passes, findings };
                     self.checked.insert(name, checked);
                 }
                 Err(error) if is_answer(&error) => {
@@ -193,10 +280,10 @@ impl Copier {
         Ok(())
     }
 
-    fn report(&self, survey: &Survey, context_conflict: Option<SchemaConflict>) -> SchemaReport {
+    fn report(&self, survey: &Survey, context_conflicts: &[SchemaConflict]) -> SchemaReport {
         let findings = || self.checked.values().map(|checked| &checked.findings);
         let mut conflicts: Vec<_> =
-            findings().flat_map(|found| &found.conflicts).chain(&context_conflict).collect();
+            findings().flat_map(|found| &found.conflicts).chain(context_conflicts).collect();
         conflicts.sort();
         let mut remarks = Vec::new();
         if !survey.omitted_contexts.is_empty() {
@@ -206,11 +293,17 @@ impl Copier {
         if self.importer.lacks_guids.load(Ordering::Relaxed) {
             remarks.push("the destination returns no GUIDs, so records that name their schema in a header do not decode there".into());
         }
+        if self.importer.may_sort_json.load(Ordering::Relaxed) {
+            remarks.push("if the source is Karapace, it has sorted the keys of JSON Schemas, and their producers need normalize.schemas=true at the destination".into());
+        }
+        if self.rules().is_by_topic {
+            remarks.extend(self.importer.ranges.lock().shortage(self.source_id_max));
+        }
         SchemaReport {
-            subjects: self.checked.len() as u64,
+            subjects: survey.subjects.len() as u64,
             versions: findings().map(|found| found.versions).sum(),
             conflict_count: findings().map(|found| found.conflict_count).sum::<u64>()
-                + u64::from(context_conflict.is_some()),
+                + context_conflicts.len() as u64,
             conflicts: conflicts.into_iter().take(NAMED_CONFLICTS_MAX).cloned().collect(),
             remarks,
         }

@@ -1,15 +1,18 @@
 //! The calls that concern one version, id or setting in one context of a registry.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value, json};
 
-use crate::Result;
 use crate::client::{Client, Error, Method, Transport, optional, quote};
 use crate::version::Version;
+use crate::{KEPT_IDS_SUBJECT, Result};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 /// A subject outside the default context is written `:.CONTEXT:SUBJECT`.
@@ -24,13 +27,19 @@ pub(crate) fn split_context(listed: &str) -> (&str, &str) {
     listed.strip_prefix(CONTEXT_START).and_then(|rest| rest.split_once(':')).unwrap_or(("", listed))
 }
 
+pub(crate) fn alias_in(config: &Option<Config>) -> Option<&str> {
+    config.as_ref()?.get("alias")?.as_str().filter(|alias| !alias.is_empty())
+}
+
 /// One context of a registry.
 pub struct Registry {
-    pub(crate) client: Client,
+    pub(crate) client: Arc<Client>,
     /// The context's name without its dot. The default context is empty.
     pub(crate) context: String,
     /// False once the registry has shown that `GET /schemas` cannot select a subject.
     pub(crate) lists_by_subject: AtomicBool,
+    /// The subjects that were seen to be aliases. Their routes answer for another subject.
+    aliases: Mutex<BTreeSet<String>>,
 }
 
 impl Registry {
@@ -41,8 +50,25 @@ impl Registry {
         context: &str,
         requests_per_second: u32,
     ) -> Self {
-        let client = Client::new(transport, role, requests_per_second);
-        Self { client, context: context.into(), lists_by_subject: true.into() }
+        Self::with_client(Arc::new(Client::new(transport, role, requests_per_second)), context)
+    }
+
+    fn with_client(client: Arc<Client>, context: &str) -> Self {
+        Self { client, context: context.into(), lists_by_subject: true.into(), aliases: Mutex::default() }
+    }
+
+    /// Returns another context of the same registry. Both share the limit on requests.
+    pub fn in_context(&self, context: &str) -> Self {
+        Self::with_client(self.client.clone(), context)
+    }
+
+    pub fn is_default_context(&self) -> bool {
+        self.context.is_empty()
+    }
+
+    /// The answer is current once the subject's config has been read.
+    pub(crate) fn may_be_alias(&self, subject: &str) -> bool {
+        self.aliases.lock().contains(subject)
     }
 
     /// Returns a subject as it stands in a path or a query.
@@ -89,32 +115,64 @@ impl Registry {
         !self.context.is_empty() || self.own_name(&found.subject).is_some()
     }
 
-    async fn find_version(&self, subject: &str, number: i32, query: &str) -> Result<Option<Version>> {
-        let found = self.client.find(&format!("{}/{number}{query}", self.versions_path(subject))).await?;
-        Ok(found.filter(|found| self.is_own(found)).map(|found| self.without_context(subject, found)))
+    async fn find_version(&self, subject: &str, number: i32, with_deleted: bool) -> Result<Option<Version>> {
+        if !self.may_be_alias(subject) {
+            let query = if with_deleted { "?deleted=true" } else { "" };
+            let found = self.client.find(&format!("{}/{number}{query}", self.versions_path(subject))).await?;
+            let Some(found) = found.filter(|found| self.is_own(found)) else { return Ok(None) };
+            if split_context(&found.subject).1 == subject || alias_in(&self.config(subject).await?).is_none()
+            {
+                return Ok(Some(self.without_context(subject, found)));
+            }
+        }
+        let mut found = None;
+        let take = |version: Version| {
+            if version.version == number {
+                found = Some(self.without_context(subject, version));
+            }
+        };
+        self.versions_behind_alias(subject, with_deleted, take).await?;
+        Ok(found)
+    }
+
+    /// Returns a version of a subject whose config has not been read, and which may therefore be an alias.
+    pub(crate) async fn version_of_any(&self, subject: &str, number: i32) -> Result<Option<Version>> {
+        let found = self.version(subject, number).await?;
+        if found.is_none() && alias_in(&self.config(subject).await?).is_some() {
+            return self.version(subject, number).await;
+        }
+        Ok(found)
     }
 
     /// Returns a version, even if it is soft-deleted.
     pub(crate) async fn version(&self, subject: &str, number: i32) -> Result<Option<Version>> {
-        self.find_version(subject, number, "?deleted=true").await
+        self.find_version(subject, number, true).await
     }
 
     /// Returns the id of a version that exists and is not soft-deleted.
     pub(crate) async fn live_id(&self, subject: &str, number: i32) -> Result<Option<i32>> {
-        Ok(self.find_version(subject, number, "").await?.map(|version| version.id))
+        Ok(self.find_version(subject, number, false).await?.map(|version| version.id))
     }
 
-    /// Returns one of the versions that have this id.
-    pub(crate) async fn holder(&self, id: i32) -> Result<Option<Version>> {
+    /// Returns the subject and the number of each version that has this id.
+    pub(crate) async fn places(&self, id: i32) -> Result<Vec<(String, i32)>> {
         #[derive(Deserialize)]
-        struct Holder {
+        struct Place {
             subject: String,
             version: i32,
         }
         let path = format!("/schemas/ids/{id}/versions?deleted=true{}", self.context_parameter("subject"));
-        for holder in self.client.find::<Vec<Holder>>(&path).await?.unwrap_or_default() {
-            if let Some(subject) = self.own_name(&holder.subject)
-                && let Some(version) = self.version(subject, holder.version).await?
+        let places = self.client.find::<Vec<Place>>(&path).await?.unwrap_or_default();
+        Ok(places
+            .iter()
+            .filter_map(|place| Some((self.own_name(&place.subject)?.to_owned(), place.version)))
+            .collect())
+    }
+
+    /// Returns one of the versions that have this id.
+    pub(crate) async fn holder(&self, id: i32) -> Result<Option<Version>> {
+        for (subject, number) in self.places(id).await? {
+            if let Some(version) = self.version_of_any(&subject, number).await?
                 && version.id == id
             {
                 return Ok(Some(version));
@@ -140,7 +198,14 @@ impl Registry {
         if let Some(is_same) = own.has_schema_of(other) {
             return Ok(is_same);
         }
-        let path = format!("/subjects/{}?deleted=true", self.encode(&own.subject));
+        // The import keeps the ids of an alias, whose own route would search its target.
+        let subject =
+            if self.may_be_alias(&own.subject) && self.version(KEPT_IDS_SUBJECT, own.id).await?.is_some() {
+                KEPT_IDS_SUBJECT
+            } else {
+                &own.subject
+            };
+        let path = format!("/subjects/{}?deleted=true", self.encode(subject));
         let body = Version { schema: other.schema.clone(), ..own.clone() }.content();
         let found: Option<Version> =
             optional(self.client.call(Method::Post, &path, Some(&body)).await, Error::is_refusal)?;
@@ -156,8 +221,7 @@ impl Registry {
         }
         let mut body = version.content();
         (body["id"], body["version"]) = (version.id.into(), version.version.into());
-        let Registered { id } =
-            self.client.call(Method::Post, &self.versions_path(&version.subject), Some(&body)).await?;
+        let Registered { id } = self.change(Method::Post, &version.subject, "", Some(&body)).await?;
         if id == version.id {
             return Ok(());
         }
@@ -172,27 +236,61 @@ impl Registry {
     /// Soft-deletes a version if it is live and has this id.
     pub(crate) async fn soft_delete(&self, subject: &str, number: i32, id: i32) -> Result<()> {
         if self.live_id(subject, number).await? == Some(id) {
-            self.client
-                .send(Method::Delete, &format!("{}/{number}", self.versions_path(subject)), None)
-                .await?;
+            self.change::<IgnoredAny>(Method::Delete, subject, &format!("/{number}"), None).await?;
         }
         Ok(())
+    }
+
+    /// Deletes a version permanently. Only a repair may call this.
+    pub(crate) async fn erase(&self, version: &Version) -> Result<()> {
+        self.soft_delete(&version.subject, version.version, version.id).await?;
+        let rest = format!("/{}?permanent=true", version.version);
+        self.change::<IgnoredAny>(Method::Delete, &version.subject, &rest, None).await.map(drop)
+    }
+
+    /// Changes a subject's versions. An alias is lifted for that time, because the change would reach its target.
+    async fn change<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        subject: &str,
+        rest: &str,
+        body: Option<&Value>,
+    ) -> Result<T> {
+        let path = format!("{}{rest}", self.versions_path(subject));
+        let config = if self.may_be_alias(subject) { self.config(subject).await? } else { None };
+        if alias_in(&config).is_none() {
+            return self.client.call(method, &path, body).await;
+        }
+        self.set_config(subject, None).await?;
+        let result = self.client.call(method, &path, body).await;
+        self.set_config(subject, config).await?;
+        result
     }
 
     /// Returns the subject's own config, with the names that a write uses.
     pub(crate) async fn config(&self, subject: &str) -> Result<Option<Config>> {
         let rename = |(name, value): (String, Value)| match name.as_str() {
             "compatibilityLevel" => ("compatibility".into(), value),
+            "alias" => {
+                let own = value.as_str().and_then(|alias| self.own_name(alias)).map(Value::from);
+                (name, own.unwrap_or(value))
+            }
             _ => (name, value),
         };
         let config: Option<Config> = self.client.find(&self.setting_path("config", subject)).await?;
+        if alias_in(&config).is_some() {
+            self.aliases.lock().insert(subject.into());
+        }
         Ok(config
             .map(|config| config.into_iter().filter(|(_, value)| !value.is_null()).map(rename).collect()))
     }
 
     pub(crate) async fn set_config(&self, subject: &str, config: Option<Config>) -> Result<()> {
-        let (method, body) =
-            (if config.is_some() { Method::Put } else { Method::Delete }, config.map(Value::Object));
+        if alias_in(&config).is_some() {
+            self.aliases.lock().insert(subject.into());
+        }
+        let method = if config.is_some() { Method::Put } else { Method::Delete };
+        let body = config.map(Value::Object);
         self.client.send(method, &self.setting_path("config", subject), body.as_ref()).await.map(drop)
     }
 

@@ -4,9 +4,12 @@ use catalog::schemas::{ConflictKind, SchemaConflict};
 
 use crate::Result;
 use crate::client::{Error, quote};
+use crate::config::subject_conflict;
+use crate::fences::Role;
 use crate::import::{Importer, Outcome};
-use crate::registry::{Config, WHOLE_CONTEXT};
-use crate::version::{Version, is_in_place};
+use crate::mode::imports;
+use crate::registry::alias_in;
+use crate::version::{Version, has_id, is_in_place};
 
 /// A subject names this many conflicts, and counts the others.
 const NAMED_MAX: usize = 5;
@@ -22,6 +25,11 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
+    fn add_deletion(&mut self, conflict: Option<SchemaConflict>) {
+        self.refused_deletions += usize::from(conflict.is_some());
+        self.add(conflict);
+    }
+
     fn add(&mut self, conflict: Option<SchemaConflict>) {
         self.conflict_count += u64::from(conflict.is_some());
         self.conflicts.extend(conflict);
@@ -32,6 +40,14 @@ impl Findings {
 
 impl Importer {
     pub async fn sync_subject(&self, subject: &str) -> Result<Findings> {
+        // The configs come first, because they show whether the subject is an alias.
+        let (config, copied_config) =
+            tokio::try_join!(biased; self.source.config(subject), self.destination.config(subject))?;
+        let role = self.settle_role(subject).await?;
+        if role == Role::CopiedBack {
+            return Ok(Findings::default());
+        }
+        let follows = self.writes && role == Role::Followed;
         let (mut source, mut destination) =
             tokio::try_join!(biased; self.source.versions(subject), self.destination.versions(subject))?;
         let mut findings = Findings::default();
@@ -48,20 +64,37 @@ impl Importer {
             findings.id_max = findings.id_max.max(wanted.id);
             let conflict = match destination.loaded.remove(&number).filter(|copy| copy.id == wanted.id) {
                 Some(copy) => self.compare(&wanted, &copy).await?,
-                None => self.copy(&wanted).await?,
+                None => self.copy(&wanted, role).await?,
             };
-            let (has_copy, is_live) = (is_in_place(conflict.as_ref()), source.live.contains(&number));
+            let has_copy = is_in_place(conflict.as_ref());
+            let is_live = source.live.contains(&number);
             findings.versions += u64::from(has_copy);
-            findings.add(conflict);
-            let is_copy_live = destination.live.contains(&number) || !destination.all.contains(&number);
-            if self.writes && has_copy && is_live != is_copy_live {
-                let conflict = self.sync_deletion(&wanted, is_live).await?;
-                findings.refused_deletions += usize::from(conflict.is_some());
+            // No producer misses a soft-deleted version, unless another one is live in its place.
+            let is_missed = is_live || (role == Role::Followed && destination.live.contains(&number));
+            if has_copy || is_missed || !has_id(conflict.as_ref()) {
                 findings.add(conflict);
             }
+            if follows && has_copy {
+                // An import or a repair since the list has left the version live.
+                let is_copy_live = destination.live.contains(&number)
+                    || !destination.all.contains(&number)
+                    || self.destination.live_id(subject, number).await?.is_some();
+                if is_live != is_copy_live {
+                    findings.add_deletion(self.sync_deletion(&wanted, is_live).await?);
+                }
+            }
         }
-        if !source.all.is_empty() {
-            findings.add(self.sync_config(subject).await?);
+        if follows {
+            for &number in destination.live.difference(&source.all) {
+                findings.add_deletion(self.withdraw(subject, number).await?);
+            }
+            if config.is_some() || copied_config.is_some() {
+                findings.add(self.sync_config(subject, config).await?);
+            }
+        } else if role == Role::Followed && alias_in(&config).is_some() && alias_in(&copied_config).is_none()
+        {
+            let detail = "the destination lacks this alias, and the link copies nothing after its stop";
+            findings.add(Some(subject_conflict(ConflictKind::OnlyAtSource, subject, detail.into())));
         }
         Ok(findings)
     }
@@ -71,59 +104,41 @@ impl Importer {
         if self.source.live_id(&wanted.subject, wanted.version).await? != is_live.then_some(wanted.id) {
             return Ok(None);
         }
-        let (result, side) = match is_live {
-            true => (self.revive(wanted).await, "destination"),
-            false => {
-                (self.destination.soft_delete(&wanted.subject, wanted.version, wanted.id).await, "source")
-            }
-        };
-        match result {
-            Err(error) if error.is_rejection() => {
-                Ok(Some(wanted.conflict(
-                    ConflictKind::Setting,
-                    format!("it is soft-deleted only at the {side}: {error}"),
-                )))
-            }
-            result => result.map(|()| None),
+        match is_live {
+            true => deletion_outcome(wanted, "destination", self.revive(wanted).await),
+            false => self.soft_delete(wanted).await,
         }
     }
 
-    pub async fn sync_config(&self, subject: &str) -> Outcome {
-        if !self.writes {
+    /// Soft-deletes a version whose absence the source confirms. Its id still resolves.
+    async fn withdraw(&self, subject: &str, number: i32) -> Outcome {
+        // A client may have created the subject since it was found to be absent.
+        let is_local = self.rules.is_by_topic && !imports(&self.destination, subject).await?;
+        if is_local || self.source.version_of_any(subject, number).await?.is_some() {
             return Ok(None);
         }
-        let wanted = self.source.config(subject).await?;
-        if (wanted.is_none() && subject == WHOLE_CONTEXT)
-            || differing_names(&wanted, &self.destination.config(subject).await?).is_empty()
-        {
-            return Ok(None);
+        match self.destination.version(subject, number).await? {
+            Some(copy) => self.soft_delete(&copy).await,
+            None => Ok(None),
         }
-        let detail = match self.destination.set_config(subject, wanted.clone()).await {
-            Ok(()) => match differing_names(&wanted, &self.destination.config(subject).await?) {
-                names if names.is_empty() => return Ok(None),
-                names => format!(
-                    "the destination has not taken the source's setting of {}",
-                    quote(&names.join(", "))
-                ),
-            },
-            Err(error) if error.is_rejection() => format!("its settings were refused: {error}"),
-            Err(error) => return Err(error),
-        };
-        Ok(Some(SchemaConflict {
-            kind: ConflictKind::Setting,
-            subject: quote(subject),
-            version: None,
-            id: None,
-            detail,
-        }))
+    }
+
+    async fn soft_delete(&self, version: &Version) -> Outcome {
+        let _halt = self.halt.lock().await;
+        deletion_outcome(
+            version,
+            "source",
+            self.destination.soft_delete(&version.subject, version.version, version.id).await,
+        )
     }
 }
 
-/// A registry may add defaults to a config, so only the source's names are compared.
-fn differing_names(wanted: &Option<Config>, actual: &Option<Config>) -> Vec<String> {
-    let differs = |name: &&String| {
-        wanted.as_ref().and_then(|config| config.get(*name))
-            != actual.as_ref().and_then(|config| config.get(*name))
-    };
-    wanted.as_ref().or(actual.as_ref()).into_iter().flat_map(Config::keys).filter(differs).cloned().collect()
+fn deletion_outcome(version: &Version, side: &str, result: Result<()>) -> Outcome {
+    match result {
+        Err(error) if error.is_rejection() => Ok(Some(
+            version
+                .conflict(ConflictKind::VersionTaken, format!("it is deleted only at the {side}: {error}")),
+        )),
+        result => result.map(|()| None),
+    }
 }

@@ -4,6 +4,7 @@ use catalog::schemas::{ConflictKind, SchemaConflict};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::KEPT_IDS_SUBJECT;
 use crate::client::quote;
 
 const AVRO: &str = "AVRO";
@@ -23,7 +24,7 @@ pub struct Version {
     pub guid: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reference {
     pub name: String,
     pub subject: String,
@@ -75,6 +76,15 @@ impl Version {
         Some(self.conflict(ConflictKind::Altered, detail))
     }
 
+    /// Returns this schema as the subject of the kept ids holds it.
+    pub fn as_kept(&self) -> Self {
+        Self { subject: KEPT_IDS_SUBJECT.into(), version: self.id, ..self.clone() }
+    }
+
+    pub fn with_references_of(&self, other: &Self) -> Self {
+        Self { references: other.references.clone(), ..self.clone() }
+    }
+
     pub fn conflict(&self, kind: ConflictKind, detail: impl Into<String>) -> SchemaConflict {
         let (version, id) = (Some(self.version), Some(self.id));
         SchemaConflict { kind, subject: quote(&self.subject), version, id, detail: detail.into() }
@@ -84,4 +94,9 @@ impl Version {
 /// Returns true if the destination has the version under its subject, number and id despite this result.
 pub fn is_in_place(conflict: Option<&SchemaConflict>) -> bool {
     conflict.is_none_or(|conflict| conflict.kind == ConflictKind::Altered)
+}
+
+/// Returns true if the version's records decode at the destination despite this result.
+pub fn has_id(conflict: Option<&SchemaConflict>) -> bool {
+    conflict.is_none_or(|conflict| conflict.kind >= ConflictKind::Altered)
 }

@@ -205,6 +205,10 @@ declare_keys! {
         SCHEMA_SYNC_ENABLE = Key::boolean(schemas::SYNC_ENABLE_KEY, false).live();
         /// The subjects to sync, by their names at the source. Without this key, all subjects are selected.
         SCHEMA_SUBJECT_FILTERS = Key::new("schema.sync.subject.filters", ValueType::SubjectFilters).live();
+        /// When the destination's subjects become writable. With `link`, the whole context waits for the link's last
+        /// mirror. With `topic`, a subject moves with its topic, local applications can register throughout, and a link
+        /// that names no context copies all of them.
+        SCHEMA_RELEASE = Key::one_of(catalog::schema_scope::RELEASE_KEY, &["link", catalog::schema_scope::BY_TOPIC]).live();
         /// The interval between two passes of the schema sync.
         SCHEMA_SYNC_MS = Key::integer("schema.sync.ms", 2_000, (100, 24 * HOUR_MS)).live();
         /// The context of the destination's registry that receives the schemas, instead of the context of its address.

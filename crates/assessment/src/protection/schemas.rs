@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use api_model::ProblemKind::*;
 use api_model::RiskSeverity::Notice;
 use api_model::text;
-use catalog::schemas::{ConflictKind, REPORT_REFRESH_MS, SchemaPhase};
+use catalog::schemas::{ConflictKind, FEW_IDS_LEFT, REPORT_REFRESH_MS, SchemaPhase};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
 use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENABLE, SCHEMA_SYNC_MS};
@@ -54,6 +54,7 @@ pub(super) fn of_running(facts: Facts<'_>) -> impl Iterator<Item = Finding> {
     if provider.syncs_schemas() {
         found.extend(conflicts(provider));
         found.extend(omitted_contexts(provider));
+        found.extend(few_ids(provider));
     }
     found.extend(not_current(facts, provider));
     found.into_iter().filter(|finding| finding.severity() > Notice).map(Finding::inherited)
@@ -91,6 +92,7 @@ pub(super) fn of_stopped<'a>(
     let found = [
         conflicts(provider),
         omitted_contexts(provider),
+        few_ids(provider),
         unchecked.map(|detail| Finding::new(SchemasNotSynced, detail)),
         lacks_margin.then(|| Finding::new(SchemasNotSynced, reuse)),
         releasing(provider),
@@ -182,23 +184,25 @@ fn omitted_contexts(link: &Link) -> Option<Finding> {
     Some(Finding::new(SchemasNotSynced, detail))
 }
 
+fn few_ids(link: &Link) -> Option<Finding> {
+    let remark =
+        link.schemas.report.as_ref()?.remarks.iter().find(|remark| remark.starts_with(FEW_IDS_LEFT))?;
+    Some(Finding::new(SchemasNotSynced, format!("on link '{}', {remark}", link.name)))
+}
+
 pub fn schema_conflict_kind(conflict: ConflictKind) -> api_model::ProblemKind {
     match conflict {
         ConflictKind::IdTaken | ConflictKind::NotImported => SchemaConflict,
         // After the release, a version that the destination had refused is only at the source too.
-        ConflictKind::OnlyAtSource | ConflictKind::Altered => SchemaDiffers,
-        ConflictKind::VersionTaken | ConflictKind::Setting => SchemaMinorConflict,
+        ConflictKind::OnlyAtSource | ConflictKind::Altered | ConflictKind::VersionTaken => SchemaDiffers,
+        ConflictKind::Setting => SchemaMinorConflict,
     }
 }
 
 fn conflicts(link: &Link) -> Option<Finding> {
     let report = link.schemas.report.as_ref()?;
     let worst = report.conflicts.first()?;
-    let is_altered = report.conflicts.iter().any(|other| other.kind == ConflictKind::Altered);
-    let kind = match schema_conflict_kind(worst.kind) {
-        SchemaMinorConflict if is_altered => SchemaDiffers,
-        kind => kind,
-    };
+    let kind = schema_conflict_kind(worst.kind);
     let start = match report.conflict_count {
         0 | 1 => "the schema conflict".to_owned(),
         count => format!("{count} schema conflicts, of which the worst is"),
@@ -214,12 +218,17 @@ fn not_writable(link: &Link, reason: &str) -> Finding {
 
 fn held(link: &Link) -> Option<Finding> {
     let phase = link.schemas.phase;
-    (phase.holds_registry() && !phase.has_ended())
+    (phase.holds_registry() && !phase.has_ended() && !link.releases_subjects_by_topic())
         .then(|| not_writable(link, &format!("until every mirror of link '{}' has stopped", link.name)))
 }
 
 fn releasing(link: &Link) -> Option<Finding> {
-    matches!(link.schemas.phase, SchemaPhase::Releasing { .. }).then(|| match &link.schemas.error {
+    let is_releasing =
+        matches!(link.schemas.phase, SchemaPhase::Releasing { .. }) || link.is_releasing_subjects();
+    is_releasing.then(|| match &link.schemas.error {
+        None if link.releases_subjects_by_topic() => {
+            not_writable(link, "for the stopped topics until Lockstep has released their subjects")
+        }
         None => not_writable(link, "until Lockstep has reserved the source's ids there"),
         Some(error) => Finding {
             kind: SchemaReleaseFailed,

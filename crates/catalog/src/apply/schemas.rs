@@ -143,7 +143,12 @@ impl Catalog {
             && provider.schema_scope.stopped_topics.contains_key(&topic);
         if provider.releases_subjects_by_topic() && self.supports(Feature::SchemaScope) && !is_repeated {
             let provider = provider.id.clone();
-            let scope = &mut self.link_mut(&provider)?.schema_scope;
+            let provider = self.link_mut(&provider)?;
+            if provider.schemas.phase == SchemaPhase::Importing {
+                // The release comes next, and the error of a pass must not count as its failure.
+                provider.schemas.error = None;
+            }
+            let scope = &mut provider.schema_scope;
             scope.last_stop += 1;
             scope.stopped_topics.insert(topic, scope.last_stop);
         }

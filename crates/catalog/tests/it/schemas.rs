@@ -2,6 +2,7 @@
 
 use catalog::command::NewLink;
 use catalog::link_operation::OperationRequest;
+use catalog::schema_scope::{BY_TOPIC, ContextIds, MAIN_CONTEXT, RELEASE_KEY, Side};
 use catalog::schemas::*;
 use catalog::*;
 
@@ -110,4 +111,46 @@ fn only_one_link_imports_into_a_context() {
     case.refuses(claim.clone());
     case.ok(case.step(SchemaStep::Abandon));
     case.ok(claim);
+}
+
+#[test]
+fn a_topic_stays_moved_without_its_mirror_and_a_standby_link_takes_no_subject() {
+    let mut case = Case::new();
+    case.refuses(case.setting(RELEASE_KEY, BY_TOPIC));
+    case.ok(case.setting(SYNC_ENABLE_KEY, "false"));
+    case.ok(case.step(SchemaStep::Released { is_reserved: true }));
+    case.ok(case.setting(RELEASE_KEY, BY_TOPIC));
+    case.ok(case.setting(SYNC_ENABLE_KEY, "true"));
+    let ids = ContextIds { found_id_max: 0, reserved_id: Some(9_000) };
+    for step in
+        [SchemaStep::Claim, SchemaStep::Context { name: MAIN_CONTEXT.into(), ids }, SchemaStep::Fenced]
+    {
+        case.ok(case.step(step));
+    }
+    case.ok(Action::FailOverMirror { mirror: key("a") });
+    assert!(case.link().is_releasing_subjects());
+    case.ok(case.step(SchemaStep::SubjectsReleased { last_stop: 1 }));
+    assert!(!case.link().is_releasing_subjects());
+    let mut link = case.link().clone();
+    link.mirrors.remove("a");
+    let rules = case.0.subject_rules(&link);
+    assert_eq!(
+        ["a-key", "b-value", "a"].map(|name| rules.side_of(name)),
+        [Some(Side::Destination), Some(Side::Source), None]
+    );
+
+    assert_eq!(
+        case.ok(Action::FailOverMirror { mirror: key("b") }),
+        SchemaPhase::Releasing { reserved_id: 9_000 }
+    );
+    case.ok(case.step(SchemaStep::Released { is_reserved: true }));
+    let mut standby = Link {
+        source_cluster_id: link.destination_cluster_id,
+        destination_cluster_id: link.source_cluster_id,
+        configs: link.configs,
+        ..Link::default()
+    };
+    assert!(!case.0.should_import_schemas(&standby));
+    standby.schemas.takes_over = true;
+    assert!(case.0.should_import_schemas(&standby));
 }

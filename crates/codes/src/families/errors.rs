@@ -250,13 +250,13 @@ pub const SCHEMA_CONFLICTS: Family = Family {
         },
         Code {
             name: "VERSION_TAKEN",
-            meaning: "The subject's history differs, for example after its recreation or a failback.",
-            consequence: "The id is kept under '__lockstep-kept-ids', and records decode.",
-            fix: "Check clients that ask for the latest version.",
+            meaning: "The subject's history differs, and Lockstep cannot repair it safely.",
+            consequence: "Records decode, but producers can miss their schema or get another latest version.",
+            fix: "Remove the cause that the conflict names before the subject's producers move.",
         },
         Code {
             name: "SETTING",
-            meaning: "A config or a soft deletion differs.",
+            meaning: "A config differs, or a subject that has moved or has vanished from the source.",
             consequence: "The two registries may accept or list different versions.",
             fix: "Read the registry's reason in the message.",
         },

@@ -290,7 +290,8 @@ pub const SCHEMA_SYNC_STATES: Family = Family {
         Code {
             name: "IMPORTING",
             meaning: "The sync copies schemas with their ids.",
-            consequence: "The destination's registry accepts no new schema from clients.",
+            consequence: "The copied subjects accept no new schema from clients, and with \
+                schema.sync.release=link no other subject does.",
             fix: NO_ACTION,
         },
         Code {

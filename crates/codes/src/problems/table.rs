@@ -392,8 +392,8 @@ table! {
     SchemaRegistryNotWritable(Warning, None) in SchemaRegistryNotWritable:
         "Topics have stopped, but the destination's registry is not released yet.",
         "Producers cannot register new schemas.",
-        "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' shows the \
-         sync as RELEASED.";
+        "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' no \
+         longer shows this risk.";
     OutdatedAcls(Notice, None) in OutdatedAcls:
         "A former source has ACLs that the new source lacks, usually because they were deleted while the clients \
          were away.",

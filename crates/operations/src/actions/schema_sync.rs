@@ -6,10 +6,11 @@ use std::time::Duration;
 use api_model::ConfigEntry;
 use assessment::protection::schema_dependents;
 use assessment::registries::{addresses, are_separate};
+use catalog::schema_scope::BY_TOPIC;
 use catalog::schemas::{FAILOVER_ID_MARGIN, SchemaPhase, SchemaStep};
 use catalog::{Action, Catalog, Cluster, Feature, Link};
 use kafka::registry::URL_KEY;
-use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SYNC_ENABLE};
+use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_RELEASE, SCHEMA_SYNC_ENABLE};
 use settings::selection::SelectedConfigs;
 use settings::validate::{self, ValidatedConfigs};
 
@@ -31,6 +32,21 @@ pub fn leave_out_until_upgraded(catalog: &Catalog, checked: &mut ValidatedConfig
 
 /// Turns the sync on for a new link that selects everything, or says why the source's schemas are left out.
 pub fn select(api: &Api, catalog: &Catalog, link: &mut Link, selected: &mut SelectedConfigs) {
+    turn_on(api, catalog, link, selected);
+    if link.syncs_schemas()
+        && catalog.supports(Feature::SchemaScope)
+        && !link.configs.contains_key(SCHEMA_RELEASE.name)
+    {
+        add_config(link, selected, SCHEMA_RELEASE.name, BY_TOPIC);
+    }
+}
+
+fn add_config(link: &mut Link, selected: &mut SelectedConfigs, name: &str, value: &str) {
+    link.configs.insert(name.into(), value.into());
+    selected.configs.push(ConfigEntry { name: name.into(), value: value.into() });
+}
+
+fn turn_on(api: &Api, catalog: &Catalog, link: &mut Link, selected: &mut SelectedConfigs) {
     let [at_source, at_destination] = addresses(catalog, link);
     if at_source.is_empty() || link.configs.contains_key(SCHEMA_SYNC_ENABLE.name) {
         return;
@@ -47,9 +63,7 @@ pub fn select(api: &Api, catalog: &Catalog, link: &mut Link, selected: &mut Sele
     } else if let Some(why) = competition(api, catalog, link) {
         why
     } else {
-        let entry = ConfigEntry { name: SCHEMA_SYNC_ENABLE.name.into(), value: "true".into() };
-        link.configs.insert(entry.name.clone(), entry.value.clone());
-        return selected.configs.push(entry);
+        return add_config(link, selected, SCHEMA_SYNC_ENABLE.name, "true");
     };
     selected.warnings.push(format!("this link does not sync schemas, because {obstacle}"));
 }
@@ -123,6 +137,13 @@ pub async fn check_reverse_link(api: &Api, catalog: &Catalog, back: &Link) -> Ve
 }
 
 pub fn start_warning(link: &Link) -> String {
+    if link.releases_subjects_by_topic() {
+        return format!(
+            "the subjects that link '{}' copies accept no new schema in {} until their topics stop; other subjects stay writable",
+            link.name,
+            target(link)
+        );
+    }
     format!(
         "while link '{}' syncs schemas, clients cannot register a new one under any subject in {}",
         link.name,
@@ -149,7 +170,12 @@ async fn probe_warnings(api: &Api, catalog: &Catalog, link: &Link, takes_over: b
             link.name
         )
     };
-    problems.into_iter().flatten().map(warning).collect()
+    let is_source_readable = problems[0].is_none();
+    let mut warnings: Vec<_> = problems.into_iter().flatten().map(warning).collect();
+    if is_source_readable {
+        warnings.extend(registries::preview(api.preflight.dial(), catalog, link).await);
+    }
+    warnings
 }
 
 /// Returns what follows if the sync of this link ends now.
@@ -218,6 +244,12 @@ pub fn preview_release(link: &Link) -> Option<String> {
 }
 
 fn manual_release(link: &Link) -> Option<String> {
+    if link.schemas.phase.holds_registry() && link.reserved_schema_id().is_some() {
+        return Some(format!(
+            "subjects in {} may stay in the mode IMPORT; send DELETE /mode/SUBJECT for each of them",
+            target(link)
+        ));
+    }
     let id = match link.schemas.phase {
         SchemaPhase::Releasing { reserved_id } => reserved_id,
         _ => link.schemas.source_id_max.saturating_add(FAILOVER_ID_MARGIN),

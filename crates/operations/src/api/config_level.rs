@@ -11,7 +11,7 @@ use settings::link_keys::{
     ACL_ACCEPTED_READERS, ACL_DESTINATION_CLOSED, ACL_FILTERS, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_FILTERS,
     CUT_TIMEOUT_MS, DELETED_TOPIC_MAX_PERCENT, DELETED_TOPIC_RETENTION_MS, FAILOVER_CONSISTENCY, GAP_FILL,
     GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY, PURGE_SYNC_ENABLE,
-    RECOVERY_RECORD_ENABLE, REPLICATION_FACTOR, SCHEMA_SYNC_KEYS, STAGING_MAX_BYTES,
+    RECOVERY_RECORD_ENABLE, REPLICATION_FACTOR, SCHEMA_RELEASE, SCHEMA_SYNC_KEYS, STAGING_MAX_BYTES,
 };
 
 use crate::error::{ApiError, ApiResult};
@@ -40,6 +40,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
         key(PURGE_SYNC_ENABLE.name, Feature::RepartitionPurges.level()),
         key(AUTO_CREATE_DETECT_TOOLS.name, Feature::SkippedTopics.level()),
         key(RECOVERY_RECORD_ENABLE.name, Feature::Ownership.level()),
+        key(SCHEMA_RELEASE.name, Feature::SchemaScope.level()),
         key(CUT_TIMEOUT_MS.name, Feature::Cuts.level()),
         key(STAGING_MAX_BYTES.name, Feature::Cuts.level()),
         (GAP_FILL.name, Feature::FirstCopy.level(), FIRST_COPY, GAP_FILL.keyword(configs) == FIRST_COPY),

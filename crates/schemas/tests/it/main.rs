@@ -7,3 +7,4 @@ mod modes;
 mod repairs;
 mod seeded;
 mod support;
+mod waves;

@@ -1,9 +1,10 @@
 //! Two registries with a request log and a hook for faults.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use catalog::schema_scope::{ContextIds, SubjectRules};
 use catalog::schemas::{ConflictKind, SchemaReport};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -154,6 +155,9 @@ pub struct Pair {
     pub source: Arc<Remote>,
     pub destination: Arc<Remote>,
     pub contexts: [&'static str; 2],
+    pub rules: SubjectRules,
+    /// The highest id that the first copier found at the destination.
+    pub found_id_max: OnceLock<i32>,
 }
 
 impl Pair {
@@ -163,7 +167,15 @@ impl Pair {
 
     /// Returns one pair for each kind of destination that imports.
     pub fn of_each_kind() -> Vec<Self> {
-        [Flavor::Confluent, Flavor::Confluent83].map(|flavor| Self::of(Flavor::Confluent83, flavor)).into()
+        let both = |flavor| {
+            [Self::of(Flavor::Confluent83, flavor), Self::of(Flavor::Confluent83, flavor).by_topic()]
+        };
+        [Flavor::Confluent, Flavor::Confluent83].into_iter().flat_map(both).collect()
+    }
+
+    pub fn by_topic(mut self) -> Self {
+        self.rules.is_by_topic = true;
+        self
     }
 
     pub fn of(source: Flavor, destination: Flavor) -> Self {
@@ -172,6 +184,8 @@ impl Pair {
             source,
             destination: Remote::new(test_registry::Registry::new(destination)),
             contexts: ["", ""],
+            rules: SubjectRules::default(),
+            found_id_max: OnceLock::new(),
         }
     }
 
@@ -197,17 +211,37 @@ impl Pair {
             source: self.destination.clone(),
             destination: self.source.clone(),
             contexts: [self.contexts[1], self.contexts[0]],
+            rules: SubjectRules {
+                is_by_topic: self.rules.is_by_topic,
+                has_returned: true,
+                ..SubjectRules::default()
+            },
+            found_id_max: OnceLock::new(),
         }
     }
 
     pub fn copier_with(&self, filter: Option<SubjectFilter>, writes: bool) -> Copier {
         let source = Registry::new(self.source.clone(), "source", self.contexts[0], RATE);
-        Copier::new(
+        let mut copier = Copier::new(
             source,
             Registry::new(self.destination.clone(), "destination", self.contexts[1], RATE),
             filter,
             writes,
-        )
+        );
+        let found_id_max = *self.found_id_max.get_or_init(|| {
+            let listed =
+                self.destination.get(&format!("/schemas?deleted=true&subjectPrefix=:.{}:", self.contexts[1]));
+            listed
+                .as_array()
+                .expect("a list")
+                .iter()
+                .filter_map(|version| version["id"].as_i64())
+                .max()
+                .unwrap_or(0) as i32
+        });
+        copier.set_ids(Some(ContextIds { found_id_max, reserved_id: None }));
+        copier.set_rules(Arc::new(self.rules.clone()));
+        copier
     }
 
     pub fn copier(&self) -> Copier {
@@ -243,7 +277,10 @@ impl Pair {
 /// Takes the destination over if needed, and runs a pass.
 pub async fn pass(copier: &mut Copier) -> Result<SchemaReport, Error> {
     let survey = copier.survey().await?;
-    if !mode::check(copier.destination(), true).await? {
+    if copier.rules().is_by_topic {
+        mode::fence_placeholders(copier.source(), copier.destination()).await?;
+        copier.reserve_ids().await?;
+    } else if !mode::check(copier.destination(), true).await? {
         mode::fence(copier.source(), copier.destination()).await?;
     }
     copier.pass(&survey).await

@@ -36,7 +36,7 @@ export function schemasTab(_at, link) {
         ['Versions with their ids', figure(number(sync.versions))],
         ['Conflicts', figure(number(sync.versions == null ? null : sync.conflict_count))],
         ['Last recorded pass', sync.age_ms == null ? muted('None yet') : `${duration(sync.age_ms)} ago`],
-        sync.state === 'RELEASED' && sync.reserved_id != null && ['New ids are above', number(sync.reserved_id)],
+        sync.state !== 'RELEASING' && sync.reserved_id != null && ['New ids are above', number(sync.reserved_id)],
       ]),
       notices('bad', [sync.error]),
       notices('plain', sync.remarks)),

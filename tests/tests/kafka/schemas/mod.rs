@@ -11,4 +11,5 @@ mod schema_kills;
 mod schema_setup;
 mod schema_stops;
 mod schema_storage;
+mod schema_waves;
 mod serializers;

@@ -174,10 +174,23 @@ impl TestRegistry {
 
     /// Checks that the mode of the context with this prefix refuses a producer's new schema.
     pub fn check_fenced(&self, prefix: &str) -> Result<()> {
-        let path = format!("/subjects/{prefix}refused/versions");
+        self.check_subject_fenced(&format!("{prefix}refused"))
+    }
+
+    /// Checks that this subject refuses a producer's new schema.
+    pub fn check_subject_fenced(&self, subject: &str) -> Result<()> {
+        let path = format!("/subjects/{subject}/versions");
         let response = self.server.call("POST", &path, avro("refused").to_string().as_bytes());
         ensure!(response.status == 422, "a new schema was not refused: {response:?}");
         Ok(())
+    }
+
+    pub fn wait_subject_fenced(&self, subject: &str) -> Result<()> {
+        tests::wait_until(&format!("{subject} is in the mode IMPORT"), super::fixture::LIMIT, || {
+            ensure!(self.get(&format!("/mode/{subject}"))?["mode"] == "IMPORT");
+            Ok(())
+        })?;
+        self.check_subject_fenced(subject)
     }
 
     fn empty(&self) -> Result<()> {

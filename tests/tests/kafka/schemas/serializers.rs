@@ -67,7 +67,7 @@ fn records_decode_after_a_failover_and_a_failback() {
             .wait("the schemas are back", |schemas| {
                 schemas["versions"] == versions.len() && schemas["conflict_count"] == 0
             })?;
-        source.check_fenced("")?;
+        source.wait_subject_fenced("avro-value")?;
         let mut at_source = source.versions("")?;
         ensure!(at_source.remove("unseen-value 1").is_some() && at_source == versions, "{at_source:?}");
 
@@ -77,7 +77,7 @@ fn records_decode_after_a_failover_and_a_failback() {
         records(directory, "write", &east, &source, &["four"])?;
         records(directory, "read", &east, &source, &["one", "two", "three", "four"])?;
         LinkView { node: &node, destination: WEST, name: LINK }.wait_copied(&source, &destination, "")?;
-        destination.check_fenced("")
+        destination.wait_subject_fenced("avro-value")
     });
 }
 

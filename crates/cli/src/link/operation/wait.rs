@@ -68,5 +68,7 @@ pub fn follow(
 
 fn is_releasing(row: &LinkOperationRow) -> bool {
     let sync = row.protection.as_ref().and_then(|protection| protection.schemas.as_ref());
-    sync.is_some_and(|sync| sync.state == SchemaSyncState::Releasing && sync.error.is_none())
+    sync.is_some_and(|sync| {
+        (sync.state == SchemaSyncState::Releasing || sync.is_releasing_subjects) && sync.error.is_none()
+    })
 }

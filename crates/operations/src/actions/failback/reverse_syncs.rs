@@ -49,6 +49,7 @@ static SYNCS: [LinkSync; 4] = [
         filters: None,
         settings: &[
             &SCHEMA_SYNC_MS,
+            &SCHEMA_RELEASE,
             &SCHEMA_SUBJECT_FILTERS,
             &SCHEMA_CONTEXT,
             &SCHEMA_SOURCE_CONTEXT,
@@ -206,6 +207,13 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
             "{reverse} may not return all schemas to the context that {forward} reads; compare their \
              {SCHEMA_SUBJECT_FILTERS}, and swap {SCHEMA_CONTEXT} and {SCHEMA_SOURCE_CONTEXT}"
         ));
+    }
+    if link.syncs_schemas()
+        && back.syncs_schemas()
+        && link.releases_subjects_by_topic()
+        && !back.releases_subjects_by_topic()
+    {
+        warnings.push(format!("{reverse} copies only one context, and nothing until {forward} has stopped; set its {SCHEMA_RELEASE} to topic"));
     }
     if link.is_transactional() && !back.is_transactional() {
         warnings.push(format!(

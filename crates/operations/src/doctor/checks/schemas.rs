@@ -47,6 +47,9 @@ pub fn registries(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             .fix("Unless another link imports into it, set its mode to READWRITE.", []),
         Ok(true) => Severity::Ok.of(SCHEMAS, "the destination's registry is in the mode IMPORT"),
         Ok(false) if phase.has_ended() => Severity::Ok.of(SCHEMAS, "the destination's registry is not in the mode IMPORT"),
+        Ok(false) if phase == SchemaPhase::Importing && link.releases_subjects_by_topic() => {
+            Severity::Ok.of(SCHEMAS, "the destination's registry responds, and its context is not in the mode IMPORT")
+        }
         Ok(false) if phase == SchemaPhase::Importing => Error
             .of(SCHEMAS, "the destination's registry has left the mode IMPORT, so its clients can take ids of the source")
             .fix("Stop whatever changes the mode, and set it to IMPORT with force=true.", []),
@@ -54,7 +57,10 @@ pub fn registries(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     };
     let restart = (link.syncs_schemas() && is_released && scope.running().next().is_some()).then(|| {
         Error.of(SCHEMAS, "the sync has released the destination's registry, and imports nothing more").fix(
-            "Set the destination's context to the mode IMPORT with force=true, and start the sync again.",
+            match link.releases_subjects_by_topic() {
+                true => "Start the sync again.",
+                false => "Set the destination's context to the mode IMPORT with force=true, and start the sync again.",
+            },
             ["false", "true"].map(|value| scope.set_command(SCHEMA_SYNC_ENABLE.name, value)),
         )
     });
@@ -86,7 +92,7 @@ fn conflict(conflict: &SchemaConflict) -> Finding {
             "The id is kept. Check the clients that rely on the GUID, the metadata or the rules."
         }
         ConflictKind::VersionTaken => {
-            "The id is kept, so records decode. Check the clients that look a schema up by its version."
+            "The id is kept, so records decode. Remove the named cause before the producers of this subject move."
         }
         ConflictKind::Setting => {
             "Records decode. Make the same change at the destination before producers move."

@@ -48,6 +48,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         ),
         (
             link.syncs_schemas(),
+            link.releases_subjects_by_topic(),
             link_keys::SCHEMA_SYNC_MS.number(configs),
             link_keys::SCHEMA_REQUEST_RATE.number(configs),
         ),

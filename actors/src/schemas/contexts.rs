@@ -1,0 +1,157 @@
+//! Runs a pass over the link's main context and, with `schema.sync.release=topic`, over the source's other contexts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ::schemas::{Copier, Error, Survey, mode, preview};
+use catalog::schema_scope::{CONTEXTS_MAX, ContextIds, MAIN_CONTEXT};
+use catalog::schemas::{SchemaPhase, SchemaReport, SchemaStep, SchemaSync};
+use catalog::{Catalog, Feature, Link};
+use settings::link_keys::SCHEMA_SOURCE_CONTEXT;
+
+use super::{SchemaTask, TASK};
+
+pub(super) struct Copiers {
+    pub main: Copier,
+    pub further: BTreeMap<String, Copier>,
+}
+
+impl Copiers {
+    pub fn new(main: Copier) -> Self {
+        Self { main, further: BTreeMap::new() }
+    }
+
+    pub fn all(&mut self) -> impl Iterator<Item = &mut Copier> {
+        [&mut self.main].into_iter().chain(self.further.values_mut())
+    }
+
+    /// Chooses the further contexts, and leaves those in `omitted` that nobody copies and no person has left out.
+    pub fn choose(&mut self, catalog: &Catalog, link: &Link, omitted: &mut BTreeSet<String>) {
+        if SCHEMA_SOURCE_CONTEXT.configured(&link.configs).is_some() {
+            omitted.clear();
+        }
+        omitted.retain(|context| !catalog.syncs_context_elsewhere(link, context));
+        let mut chosen: Vec<&String> =
+            link.schema_scope.contexts.keys().filter(|name| *name != MAIN_CONTEXT).collect();
+        if link.releases_subjects_by_topic() && self.main.destination().is_default_context() {
+            chosen.extend(omitted.iter().filter(|name| !link.schema_scope.contexts.contains_key(*name)));
+        }
+        chosen.retain(|context| catalog.other_importer(link, context).is_none());
+        chosen.truncate(CONTEXTS_MAX - 1);
+        self.further.retain(|context, _| chosen.contains(&context));
+        for context in chosen {
+            self.further.entry(context.clone()).or_insert_with(|| self.main.for_context(context));
+        }
+        omitted.retain(|context| !self.further.contains_key(context));
+        let rules = Arc::new(catalog.subject_rules(link));
+        self.all().for_each(|copier| copier.set_rules(rules.clone()));
+    }
+}
+
+impl SchemaTask {
+    /// Lists the main context of the source, and chooses the further ones.
+    pub(super) async fn survey(&self, copiers: &mut Copiers) -> Result<Survey, Error> {
+        let mut survey = copiers.main.survey().await?;
+        let catalog = &self.catalog.applied().catalog;
+        copiers.choose(catalog, &self.link_in(catalog), &mut survey.omitted_contexts);
+        Ok(survey)
+    }
+
+    /// A context that fails does not keep the others from being copied.
+    pub(super) async fn pass(
+        &self,
+        copiers: &mut Copiers,
+        survey: &Survey,
+        sync: &mut SchemaSync,
+    ) -> Result<SchemaReport, Error> {
+        let mut result = self.pass_context(MAIN_CONTEXT, &mut copiers.main, survey, sync).await;
+        for (name, copier) in &mut copiers.further {
+            if matches!(result, Err(Error::Unavailable(_) | Error::IgnoredId(_)))
+                || matches!(sync.phase, SchemaPhase::Idle | SchemaPhase::Fencing)
+            {
+                break;
+            }
+            let further = match copier.survey().await {
+                Ok(survey) => self.pass_context(name, copier, &survey, sync).await,
+                Err(error) => Err(error),
+            };
+            match (&mut result, further) {
+                (Ok(report), Ok(further)) => report.add_context(name, further),
+                (Ok(_), Err(error)) | (_, Err(error @ Error::IgnoredId(_))) => result = Err(error),
+                (Err(_), _) => {}
+            }
+        }
+        result
+    }
+
+    async fn pass_context(
+        &self,
+        name: &str,
+        copier: &mut Copier,
+        survey: &Survey,
+        sync: &mut SchemaSync,
+    ) -> Result<SchemaReport, Error> {
+        if copier.writes() {
+            if copier.ids().is_none() || sync.phase == SchemaPhase::Idle {
+                copier.set_ids(self.link().schema_scope.contexts.get(name).copied());
+            }
+            match copier.rules().is_by_topic {
+                true => self.reserve_ids(name, copier, sync).await?,
+                false => self.fence_context(copier, sync).await?,
+            }
+            self.record_ids(name, copier, sync).await?;
+            if sync.phase == SchemaPhase::Fencing {
+                self.enter(sync, SchemaStep::Fenced, SchemaPhase::Importing).await?;
+                tracing::info!(link = %self.link().name, "{TASK}: the destination's schema registry accepts imports");
+                copier.forget();
+            }
+        }
+        copier.pass(survey).await
+    }
+
+    async fn fence_context(&self, copier: &mut Copier, sync: &mut SchemaSync) -> Result<(), Error> {
+        let is_fenced = mode::check(copier.destination(), sync.takes_over).await?;
+        if !is_fenced || sync.phase != SchemaPhase::Importing {
+            // The catalog must know of the mode before it is set, so that a stop always ends it.
+            self.enter(sync, SchemaStep::Claim, SchemaPhase::Fencing).await?;
+            if !is_fenced {
+                mode::fence(copier.source(), copier.destination()).await?;
+            }
+            mode::probe(copier.destination()).await?;
+        }
+        Ok(())
+    }
+
+    async fn reserve_ids(&self, name: &str, copier: &mut Copier, sync: &mut SchemaSync) -> Result<(), Error> {
+        let is_new = copier.ids().is_none_or(|ids| ids.reserved_id.is_none());
+        if is_new || sync.phase != SchemaPhase::Importing {
+            // An operator who has set the mode IMPORT accepts that taken ids become conflicts.
+            let is_accepted = mode::check(copier.destination(), true).await?;
+            if is_new && !is_accepted && !sync.takes_over && !copier.rules().has_returned {
+                preview::check_ids(copier).await?;
+            }
+            if sync.phase != SchemaPhase::Importing {
+                self.enter(sync, SchemaStep::Claim, SchemaPhase::Fencing).await?;
+            }
+            self.record_ids(name, copier, sync).await?;
+            mode::fence_placeholders(copier.source(), copier.destination()).await?;
+            mode::probe(copier.destination()).await?;
+        }
+        copier.reserve_ids().await
+    }
+
+    async fn record_ids(&self, name: &str, copier: &mut Copier, sync: &SchemaSync) -> Result<(), Error> {
+        if !self.catalog.applied().catalog.supports(Feature::SchemaScope) {
+            return Ok(());
+        }
+        let ids = match copier.ids() {
+            Some(ids) => ids,
+            None => ContextIds { found_id_max: copier.destination().highest_id().await?, reserved_id: None },
+        };
+        if self.link().schema_scope.contexts.get(name) != Some(&ids) {
+            self.submit(sync, SchemaStep::Context { name: name.into(), ids }).await?;
+        }
+        copier.set_ids(Some(ids));
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! Tests a link whose subjects move with their topics.
+
+use anyhow::{Result, ensure};
+use tests::lockstep::link_fixture::{LINK, WEST};
+use tests::support::scenario::Scenario;
+use tests::wait_until;
+
+use super::fixture::{Fixture, LIMIT, SYNC_ON};
+use super::registry::TestRegistry;
+
+/// Registers a schema once its subject is writable, and waits until it is the latest in the other registry.
+fn evolve(from: &TestRegistry, to: &TestRegistry, subject: &str, field: &str) -> Result<()> {
+    let id = wait_until(&format!("{subject} is writable"), LIMIT, || from.register(subject, field))?;
+    wait_until(&format!("id {id} of {subject} has arrived"), LIMIT, || {
+        let latest = to.get(&format!("/subjects/{subject}/versions/latest"))?;
+        ensure!(latest["id"] == id && latest["schema"].to_string().contains(field), "{latest}");
+        Ok(())
+    })?;
+    to.check_subject_fenced(subject)
+}
+
+#[test]
+fn subjects_of_every_context_move_with_a_wave_and_return_with_it() {
+    Scenario::share("schema-waves", |scenario| {
+        let fixture = Fixture::start(scenario)?;
+        let Fixture { east, west, .. } = &fixture;
+        let topics = ["orders", "bills", "users"];
+        for topic in topics {
+            fixture.clusters.create_topic(topic, 1, &[])?;
+            east.register(&format!("{topic}-value"), topic)?;
+        }
+        east.register(":.team:orders-value", "iban")?;
+        west.register(":.team:own", "email")?;
+        fixture.run("link delete east-west --yes")?;
+        let create = format!(
+            "link create east-west --source east --destination west --all {SYNC_ON} --config=acl.sync.enable=false"
+        );
+        let plan = fixture.run(&format!("{create} --dry-run -o json"))?;
+        ensure!(plan.contains("id 1 of 'own'"), "{plan}");
+        for query in ["", "?permanent=true"] {
+            west.send("DELETE", &format!("/subjects/:.team:own{query}"), None)?;
+        }
+        fixture.run(&create)?;
+        fixture.link().wait("both contexts are copied", |schemas| schemas["versions"] == 4)?;
+        for topic in topics {
+            wait_until("the mirror runs", LIMIT, || {
+                ensure!(fixture.node.mirror_json(WEST, LINK, topic)?["mirror_status"] == "ACTIVE");
+                Ok(())
+            })?;
+        }
+        ensure!(west.register("local-value", "local")? > 1_000_000);
+
+        scenario.note("both directions import");
+        fixture.run("link promote east-west --topics orders --reverse --yes --wait")?;
+        evolve(west, east, "orders-value", "first")?;
+        evolve(east, west, "bills-value", "second")?;
+        evolve(west, east, "local-value", "third")?;
+        evolve(west, east, ":.team:orders-value", "fourth")?;
+        fixture.link().wait_risk("SCHEMA_REGISTRY_NOT_WRITABLE", false)?;
+
+        scenario.note("the wave returns");
+        fixture.run("link promote east-west-back --topics orders --reverse --yes --wait")?;
+        evolve(east, west, "orders-value", "fifth")?;
+        fixture.link().wait("no conflict is left", |schemas| schemas["conflict_count"] == 0)?;
+        west.register("local-value", "sixth")?;
+
+        scenario.note("a release needs no source");
+        east.disconnect();
+        fixture.run("mirror failover bills --link east-west --yes --wait")?;
+        wait_until("the subject is writable", LIMIT, || west.register("bills-value", "seventh"))?;
+        west.check_subject_fenced("users-value")?;
+        fixture.run("link failover east-west --yes --wait")?;
+        fixture.link().wait_state("RELEASED")?;
+        west.register(":.team:orders-value", "eighth").map(drop)
+    });
+}
