@@ -52,6 +52,7 @@ pub struct PromoteLink {
     #[schema(nullable = false)]
     pub topics: Option<Vec<String>>,
     /// Denies all writes to the source topics first. The DENY stays after the promotion, unless `reverse` is set.
+    /// The reverse link then gets `mirror.read.only=true`.
     pub block_writes: bool,
     /// With `block_writes`, cancels the promotion if no stop is final after this time, from 15 seconds to 24 hours.
     #[serde(skip_serializing_if = "Option::is_none")]

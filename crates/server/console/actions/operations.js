@@ -155,18 +155,24 @@ export function failBackLink(link) {
   /** @typedef {{ row: Operation, consent: ReturnType<typeof deletionConsent> }} Preview */
   openDialog({
     title: `Fail back: make ${source} follow ${at.cluster}`,
-    fields: () => [BACK_LINK, SKIPPED],
+    fields: () => [
+      { name: 'blockWrites', type: 'checkbox', label: `Block writes on ${source} first`,
+        hint: 'The topics then become read-only mirrors. If a record arrives before the block, you review the plan once more.' },
+      BACK_LINK,
+      SKIPPED,
+    ],
     /** @param {Options} options */
-    plan({ back, skip }) {
+    plan({ blockWrites, back, skip }) {
+      const block_writes = blockWrites || undefined;
       const skip_topics = parseNames(skip);
       const back_link = back || undefined;
       return {
         about: `The topics on ${source} become mirrors of those on ${at.cluster}. Clients on ${at.cluster} are not interrupted.`,
         /** @param {Preview} [preview] */
-        command: preview => linkCommand('failback', at, back && ['--back-link', back], skipFlag(skip_topics),
+        command: preview => linkCommand('failback', at, blockWrites && '--block-writes', back && ['--back-link', back], skipFlag(skip_topics),
           preview?.consent.isNeeded && (preview.consent.discards() ? '--discard' : ['--export', `only-on-${source}`])),
         async dryRun() {
-          const row = await requests(link, 'failback', { back_link, skip_topics }).dryRun();
+          const row = await requests(link, 'failback', { block_writes, back_link, skip_topics }).dryRun();
           return { row, consent: deletionConsent(at, source, row.deletions, back_link) };
         },
         /** @param {Preview} preview */
@@ -176,7 +182,7 @@ export function failBackLink(link) {
         confirm: at.name,
         button: 'Fail back',
         /** @param {Preview} preview */
-        run: ({ consent }) => requests(link, 'failback', { back_link, skip_topics, counted_offsets: consent.countedOffsets }).run(),
+        run: ({ consent }) => requests(link, 'failback', { block_writes, back_link, skip_topics, counted_offsets: consent.countedOffsets }).run(),
       };
     },
   });

@@ -28,9 +28,9 @@ impl Invocation<'_> {
         let client = self.client;
         let planned = request(Counted::new());
         let mut plan = client.plan_operation(&self.link, &planned)?;
-        let export = if plan.deletions.is_empty() { None } else { export };
         let lacks_consent = !plan.deletions.is_empty() && export.is_none() && !discard;
         if self.ends_with(&plan) {
+            let export = if plan.deletions.is_empty() { None } else { export };
             let notes = &mut plan.body.next_steps;
             notes.extend(
                 export.map(|directory| format!("Would export the records to {}.", directory.display())),
@@ -49,6 +49,23 @@ impl Invocation<'_> {
         }
         self.confirm(&planned, &plan)?;
         let Some(directory) = export else { return self.start(&planned) };
+        // Only the count behind the write block is final.
+        if let LinkOperation::Failback(body) = &planned
+            && body.block_writes
+        {
+            let block = LinkOperation::Failback(api_model::FailBackLink { block_only: true, ..body.clone() });
+            plan = client.start_operation(&self.link, &block)?;
+            if self.ends_with(&plan) {
+                print(&[format!(
+                    "The write block on '{}' stays until a failback or a revert.",
+                    plan.source_cluster
+                )]);
+                return self.finish(&plan);
+            }
+        }
+        if plan.deletions.is_empty() {
+            return self.start(&planned);
+        }
         let link = &self.link;
         let export = RecordExport { client, link, side };
         let row = save_and_start(

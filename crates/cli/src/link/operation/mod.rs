@@ -64,7 +64,8 @@ pub struct Promote {
     /// Promote only one wave: the mirrors of these source topics, such as 'shop-*'. The link goes on for the others
     #[arg(long, value_name = "GLOB,…", value_delimiter = ',', conflicts_with = "cancel")]
     topics: Option<Vec<String>>,
-    /// First deny all writes to the source topics with an ACL. The ACL stays, unless you reverse, cancel or fail back
+    /// First deny all writes to the source topics with an ACL. The ACL stays, unless you cancel, revert or fail back.
+    /// With --reverse, the topics become read-only mirrors instead
     #[arg(long)]
     block_writes: bool,
     /// Cancel the promotion and allow writes again if no topic has stopped after this time, such as 2min
@@ -88,6 +89,10 @@ pub struct Promote {
 pub struct Failback {
     #[command(flatten)]
     flags: OperationFlags,
+    /// First deny all writes to the source's topics, and wait for open transactions. The topics then become read-only
+    /// mirrors
+    #[arg(long)]
+    block_writes: bool,
     /// Link in the reverse direction, created if it is missing (default: the only existing one, or NAME-back)
     #[arg(long, value_name = "LINK")]
     back_link: Option<String>,
@@ -173,9 +178,16 @@ impl Promote {
 
 impl Failback {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { flags, back_link, export, discard, skip_topics, prepare } = self;
+        let Self { flags, block_writes, back_link, export, discard, skip_topics, prepare } = self;
         let mut invocation = Invocation::new(flags, remote, client)?;
-        let body = FailBackLink { back_link, discard, skip_topics, prepare, ..FailBackLink::default() };
+        let body = FailBackLink {
+            block_writes,
+            back_link,
+            discard,
+            skip_topics,
+            prepare,
+            ..FailBackLink::default()
+        };
         invocation.expects_preparation = prepare;
         let consent =
             Consent { export, discard, side: ExportSide::Source { back_link: body.back_link.as_deref() } };

@@ -53,14 +53,20 @@ pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOpe
         }
     };
     let mut row = view::progress(Facts { catalog, link, snapshot: &snapshot }, operation);
-    if operation.kind == OperationKind::Failover {
-        row.next_steps.extend(other_links(api, catalog, link));
+    match operation.kind {
+        OperationKind::Failover => row.next_steps.extend(other_links(api, catalog, link, false)),
+        OperationKind::Promotion { .. }
+            if row.operation.state == api_model::OperationState::Done && !operation.is_wave =>
+        {
+            row.next_steps.extend(other_links(api, catalog, link, true));
+        }
+        _ => {}
     }
     Ok(row)
 }
 
 /// Names the caller's links that still mirror from the same source, because they are easily forgotten in an emergency.
-fn other_links(api: &Api, catalog: &Catalog, link: &Link) -> Vec<String> {
+fn other_links(api: &Api, catalog: &Catalog, link: &Link, is_promotion: bool) -> Vec<String> {
     let source = view::source_name(catalog, link);
     let others = catalog.links.values().filter(|other| {
         other.id != link.id
@@ -70,10 +76,12 @@ fn other_links(api: &Api, catalog: &Catalog, link: &Link) -> Vec<String> {
     });
     let steps = others.map(|other| {
         let Link { name, destination, .. } = &**other;
-        format!(
-            "Link '{name}' still mirrors '{source}' to '{destination}'. If its clients must move too, run: lockstep \
-             link failover {name} --cluster {destination}"
-        )
+        let command = if is_promotion {
+            format!("lockstep link promote {name} --cluster {destination}")
+        } else {
+            format!("lockstep link failover {name} --cluster {destination}")
+        };
+        format!("Link '{name}' still mirrors '{source}' to '{destination}'. If its clients must move too, run: {command}")
     });
     crate::views::truncate_list(steps, |count| format!("{count} more links mirror '{source}'."))
 }
