@@ -28,10 +28,12 @@ const TOOLS: [(&str, &str); 7] = [
 ];
 
 /// The name of each walkthrough, with the page that contains it.
-const WALKTHROUGHS: [(&str, &str); 10] = [
+const WALKTHROUGHS: [(&str, &str); 12] = [
     ("aggregation", "../docs/layouts.md"),
     ("data-sharing", "../docs/layouts.md"),
     ("disaster-recovery", "../docs/come-back.md"),
+    ("drill", "tests/kafka/docs/procedures.md"),
+    ("emergency", "tests/kafka/docs/procedures.md"),
     ("fan-out-and-chain", "../docs/layouts.md"),
     ("hybrid", "../docs/relays.md"),
     ("migration", "../docs/migrate.md"),
@@ -45,6 +47,9 @@ const WALKTHROUGHS: [(&str, &str); 10] = [
 const SAMPLE_SIZE: usize = 2;
 /// The number of clusters in the environment variable `SITES`.
 const SITES: usize = 10;
+/// A comment with this start runs a block of commands from another page.
+const QUOTATION: &str = "<!-- run ";
+const ASKING: [&str; 5] = ["link failover", "link revert", "link recover", "link delete", "mirror delete"];
 /// Names the only walkthrough to run.
 const NAME_VARIABLE: &str = "LOCKSTEP_TEST_WALKTHROUGH";
 
@@ -86,6 +91,8 @@ enum Step {
     ExpectMessages(Vec<String>),
     StopEast,
     RestartEast,
+    /// Replaces the node with an empty one at the same address.
+    LoseFleet,
     /// Starts one command that keeps running, as in another terminal.
     Start(String),
     /// Kills the command that was started last.
@@ -148,6 +155,11 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
             Step::ExpectMessages(lines) => check_in_order(&messages, &lines)?,
             Step::StopEast => east.as_mut().context("there is no east")?.stop_broker(1)?,
             Step::RestartEast => east.as_mut().context("there is no east")?.restart(1)?,
+            Step::LoseFleet => {
+                node.kill9()?;
+                fs::remove_dir_all(node.data()).context("delete the node's data")?;
+                node.start(&["--bootstrap"])?;
+            }
             Step::Start(line) => {
                 let command = shell(&format!("exec {line}"), &work, &environment);
                 started.push(Process::spawn(line.trim(), command, &parent.join("terminal.log"))?);
@@ -191,12 +203,34 @@ fn steps(text: &str) -> Result<Vec<Step>> {
             }
             "<!-- east ends -->" => steps.push(Step::StopEast),
             "<!-- east returns -->" => steps.push(Step::RestartEast),
+            "<!-- the fleet is lost -->" => steps.push(Step::LoseFleet),
+            other if other.starts_with(QUOTATION) => {
+                steps.push(Step::Run(quote(other).context(other.to_owned())?))
+            }
             other => {
                 ensure!(!other.starts_with("```") && !other.starts_with("<!--"), "{other}: not known here")
             }
         }
     }
     Ok(steps)
+}
+
+/// Returns the commands that `<!-- run PAGE: HEADING: NUMBER -->` names. The test has no terminal, so it confirms each
+/// prompt with a flag.
+fn quote(comment: &str) -> Result<String> {
+    let parts = Vec::from_iter(comment.trim_start_matches(QUOTATION).trim_end_matches(" -->").split(": "));
+    let [page, heading, number] = parts[..] else { bail!("the comment needs three parts") };
+    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(page))?;
+    let (_, rest) = text.split_once(&format!("# {heading}\n")).context("the page lacks the heading")?;
+    let section = rest.split_once("\n#").map_or(rest, |(section, _)| section);
+    let block = section.split("```sh\n").nth(number.parse()?).context("the section lacks the block")?;
+    let mut commands = String::new();
+    for line in block.lines().take_while(|line| line.trim() != "```") {
+        let asks = ASKING.iter().any(|command| line.contains(command)) && !line.contains("--dry-run");
+        commands += line;
+        commands += if asks { " --yes\n" } else { "\n" };
+    }
+    Ok(commands)
 }
 
 fn shell(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Command {
@@ -246,4 +280,12 @@ fn blocks_are_steps() {
     let found = steps(text).expect("steps");
     assert_eq!(found, [Step::Run("a\nb\n".into()), Step::ExpectOutput(vec!["c".into()]), Step::StopEast]);
     assert!(steps("```rust\n```\n").is_err());
+}
+
+#[test]
+fn every_walkthrough_can_be_read() -> Result<()> {
+    for (name, _) in WALKTHROUGHS {
+        steps(&read_walkthrough(name)?).context(name)?;
+    }
+    Ok(())
 }
