@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use broker::{Caller, Fault, InterceptorId};
+use actors::sync::group_offsets::reset::reset;
+use broker::{Caller, Committed, Committer, Fault, InterceptorId};
 use catalog::ownership::RECORD_PREFIX;
 use catalog::{Action, Link, MirrorStatus};
 use data_path::clusters::ownership::LinkDials;
@@ -221,4 +222,29 @@ async fn a_block_at_the_source_can_be_lifted_without_the_claims_but_not_after_a_
     clusters.west.interceptors().remove(hidden);
     store::take_over(&client, &link.id, now_ms(&clusters)).await.expect("taken");
     assert!(!at_source.admit(WriteKind::AclDeletion, 5 * SECOND).await());
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_operator_commits_no_offset_through_a_fleet_that_has_not_noticed_the_takeover() {
+    let world = TestFleet::start(1, 1).await;
+    enable_record(&world).await;
+    let committed_ms = now_ms(&world);
+    for cluster in [&world.east, &world.west] {
+        let position =
+            Committed { offset: 0, leader_epoch: -1, metadata: "".into(), committed_ms, expires_ms: None };
+        let nobody = Committer { generation: -1, member_id: "", instance_id: None };
+        cluster.with(|state| {
+            let group = state.groups.committing("app", nobody, committed_ms).expect("no members");
+            group.commit((TOPIC.to_owned(), 0), position);
+        });
+    }
+    let catalog = world.consensus.catalog();
+    let mut link = Link::clone(&catalog.links[&mirror().link]);
+    let every_group = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+    link.configs.insert("consumer.offset.sync.enable".into(), "true".into());
+    link.configs.insert("consumer.offset.group.filters".into(), every_group.into());
+    reset(world.dial(), &catalog, &link, "app").await.expect("the owner commits");
+    store::take_over(&other_fleet(&world), &link.id, now_ms(&world)).await.expect("taken");
+    let error = reset(world.dial(), &catalog, &link, "app").await.expect_err("the link is taken");
+    assert!(error.to_string().contains("was not sent"), "{error}");
 }
