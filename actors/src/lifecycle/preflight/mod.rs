@@ -27,11 +27,10 @@ use std::sync::Arc;
 
 use catalog::{Capabilities, Catalog, Link};
 use data_path::clusters::capabilities::read_identified;
-use data_path::clusters::ownership::LinkDials;
+use data_path::clusters::ownership::guarded_destination;
 pub use data_path::clusters::preflight_error::PreflightError;
 use data_path::config::client::client_configs;
 use data_path::config::topic::{HELD, overrides, retention};
-use data_path::support::clock::Uptime;
 use futures_util::future::BoxFuture;
 use kafka::api::topics::{self, ConfigValue};
 use kafka::client::{Client, Dial};
@@ -115,9 +114,7 @@ pub fn destination_client(
     link: &Link,
 ) -> Result<Client, PreflightError> {
     let (_, destination) = client_configs(catalog, link)?;
-    let created = tokio::time::Instant::now();
-    let dial = LinkDials::new(link, &destination, dial, Uptime::new(move || created.elapsed())).destination;
-    Ok(Client::for_cluster(destination, dial, link.destination_cluster_id.clone()))
+    Ok(guarded_destination(link, destination, dial))
 }
 
 fn unreachable(cluster: &str, error: &Error) -> PreflightError {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use catalog::positions::SavedPosition;
 use catalog::risks::RiskKind;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use data_path::clusters::ownership::guarded_destination;
 use data_path::clusters::preflight_error::PreflightError;
 use data_path::config::client::client_configs;
 use data_path::status::group_states::GroupStates;
@@ -318,7 +319,7 @@ pub(super) fn clients(
 ) -> Result<(Client, Client), PreflightError> {
     let (source, destination) = client_configs(catalog, link)?;
     let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
-    Ok((source, Client::for_cluster(destination, dial, link.destination_cluster_id.clone())))
+    Ok((source, guarded_destination(link, destination, dial)))
 }
 
 /// Returns the mirrors to compare. Paused, failed and pending mirrors are included, because their offsets may

@@ -24,6 +24,7 @@ impl Catalog {
             | Action::RequestOperation { link, .. }
             | Action::RequestPreparation { link, .. }
             | Action::RetryUnfinished { link, .. }
+            | Action::BlockSources { link, .. }
             | Action::LandOnCut { link } => link,
             Action::PauseMirror { mirror }
             | Action::ResumeMirror { mirror }

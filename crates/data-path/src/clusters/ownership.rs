@@ -15,7 +15,7 @@ use kafka::net::connection::{Gate, WriteGuard, WriteKind};
 use kafka::{Client, ClientConfig};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::clusters::recovery_store::{self, StoreError};
 use crate::config::timeouts::OWNERSHIP;
@@ -152,6 +152,13 @@ impl Ownership {
             self.renew().await;
         }
     }
+}
+
+/// Returns the client with which one API request makes its changes at a link's destination.
+pub fn guarded_destination(link: &Link, config: ClientConfig, dial: Arc<dyn Dial>) -> Client {
+    let created = Instant::now();
+    let dials = LinkDials::new(link, &config, dial, Uptime::new(move || created.elapsed()));
+    Client::for_cluster(config, dials.destination, link.destination_cluster_id.clone())
 }
 
 struct DestinationGuard(Arc<Ownership>);
