@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::failback::FailbackMode;
-use catalog::{Catalog, Link, MirrorError, MirrorPartition, MirrorTopic};
+use catalog::model::MirrorPartition;
+use catalog::{Catalog, Link, MirrorError, MirrorTopic};
 use data_path::config::topic::Values;
 use settings::link_keys::START_OFFSET;
 use settings::start_offset::StartOffsetSpec;
