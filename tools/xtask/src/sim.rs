@@ -19,7 +19,7 @@ pub const SHORT: [&str; 4] = [
     "transitions --seed=9 --sample=1 active:promote active:fail-over",
 ];
 /// The second tier adds these runs while its tests wait for brokers.
-pub const BESIDE_KAFKA: [&str; 7] = [
+pub const BESIDE_KAFKA: [&str; 8] = [
     "seeds --seed=14 --count=3",
     "relays --count=1 --twice",
     "two-fleets --count=2",
@@ -42,7 +42,7 @@ const RUN_LIMIT: Duration = Duration::from_secs(90 * 60);
 pub const FULL_SEEDS: [&str; 4] = ["replay", "meta --seed=9", "seeds --seed=14 --count=25", SCRIPTS];
 /// The full check's runs of single features. The first three runs of a profile are its scripts and a run with random
 /// faults.
-pub const FULL_FEATURES: [&str; 12] = [
+pub const FULL_FEATURES: [&str; 13] = [
     "profiles --count=3",
     "relays --count=12",
     "relays --first=12 --count=1 --twice",
