@@ -128,7 +128,7 @@ pub async fn check_link(
     Ok(warnings)
 }
 
-/// Returns the warnings about the sync of the reverse link in a failback.
+/// Returns the warnings about the sync of the reverse link in a failback, or of the link itself in a revert.
 pub async fn check_reverse_link(api: &Api, catalog: &Catalog, back: &Link) -> Vec<String> {
     match back.syncs_schemas() {
         true => [vec![start_warning(back)], probe_warnings(api, catalog, back, true).await].concat(),

@@ -10,6 +10,7 @@ use settings::filters::Filters;
 
 use super::whole_link::{Consent, hand_over_plans, plan_topics};
 use crate::actions::link_operation::{self, describe, skipping};
+use crate::actions::schema_sync;
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
@@ -60,6 +61,7 @@ pub fn start<'a>(
         plan.fill = fills::forecast(works, if body.prepare { Preparing::Chosen } else { Preparing::Offered });
         plan.warnings.extend(unprotected_warning(&planned));
         plan.warnings.extend(body.prepare.then(|| PREPARED_RESTORE.to_owned()));
+        plan.warnings.extend(schema_sync::check_reverse_link(api, catalog, link).await);
         if catalog.count_blocks(link, &[BlockState::Intended, BlockState::Placed]) > 0 {
             let source = source_name(catalog, link);
             plan.warnings
