@@ -216,12 +216,12 @@ async fn a_block_at_the_source_can_be_lifted_without_the_claims_but_not_after_a_
     let at_source = dials.source.write_guard().expect("a guard");
     let at_destination = dials.destination.write_guard().expect("a guard");
     let hidden = hide_claims(&clusters);
-    assert!(at_source.admit(WriteKind::AclDeletion, SECOND).await());
-    assert!(!at_source.admit(WriteKind::Other, SECOND).await());
-    assert!(!at_destination.admit(WriteKind::AclDeletion, SECOND).await());
+    assert!((at_source.admit(WriteKind::AclDeletion, SECOND).await)());
+    assert!(!(at_source.admit(WriteKind::Other, SECOND).await)());
+    assert!(!(at_destination.admit(WriteKind::AclDeletion, SECOND).await)());
     clusters.west.interceptors().remove(hidden);
     store::take_over(&client, &link.id, now_ms(&clusters)).await.expect("taken");
-    assert!(!at_source.admit(WriteKind::AclDeletion, 5 * SECOND).await());
+    assert!(!(at_source.admit(WriteKind::AclDeletion, 5 * SECOND).await)());
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

@@ -138,6 +138,7 @@ pub fn create<'a>(
             kept_copies: Default::default(),
             deleted_mirror_ids: Default::default(),
             is_preparing: body.prepare,
+            ownership: Default::default(),
             risks: Default::default(),
         };
         selection::check_acl_sync(api, &applied.catalog, &mut link, &mut selected, should_probe).await;
