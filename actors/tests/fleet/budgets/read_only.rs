@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use broker::{Acl, ApiKey, Cluster};
+use broker::{Acl, ApiKey, Caller, Cluster, Fault};
 use catalog::link_operation::{OperationRequest, ReverseLink};
 use catalog::{Action, Link, LinkId};
+use kafka::ErrorCode;
+use kafka_protocol::messages::delete_acls_response::DeleteAclsFilterResult;
+use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use tokio::time::sleep;
 
 use super::acls::write_pattern;
@@ -87,4 +90,38 @@ async fn a_blocked_source_stays_closed_from_its_reversal_until_its_next_stop() {
     let failover = Action::RequestOperation { link: back, request: OperationRequest::FailOver };
     world.consensus.apply(failover).expect("accepted");
     world.wait_until("the former source is open again", || open_topics() == 4).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_stop_is_unfinished_while_the_destination_refuses_to_open_its_topic() {
+    let world = LinkFleet::protected(Shape { nodes: 1, ..Shape::of(2) }).await;
+    add(&world.west, write_pattern(LOCAL));
+    set_read_only(&world, true).await;
+    let refusal = world.west.interceptors().add(|_: &Caller, request: &DeleteAclsRequest| {
+        let refused =
+            DeleteAclsFilterResult::default().with_error_code(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0);
+        Fault::Answer(DeleteAclsResponse::default().with_filter_results(vec![refused; request.filters.len()]))
+    });
+    let refused_topics = || {
+        let catalog = world.consensus.catalog();
+        let stops = catalog.unfinished_stops(&world.link().id);
+        stops.filter(|(_, stop)| stop.steps.refusals().any(|why| why.contains(LOCAL))).count()
+    };
+    world.operate(OperationRequest::FailOver).await;
+    assert_eq!(refused_topics(), 2);
+    repeat_stop(&world).await;
+    assert_eq!(refused_topics(), 2);
+    let cost = world.measure(sleep(60 * SECOND)).await;
+    assert!(cost.requests_of(ApiKey::DeleteAcls) <= 13, "{cost}");
+
+    world.west.interceptors().remove(refusal);
+    repeat_stop(&world).await;
+    assert_eq!(refused_topics(), 0);
+    assert_eq!(denies(&world.west), BTreeSet::new());
+}
+
+async fn repeat_stop(world: &LinkFleet) {
+    let retry = Action::RetryUnfinished { link: world.link().id.clone(), topic: None };
+    world.consensus.apply(retry).expect("accepted");
+    world.wait_until_ended().await;
 }

@@ -145,6 +145,19 @@ mod tests {
     }
 
     #[test]
+    fn a_mapped_principal_that_looks_like_a_super_user_is_not_denied() {
+        let facts = Facts {
+            acls: acls(&["ALLOW User:mapped ALL TOPIC LITERAL * *", GRANT]),
+            rules: Rules::default(),
+            login: Some("User:lockstep".into()),
+            declared: BTreeSet::new(),
+        };
+        let plan = facts.plan(&Topics::from(["orders".into()]), |_| false);
+        assert_eq!(BTreeSet::from_iter(plan.denied.iter().map(deny)), acls(&[DENY]));
+        assert_eq!(Vec::from_iter(plan.open.into_keys()), [UNKNOWN_PRINCIPAL]);
+    }
+
+    #[test]
     fn no_deny_can_lock_lockstep_out() {
         check(&[OWN, GRANT, "ALLOW User:* WRITE TOPIC LITERAL * *"], false, &[DENY], &[OPEN_BY_GRANT]);
         check(&[DENY], true, &[], &[OPEN_BY_DEFAULT]);
