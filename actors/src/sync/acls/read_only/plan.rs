@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api_model::text;
 use catalog::read_only::DeniedWriter;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
-use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, host};
+use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, concerns, host};
 
 use super::{NAMED_MAX, Topics};
 use crate::sync::acls::mirrors::grants_write;
@@ -64,14 +64,22 @@ impl Facts {
         self.login.as_deref() == Some(principal) || self.declared.contains(principal)
     }
 
-    /// Returns false if any granted principal may be Lockstep, for example under a broker's mapping rule.
+    /// Returns false if the brokers may know Lockstep by another name, for example under a mapping rule.
     fn knows_own_principal(&self) -> bool {
         !self.declared.is_empty()
-            || match self.rules.is_super_user {
-                Some(true) => true,
-                Some(false) => self.acls.iter().any(|acl| self.is_own(&acl.principal)),
-                None => self.login.is_some(),
-            }
+            || self.rules.is_super_user == Some(true)
+            || self.acls.iter().any(|acl| self.is_own(&acl.principal))
+    }
+
+    /// Returns true if the principal may be that other name. If the brokers have refused Lockstep nothing, it is a
+    /// super user or has wide grants, so it is no ordinary producer.
+    fn may_be_own(&self, principal: &str, applying: &[&Acl]) -> bool {
+        let allows_configs = |acl: &&Acl| {
+            acl.permission == Permission::Allow
+                && concerns(acl, Operation::AlterConfigs)
+                && (&*acl.principal == principal || &*acl.principal == EVERY_PRINCIPAL)
+        };
+        self.rules.is_super_user == Some(false) || applying.iter().any(allows_configs)
     }
 
     /// `is_recorded` accepts the writers whose DENY is Lockstep's. Such a DENY outlasts its grant, so that a stale list
@@ -92,14 +100,14 @@ impl Facts {
                 leave_open(OPEN_BY_DEFAULT);
                 continue;
             }
-            for acl in applying {
+            for &acl in &applying {
                 if self.is_own(&acl.principal) || !(grants_write(acl) || is_own_deny(acl)) {
                     continue;
                 }
                 let writer = writer(acl);
                 if &*acl.principal == EVERY_PRINCIPAL {
                     leave_open(OPEN_BY_GRANT);
-                } else if !knows_own_principal {
+                } else if !knows_own_principal && self.may_be_own(&acl.principal, &applying) {
                     leave_open(UNKNOWN_PRINCIPAL);
                 } else if is_recorded(&writer) || !self.acls.contains(&deny(&writer)) {
                     plan.denied.insert(writer);
