@@ -56,9 +56,9 @@ pub async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
         Err(failure) => return set.all(&Err(failure.into_wait(Side::Destination))),
     };
     let mut results = write_withheld(set).await;
-    for (topic, problem) in still_closed {
+    for (topic, refusal) in still_closed {
         if let Some(Ok(outcome)) = results.get_mut(&topic) {
-            outcome.problems.push(problem);
+            owed::add_refusal(&mut outcome.unfinished, refusal);
         }
     }
     results

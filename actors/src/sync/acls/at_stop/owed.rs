@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::unfinished::{Owed, Unfinished};
 use kafka::api::acls::{Acl, Permission};
 use kafka::authorizer::inquiry;
 use kafka::net::connection::Gate;
@@ -14,26 +15,70 @@ use super::topic::{IGNORED_RANGE, listed, owed, stays_open};
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::acls::deny_overlap::MissingDenies;
 use crate::sync::acls::mirrors::is_mirrored;
-use crate::sync::acls::{patterns, record};
+use crate::sync::acls::{patterns, read_only, record};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::FinishSet;
 use crate::sync::wait::Wait;
 
 type Pending = BTreeMap<Arc<str>, BTreeSet<Acl>>;
 
-/// Creates the pending ACLs. It deletes nothing, and creates no ACL that the stop has written, so an operator's later
-/// changes stay.
+/// Opens former read-only mirrors, and creates the pending ACLs. It creates no ACL that the stop has written, so an
+/// operator's later changes stay.
 ///
 /// # Errors
 /// Returns what the ACLs that are still pending wait for.
 pub async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
+    let still_closed = Box::pin(open(set)).await.map_err(|failure| failure.into_wait(Side::Destination))?;
+    let result = create_pending(set).await;
+    for (topic, refusal) in still_closed {
+        if let Some(steps) = set.topics.get_mut(&topic) {
+            add_refusal(steps, refusal);
+        }
+    }
+    result
+}
+
+/// Marks the ACL step as refused, even if it has no ACL to create.
+pub(super) fn add_refusal(steps: &mut Unfinished, refusal: String) {
+    let step = steps.acls.get_or_insert_with(|| Owed::pending(BTreeSet::new()));
+    let joined = match &step.refusal {
+        Some(earlier) => format!("{refusal}, and {earlier}"),
+        None => refusal,
+    };
+    step.refusal = Some(joined.into());
+}
+
+async fn open(set: &FinishSet<'_>) -> Result<BTreeMap<Arc<str>, String>, Failure> {
+    let mut topics = read_only::Topics::new();
+    for (topic, steps) in &set.topics {
+        if steps.acls.as_ref().is_some_and(|step| step.is_pending()) {
+            topics.insert(topic.clone());
+        }
+    }
+    read_only::open_at_stop(attempt_of(set, set.gate), &topics).await
+}
+
+fn attempt_of<'a, 'set: 'a>(set: &FinishSet<'set>, gate: &'a Gate) -> Attempt<'a> {
+    let context = set.context;
+    Attempt {
+        catalog: &*context.catalog,
+        link: &context.link,
+        destination: context.clusters.destination(),
+        gate,
+        limit: set.limit,
+        broker: set.attempt,
+    }
+}
+
+async fn create_pending(set: &mut FinishSet<'_>) -> Result<(), Wait> {
     let syncing = link_and_settings(set.context);
     let applied = set.context.catalog.applied();
     let mut pending = Pending::new();
     for (topic, steps) in &mut set.topics {
         let Some(step) = steps.acls.as_ref().filter(|step| step.is_pending()) else { continue };
-        let acls = step.value.iter().filter_map(record::from_binding).collect();
+        let acls: BTreeSet<Acl> = step.value.iter().filter_map(record::from_binding).collect();
         match &syncing {
+            _ if acls.is_empty() => steps.acls = None,
             // The topic's next stop writes its ACLs.
             Some((link, _)) if is_mirrored(&applied.catalog, link, topic) => steps.acls = None,
             Some(_) => drop(pending.insert(topic.clone(), acls)),
@@ -54,14 +99,7 @@ pub async fn finish(set: &mut FinishSet<'_>) -> Result<(), Wait> {
 async fn write(set: &mut FinishSet<'_>, link: Arc<catalog::Link>, pending: &Pending) -> Result<(), Failure> {
     let context = set.context;
     let gate = while_stopped(set, link.clone(), pending.keys().cloned().collect());
-    let attempt = Attempt {
-        catalog: &*context.catalog,
-        link: &context.link,
-        destination: context.clusters.destination(),
-        gate: &gate,
-        limit: set.limit,
-        broker: set.attempt,
-    };
+    let attempt = attempt_of(set, &gate);
     let topics: Vec<&str> = pending.keys().map(|topic| &**topic).collect();
     let has_ranges = inquiry::has_ranges(pending.values().flatten());
     let mut destination = Destination::read(context, attempt, &link, &topics, &topics, has_ranges).await?;

@@ -6,13 +6,12 @@
 mod plan;
 pub(crate) mod task;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Action, Catalog, Link};
-use data_path::status::problem::{Problem, ProblemKind};
 use futures_util::future::BoxFuture;
 use kafka::api::acls::{self, Acl, AclResults, Operation};
 use kafka::api::authorized;
@@ -151,11 +150,11 @@ pub(crate) async fn close_before_mirroring(context: &LinkContext, topics: Topics
     }
 }
 
-/// Opens fenced mirrors. Returns a problem for each topic that stays closed because the destination refuses.
+/// Opens fenced mirrors. Returns the refusal for each topic that stays closed.
 pub(super) async fn open_at_stop(
     attempt: Attempt<'_>,
     topics: &Topics,
-) -> Result<Vec<(Arc<str>, Problem)>, Failure> {
+) -> Result<BTreeMap<Arc<str>, String>, Failure> {
     let remaining = || {
         let applied = attempt.catalog.applied();
         let link = applied.catalog.links.get(attempt.link);
@@ -163,18 +162,13 @@ pub(super) async fn open_at_stop(
     };
     let why = match lift(attempt, &remaining()).await {
         Err(Failure::Refused(why)) => why,
-        result => return result.map(|()| Vec::new()),
+        result => return result.map(|()| BTreeMap::new()),
     };
     let describe = |writers: &[DeniedWriter]| {
         let names =
             api_model::text::named("principal", writers.iter().map(|writer| &writer.principal), NAMED_MAX);
-        let detail = format!(
-            "the stop could not delete the read-only mirror's DENY WRITE for {names} ({why}); the task {} keeps \
-             trying, and is listed until it succeeds",
-            task::NAME
-        );
-        let topic = &writers[0].topic;
-        (topic.clone(), Problem::of_topic(ProblemKind::StopRemark, topic, detail))
+        let refusal = format!("the read-only mirror's DENY WRITE for {names} was not deleted ({why})");
+        (writers[0].topic.clone(), refusal)
     };
     Ok(remaining().chunk_by(|one, other| one.topic == other.topic).map(describe).collect())
 }

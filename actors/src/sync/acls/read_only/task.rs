@@ -17,7 +17,6 @@ use crate::sync::context::LinkContext;
 use crate::sync::link_task_owner;
 use crate::sync::runner::{LinkTask, Schedule};
 
-pub const NAME: &str = "ReadOnlyMirrors";
 /// The interval while a DENY may refuse the producers of a topic that is no read-only mirror.
 const OPENING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -27,10 +26,12 @@ pub(crate) struct ReadOnlyTask {
     round: usize,
     /// The time since which each lifted ACL has been absent.
     absent_since: BTreeMap<DeniedWriter, Instant>,
+    /// True if the destination refused the last deletion, so that a quick retry is useless.
+    is_refused: bool,
 }
 
 impl LinkTask for ReadOnlyTask {
-    const NAME: &'static str = NAME;
+    const NAME: &'static str = "ReadOnlyMirrors";
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
@@ -40,7 +41,9 @@ impl LinkTask for ReadOnlyTask {
             self.absent_since.clear();
             return Schedule::Off;
         }
-        if catalog.denied_writers(link).any(|(writer, _)| !link.keeps_closed(&writer.topic)) {
+        if !self.is_refused
+            && catalog.denied_writers(link).any(|(writer, _)| !link.keeps_closed(&writer.topic))
+        {
             return Schedule::Every(OPENING_INTERVAL);
         }
         Schedule::Every(ACL_SYNC_MS.duration(&link.configs))
@@ -54,9 +57,9 @@ impl LinkTask for ReadOnlyTask {
         self.round += 1;
         let attempt = attempt_of(context, &gate, self.round);
         let mut problems = Vec::new();
-        if let Err(failure @ (Failure::Refused(_) | Failure::Retriable(_))) =
-            Box::pin(self.open(attempt, &applied.catalog, link)).await
-        {
+        let opened = Box::pin(self.open(attempt, &applied.catalog, link)).await;
+        self.is_refused = matches!(opened, Err(Failure::Refused(_)));
+        if let Err(failure @ (Failure::Refused(_) | Failure::Retriable(_))) = opened {
             let detail =
                 format!("Lockstep cannot delete the DENY ACLs of former read-only mirrors: {failure}");
             problems.push(Problem::of_link(ProblemKind::Failed, detail));
