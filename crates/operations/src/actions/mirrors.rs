@@ -55,7 +55,11 @@ pub fn create<'a>(
         let request = read_request(link, body, validate_only)?;
         check_name_is_free(api, &applied.catalog, link, &request)?;
         api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
-        let plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
+        let mut plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
+        if link.is_read_only() {
+            let topics = BTreeSet::from([plan.mirror_topic.as_str().into()]);
+            plan.warnings.extend(super::read_only::warnings(api, &applied.catalog, link, topics).await);
+        }
         if validate_only {
             api.dry_run(&applied.catalog, plan.clone().into_action(link))?;
             return Ok(Creation::Planned(Box::new(plan_body(link, plan))));

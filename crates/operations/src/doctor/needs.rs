@@ -142,6 +142,9 @@ pub fn at_destination(scope: &Scope<'_>, groups: &[String], capabilities: &Capab
     if AclSettings::of(configs).is_some() {
         add(&mut needs, &cluster, &[Describe, Alter], Error, SYNC_ACLS);
     }
+    if scope.link.is_read_only() {
+        add(&mut needs, &cluster, &[Describe, Alter], Error, "close and open read-only mirrors");
+    }
     needs
 }
 

@@ -206,9 +206,10 @@ fn writer(cluster: &ClusterFacts, who: &str, acls: &[&Acl], topics: &[&Resource]
         finding.fix("First give Lockstep (see --print-acls) and the other clients ACLs of their own. Then remove the shared one.", revoke)
     } else if acls.iter().all(|acl| acl.operation == Operation::Write && Resource::of(acl).prefix().is_none())
     {
-        finding.fix("Remove the ACL, and add it again after a promotion or failover.", revoke)
+        finding.fix("Set mirror.read.only=true on the link. Otherwise remove the ACL, and add it again after a promotion or failover.", revoke)
     } else {
-        let advice = "Its ACL allows other things too, so deny only these writes. Remove the DENY after a promotion or failover.";
+        let advice = "Set mirror.read.only=true on the link. Otherwise deny these writes yourself, and remove the DENY after \
+            a promotion or failover.";
         finding.fix(advice, cluster.deny_writes(who, topics))
     }
 }
