@@ -49,7 +49,11 @@ const SAMPLE_SIZE: usize = 2;
 const SITES: usize = 10;
 /// A comment with this start runs a block of commands from another page.
 const QUOTATION: &str = "<!-- run ";
-const ASKING: [&str; 5] = ["link failover", "link revert", "link recover", "link delete", "mirror delete"];
+const ASKING: [&str; 6] =
+    ["node recover", "link failover", "link revert", "link recover", "link delete", "mirror delete"];
+/// The parts of a quoted command that name a real machine, and their replacements.
+const PLACEHOLDERS: [(&str, &str); 3] =
+    [("west-1:9092", "$WEST"), ("/var/lib/lockstep", "$DATA_DIR"), ("runuser -u lockstep -- ", "")];
 /// Names the only walkthrough to run.
 const NAME_VARIABLE: &str = "LOCKSTEP_TEST_WALKTHROUGH";
 
@@ -91,8 +95,9 @@ enum Step {
     ExpectMessages(Vec<String>),
     StopEast,
     RestartEast,
-    /// Replaces the node with an empty one at the same address.
-    LoseFleet,
+    KillNode,
+    /// Starts the node again, or a new fleet if its data directory is gone.
+    StartNode,
     /// Starts one command that keeps running, as in another terminal.
     Start(String),
     /// Kills the command that was started last.
@@ -141,6 +146,7 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
         ("WEST_REGISTRY", west_registry.url()),
         ("no_proxy", "localhost,127.0.0.1".to_owned()),
         ("LOCKSTEP_URL", node.url()),
+        ("DATA_DIR", node.data().display().to_string()),
         ("PATH", path(&tools(&parent)?)?),
     ]);
     let work = parent.join("work");
@@ -155,11 +161,9 @@ fn run_walkthrough(parent: &Path, name: &str, version: &str) -> Result<()> {
             Step::ExpectMessages(lines) => check_in_order(&messages, &lines)?,
             Step::StopEast => east.as_mut().context("there is no east")?.stop_broker(1)?,
             Step::RestartEast => east.as_mut().context("there is no east")?.restart(1)?,
-            Step::LoseFleet => {
-                node.kill9()?;
-                fs::remove_dir_all(node.data()).context("delete the node's data")?;
-                node.start(&["--bootstrap"])?;
-            }
+            Step::KillNode => node.kill9()?,
+            Step::StartNode if node.data().exists() => node.start(&[])?,
+            Step::StartNode => node.start(&["--bootstrap"])?,
             Step::Start(line) => {
                 let command = shell(&format!("exec {line}"), &work, &environment);
                 started.push(Process::spawn(line.trim(), command, &parent.join("terminal.log"))?);
@@ -203,7 +207,8 @@ fn steps(text: &str) -> Result<Vec<Step>> {
             }
             "<!-- east ends -->" => steps.push(Step::StopEast),
             "<!-- east returns -->" => steps.push(Step::RestartEast),
-            "<!-- the fleet is lost -->" => steps.push(Step::LoseFleet),
+            "<!-- node ends -->" => steps.push(Step::KillNode),
+            "<!-- node starts -->" => steps.push(Step::StartNode),
             other if other.starts_with(QUOTATION) => {
                 steps.push(Step::Run(quote(other).context(other.to_owned())?))
             }
@@ -229,6 +234,9 @@ fn quote(comment: &str) -> Result<String> {
         let asks = ASKING.iter().any(|command| line.contains(command)) && !line.contains("--dry-run");
         commands += line;
         commands += if asks { " --yes\n" } else { "\n" };
+    }
+    for (placeholder, replacement) in PLACEHOLDERS {
+        commands = commands.replace(placeholder, replacement);
     }
     Ok(commands)
 }
