@@ -25,7 +25,7 @@ const LAST_COMMIT: i64 = 8;
 /// This group reads the first three topics.
 const GROUP: &str = "group-0";
 
-fn configure(world: &LinkFleet, key: &str, value: &str) {
+pub fn configure(world: &LinkFleet, key: &str, value: &str) {
     let link = world.link();
     let mut configs: BTreeMap<_, _> = link.configs.clone();
     configs.insert(key.into(), value.into());

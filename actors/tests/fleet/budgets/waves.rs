@@ -8,7 +8,7 @@ use actors::sync::group_offsets::late;
 use broker::{Acl, TopicConfigs};
 use catalog::link_operation::OperationRequest;
 use catalog::risks::RiskKind;
-use catalog::{Action, MirrorStatus};
+use catalog::{Action, Link, MirrorStatus};
 use data_path::config::client::client_configs;
 use kafka::Client;
 use tokio::time::sleep;
@@ -16,6 +16,7 @@ use tokio::time::sleep;
 use super::link::{
     LinkFleet, PREFIXED, READ, RECORDS, Shape, TOPIC_PREFIX, allows_writes, committed, grant, topic,
 };
+use super::offsets::configure;
 use crate::SECOND;
 
 const CUT_OVER: OperationRequest = OperationRequest::Promote { blocks_writes: true, back: None };
@@ -117,5 +118,44 @@ async fn a_late_group_moves_forward_but_not_over_its_own_commit_or_the_mirrored_
             .consensus
             .apply(Action::SavePositions { link: link.id.clone(), updates: synced.positions })
             .expect("accepted");
+    }
+}
+
+async fn ordered_link_after_a_wave() -> LinkFleet {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    configure(&world, Link::CONSISTENCY_KEY, Link::ORDERED);
+    sleep(10 * SECOND).await;
+    world.operate(wave(CUT_OVER)).await;
+    world
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_ordered_link_keeps_its_promise_until_a_source_topic_of_a_wave_grows() {
+    let world = ordered_link_after_a_wave().await;
+    let sync = async |offset| {
+        world.commit(&world.east, GROUP, &topic(2), offset);
+        let is_synced = || committed(&world.west, GROUP, &topic(2)) == Some(offset);
+        world.wait_until("the offset is synced", is_synced).await;
+        world.link().mirrors.values().filter(|mirror| mirror.ordering.withdraws_promise()).count()
+    };
+    world.east.with(|state| drop(state.delete_topic(&topic(0))));
+    assert_eq!(sync(6).await, 0);
+    world.append(&world.east, &topic(1));
+    assert_eq!(sync(7).await, 1);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_late_group_of_an_ordered_link_waits_for_its_results() {
+    let world = ordered_link_after_a_wave().await;
+    world.west_wire.stall_for(15 * SECOND);
+    world.append(&world.east, &topic(5));
+    world.commit(&world.east, GROUP, &topic(0), 8);
+    for is_mirrored in [false, true] {
+        let link = world.link();
+        let synced =
+            late::sync(world.dial(), &world.consensus.catalog(), &link, GROUP, false).await.expect("read");
+        assert_eq!(synced.result.problems.is_empty(), is_mirrored, "{synced:?}");
+        assert_eq!(committed(&world.west, GROUP, &topic(0)) == Some(8), is_mirrored, "{synced:?}");
+        sleep(40 * SECOND).await;
     }
 }

@@ -4,4 +4,5 @@ pub(crate) mod embedded;
 mod monitoring;
 mod parallel_links;
 mod terminal;
+mod waves;
 mod whole_link;

@@ -112,8 +112,7 @@ fn a_paused_mirror_holds_the_offsets_until_the_catalog_has_withdrawn_the_promise
     assert!(are_memberships_settled(&case.link, &["in"].into()));
 }
 
-#[test]
-fn the_records_that_clients_write_to_a_stopped_mirror_do_not_count() {
+fn with_promoted_output(is_wave: bool) -> Case {
     let mut case = Case::new(Member);
     case.out().status = MirrorStatus::Stopped;
     case.out().stop = Some(Stop {
@@ -124,8 +123,24 @@ fn the_records_that_clients_write_to_a_stopped_mirror_do_not_count() {
         ends: vec![StoppedPartition { records_end: 10, log_end: 11, source_end: Some(10) }],
         remarks: Vec::new(),
         reversal: None,
-        is_wave: false,
+        is_wave,
     });
+    case
+}
+
+#[test]
+fn a_wave_stays_a_member_while_its_source_elects_a_leader() {
+    let mut case = with_promoted_output(true);
+    assert_eq!(case.round(1, &[], &[10]), (None, Member));
+    assert_eq!(case.round(2, &[10], &[10]), (Some(2), Member));
+    assert_eq!(case.round(3, &[], &[10]), (Some(2), Member));
+    case.now += Duration::from_secs(60);
+    assert_eq!(case.round(4, &[], &[10]), (Some(2), Outside));
+}
+
+#[test]
+fn the_records_that_clients_write_to_a_stopped_mirror_do_not_count() {
+    let mut case = with_promoted_output(false);
     assert_eq!(case.round(1, &[10], &[99]), (Some(1), Member));
     assert_eq!(case.round(2, &[11], &[99]), (Some(1), Outside));
 }

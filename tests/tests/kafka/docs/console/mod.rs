@@ -3,6 +3,7 @@
 mod links;
 mod many_topics;
 mod round_trip;
+mod waves;
 
 use std::net::Ipv4Addr;
 use std::path::Path;

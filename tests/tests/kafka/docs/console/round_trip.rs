@@ -106,12 +106,6 @@ impl Desk {
 
     fn cancel_a_promotion(&self) -> Result<()> {
         let browser = &self.browser;
-        browser.click("Promote link")?;
-        browser.fill("wave", "orders")?;
-        browser.click("Review")?;
-        self.review("lockstep link promote east-west --cluster west --topics orders")?;
-        browser.wait_for("Still mirrored from east to west")?;
-        browser.reload()?;
         // The promotion waits for this member, whose group has not committed the log end.
         let member = Member::join(&self.east.bootstrap, "billing", "orders", &[])?;
         browser.click("Promote link")?;

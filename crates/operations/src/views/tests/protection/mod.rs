@@ -11,6 +11,7 @@ use api_model::Protection;
 use assessment::protection::ProtectionLevel::{AtRisk, Partial, Protected, Unknown, Unprotected};
 use assessment::protection::*;
 use assessment::snapshot::{FleetSnapshot, StatusResponse};
+use catalog::acls::{AclBinding, AclRecord, AclState};
 use catalog::link_operation::{LinkOperation, OperationKind, OperationTopic, Phase, TopicState};
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::ordering::Membership;
@@ -158,7 +159,30 @@ fn a_finished_wave_is_no_alarm() {
         case.stop(kind);
         case.first().stop.as_mut().expect("stopped").is_wave = is_wave;
         case.check(level, "OK", Some(0));
+        case.first().ordering.membership = Membership::Outside;
+        case.check(Partial, "OK", Some(0));
     }
+}
+
+#[test]
+fn a_link_without_the_acl_sync_warns_of_grants_that_a_parallel_link_withholds() {
+    let mut case = Case::new(&["a", "b"], &[]);
+    let other = Link { id: catalog::LinkId("other".into()), name: "all".into(), ..Link::default() };
+    let write = AclBinding {
+        resource_type: 2,
+        pattern_type: 3,
+        resource_name: "a".into(),
+        principal: "User:app".into(),
+        host: "*".into(),
+        operation: 4,
+        permission: 3,
+    };
+    let record = AclRecord { acls: [(write, AclState::Withheld)].into(), ..AclRecord::default() };
+    case.catalog.acls.insert(other.id.clone(), Arc::new(record));
+    case.catalog.links.insert(other.id.clone(), Arc::new(other));
+    let found = case.check(Partial, "OK", Some(0));
+    assert_eq!(found.risks[0].code, "ACCESS_NOT_COPIED");
+    assert_eq!(found.risks[0].topics, ["a"]);
 }
 
 #[test]

@@ -1,0 +1,38 @@
+//! Selects and promotes one wave.
+
+use anyhow::ensure;
+use tests::support::scenario::Scenario;
+
+use super::{Desk, LINK_PAGE};
+
+#[test]
+fn an_operator_promotes_a_wave() {
+    Scenario::share("console-wave", |scenario| {
+        let desk = Desk::start(scenario.directory())?;
+        for (name, cluster) in [("east", &desk.east), ("west", &desk.west)] {
+            desk.cli(&format!("cluster create {name} --bootstrap-server {}", cluster.bootstrap))?;
+        }
+        desk.cli("link create east-west --source east --destination west --all --wait=2m")?;
+        desk.sign_in(&desk.admin, "east-west")?;
+        desk.go(LINK_PAGE, "Throughput")?;
+        let browser = &desk.browser;
+        browser.click("Promote link")?;
+        browser.fill("wave", "ord*, pyaments")?;
+        browser.click("Review")?;
+        browser.wait_for("'pyaments' matches no source topic")?;
+        browser.click("Back")?;
+        browser.fill("wave", "ord*")?;
+        browser.tick("blockWrites")?;
+        browser.click("Review")?;
+        desk.review("lockstep link promote east-west --cluster west --topics 'ord*' --block-writes")?;
+        browser.wait_for("Still mirrored from east to west")?;
+        desk.confirm("east-west", "Promote wave")?;
+        browser.wait_for("The link goes on for its other topics")?;
+        for (topic, expected) in [("orders", "STOPPED"), ("payments", "ACTIVE")] {
+            let status = desk.status("east-west", topic)?;
+            ensure!(status == expected, "'{topic}' is {status}");
+        }
+        desk.go("#/", "None needs attention")?;
+        desk.check_the_policy()
+    });
+}
