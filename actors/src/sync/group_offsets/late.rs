@@ -16,6 +16,7 @@ use kafka::client::{Client, Dial};
 
 use super::affected::consumers_among;
 use super::ledger::{fingerprint, recorded_author};
+use super::ordered::lagging_mirror;
 use super::plan::{self, Author, Targets};
 use super::read::{self, Side, Wanted};
 use super::report::{clients, unreachable};
@@ -127,6 +128,13 @@ async fn read_targets(
     let (_, _, unchanged, errors) =
         read::verify_topics(source, destination, &mirrors).await.map_err(|error| error.message)?;
     problems.extend(errors.into_values().map(|error| error.message));
+    if let Some(topic) = lagging_mirror(source, destination, link).await? {
+        problems.push(format!(
+            "the link orders its offsets, and mirror topic '{topic}' may lack the group's results; repeat the request \
+             when it has caught up"
+        ));
+        return Ok(Targets::new());
+    }
     Ok(unchanged.into_iter().flat_map(|mirror| targets_in(mirror, &at_source)).collect())
 }
 

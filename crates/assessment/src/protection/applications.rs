@@ -41,6 +41,14 @@ pub(super) fn not_ordered(mirror: &MirrorTopic) -> Option<Finding> {
     Some(Finding::new(OffsetsNotOrdered, format!("a group can skip work after a failover, because {cause}")))
 }
 
+/// A finished wave is only a notice, so its effect on the link's ordered offsets needs a risk of its own.
+pub(super) fn unordered_wave(mirror: &MirrorTopic) -> Option<Finding> {
+    let detail = "a group can skip work after a failover, because the source topic may have records that its wave has not \
+         copied; if no application needs them, delete the stopped mirror, which keeps its topic";
+    let is_unordered = mirror.is_promoted_in_wave() && mirror.ordering.withdraws_promise();
+    is_unordered.then(|| Finding::new(OffsetsNotOrdered, detail))
+}
+
 /// Recognises the state of an application by the names that Kafka Streams gives its topics, and by the usual names
 /// of Kafka Connect's `offset.storage.topic`.
 fn known_state(mirror: &MirrorTopic) -> Option<Finding> {

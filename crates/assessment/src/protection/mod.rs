@@ -288,7 +288,13 @@ impl Facts<'_> {
         let mut loss = if hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
         for mirror in mirrors {
             let own = match completed_stop(mirror) {
-                Some(stop) => vec![link::stopped(self.link, stop)],
+                Some(stop) => {
+                    let mut own = vec![link::stopped(self.link, stop)];
+                    if running > 0 && is_failover {
+                        own.extend(applications::unordered_wave(mirror));
+                    }
+                    own
+                }
                 None => {
                     let assessed = self.of_running(mirror, lands);
                     loss = loss.plus(assessed.loss);

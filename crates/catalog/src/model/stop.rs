@@ -71,6 +71,10 @@ impl crate::MirrorTopic {
             && self.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote)
     }
 
+    pub fn is_promoted_in_wave(&self) -> bool {
+        self.is_promoted() && self.stop.as_ref().is_some_and(|stop| stop.is_wave)
+    }
+
     /// Works like [`total_lost`], but counts only from the source's log start.
     pub fn lacking_at(&self, ends: &[StoppedPartition]) -> Option<i64> {
         let mut each = self.partitions.iter().zip(ends).map(|(partition, end)| partition.lacking_at(end));

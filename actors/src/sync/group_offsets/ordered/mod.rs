@@ -16,7 +16,7 @@ use data_path::clusters::high_watermarks::{TopicEnds, is_same_topic};
 use data_path::clusters::log_offsets::{self, OffsetKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
-use kafka::{Client, Metadata};
+use kafka::{Client, ErrorCode, Metadata};
 use tokio::time::Instant;
 
 use self::readings::{Observation, Readings, are_memberships_settled};
@@ -31,6 +31,9 @@ const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
 
 /// A transaction still explains old offsets for this long after it was seen, while the mirrors copy its records.
 const CATCH_UP_MAX: Duration = Duration::from_secs(45);
+
+/// An operator's request reads the mirrors at this interval. A healthy mirror lags by less.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The state between rounds. Losing it only delays the offsets.
 #[derive(Default)]
@@ -246,6 +249,37 @@ impl OrderedOffsets {
     }
 }
 
+/// Waits briefly until the running mirrors have passed the source's present log ends. Returns one that has not.
+pub(super) async fn lagging_mirror(
+    source: &Client,
+    destination: &Client,
+    link: &Link,
+) -> Result<Option<Arc<str>>, String> {
+    let started_at = Instant::now();
+    let mut awaited: Vec<_> = link
+        .mirrors
+        .values()
+        .filter(|mirror| mirror.ordering.holds_offsets() && !mirror.is_fenced())
+        .collect();
+    let positions = Positions::new();
+    let mut seen = Observation {
+        started_at,
+        positions: &positions,
+        link,
+        source_ends: ends(Side::Source, OffsetKind::LogEnd, source, &awaited).await?,
+        mirror_ends: TopicEnds::new(),
+        ended_at: started_at,
+    };
+    loop {
+        seen.mirror_ends = ends(Side::Destination, OffsetKind::HighWatermark, destination, &awaited).await?;
+        awaited.retain(|mirror| !seen.has_passed(mirror, &seen.source_ends));
+        if awaited.is_empty() || started_at.elapsed() >= USUAL_WAIT_MAX {
+            return Ok(awaited.first().map(|mirror| mirror.name.clone()));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Lowers a released offset to the cut's. Returns `None` unless both exist.
 fn within_cut(
     released: Option<&GroupOffset>,
@@ -288,6 +322,11 @@ async fn ends(
             let count = found.partitions.len().max(mirror.partitions.len()) as i32;
             let all = (0..count).map(|partition| TopicPartition { topic: topic.clone(), partition });
             partitions.insert(&mirror.name, all.collect());
+        } else if mirror.is_promoted_in_wave()
+            && matches!(metadata.topics.get(&**topic), Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)))
+        {
+            // A team deletes its old topic after its wave, and that leaves no result to wait for.
+            partitions.insert(&mirror.name, Vec::new());
         }
     }
     let wanted = partitions.values().flatten().collect();

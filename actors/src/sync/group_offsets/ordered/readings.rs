@@ -19,6 +19,10 @@ pub const PENDING_MAX: usize = 8;
 /// The time in which compacted mirrors must pass a reading.
 pub const COMPACTION_WINDOW: Duration = Duration::from_secs(30);
 
+/// Offsets wait this long for an unreadable source topic of a wave. A stopped mirror never joins again, so an election
+/// must not make it leave.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(20);
+
 /// Even a busy broker fills this many offsets within a round of the sync.
 const BRIEF_FILL_OFFSETS_MAX: i64 = 1_000;
 /// Kafka Streams purges routinely and loses nothing, so offsets wait for a few seconds of markers.
@@ -97,7 +101,7 @@ impl Observation<'_> {
         ends.iter().enumerate().all(|(partition, end)| self.mirrored_end(mirror, partition) >= Some(*end))
     }
 
-    fn has_passed(&self, mirror: &MirrorTopic, ends: &TopicEnds) -> bool {
+    pub fn has_passed(&self, mirror: &MirrorTopic, ends: &TopicEnds) -> bool {
         ends.get(&mirror.name).is_some_and(|ends| self.has_reached(mirror, ends))
     }
 
@@ -120,8 +124,11 @@ impl Observation<'_> {
     }
 
     /// Returns the updates for the mirrors that would hold the offsets back for long or without end.
-    fn departures(&self) -> impl Iterator<Item = MembershipUpdate> {
-        let leaves = |mirror: &&Arc<MirrorTopic>| match mirror.status {
+    fn departures(&self, waited: Duration) -> impl Iterator<Item = MembershipUpdate> {
+        let leaves = move |mirror: &&Arc<MirrorTopic>| match mirror.status {
+            _ if mirror.is_promoted_in_wave() && !self.source_ends.contains_key(&mirror.name) => {
+                waited > ELECTION_TIME_MAX
+            }
             MirrorStatus::Stopped => !self.has_passed(mirror, &self.source_ends),
             _ => is_halted(mirror) || self.fills_expired_range(mirror),
         };
@@ -171,7 +178,8 @@ impl Readings {
                 .collect(),
             has_beaten_compaction: false,
         });
-        let mut updates: Vec<_> = seen.departures().collect();
+        let waited = seen.ended_at - self.pending[0].at;
+        let mut updates: Vec<_> = seen.departures(waited).collect();
         updates.extend(self.release(seen));
         updates.extend(self.finished_copies(seen, having(Membership::Outside)));
         updates.retain(|update| {
