@@ -50,6 +50,17 @@ fn stopped(link: &Link) -> impl Iterator<Item = &MirrorTopic> {
     link.mirrors.values().map(|mirror| &**mirror).filter(|mirror| mirror.status == MirrorStatus::Stopped)
 }
 
+/// Returns true if only waves have consumers at the source, and each of those groups also reads a topic that has not moved.
+fn await_later_waves(link: &Link, consumers: &BTreeMap<Arc<str>, BTreeSet<String>>) -> bool {
+    let running = link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped);
+    let staying: BTreeSet<&String> =
+        running.filter_map(|mirror| consumers.get(&mirror.source_topic)).flatten().collect();
+    stopped(link).all(|mirror| {
+        let mut groups = consumers.get(&mirror.source_topic).into_iter().flatten();
+        groups.all(|group| mirror.is_promoted_in_wave() && staying.contains(group))
+    })
+}
+
 impl OperationRunner {
     /// Watches the source until the task is aborted.
     pub async fn watch_source(self) {
@@ -100,6 +111,7 @@ impl OperationRunner {
         let consumers = consumers_among(source, |_| true).await;
         let problem = consumers.as_ref().err().cloned();
         let mut consumers = consumers.unwrap_or_default();
+        let is_planned = growth.grown.is_empty() && await_later_waves(link, &consumers);
         consumers.retain(|topic, _| growth.ends.contains_key(topic));
         let mut sentences = Vec::new();
         if !growth.grown.is_empty() {
@@ -115,12 +127,17 @@ impl OperationRunner {
             ));
         }
         if !consumers.is_empty() {
-            sentences
-                .push("groups still have members at the source, and their commits are not synced".to_owned());
+            let sentence = if is_planned {
+                "groups stay at the source for a later wave, and get no new records of these topics until they move"
+            } else {
+                "groups still have members at the source, and their commits are not synced"
+            };
+            sentences.push(sentence.to_owned());
         }
         let risk = (!sentences.is_empty()).then(|| ObservedRisk {
             topics: growth.grown.keys().chain(consumers.keys()).collect(),
             groups: consumers.values().flatten().collect(),
+            is_chosen: is_planned,
             ..ObservedRisk::new(sentences.join("; "))
         });
         (risk, problem)

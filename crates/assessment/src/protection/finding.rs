@@ -112,6 +112,12 @@ impl Finding {
                 link.name
             );
         }
+        if self.kind == ProblemKind::ActiveAtSource && self.circumstances.is_chosen {
+            return format!(
+                "Move each group with its last topic. Before it starts, run 'lockstep link sync-offsets {} --late GROUP'.",
+                link.name
+            );
+        }
         let fix = self.row().fix.replace("LINK", &link.name);
         // With a prefix, a new mirror and its source topic have different names.
         let is_ambiguous = matches!(self.kind, ProblemKind::MirrorDeleted | ProblemKind::PossibleSuccessor)
