@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::sync::acls::at_stop::withheld_grants;
 use api_model::ProblemKind::*;
 use api_model::states::LinkState;
 use catalog::link_operation::LinkOperation;
-use catalog::risks::RiskKind;
+use catalog::risks::{Names, RiskKind};
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Feature, Link, MirrorStatus};
 use data_path::clusters::registry_topic::has_default_name;
 use data_path::config::auto_create::parallel_mirror;
 use settings::filters::Filters;
-use settings::link_keys::{AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
+use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
 
 use super::finding::Finding;
 use super::{Facts, tasks};
@@ -37,6 +38,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
         finding.kind = LossNotChecked;
     }
     found.extend(unmirrored(facts));
+    found.extend(withheld_by_parallel_link(facts));
     found.extend(super::deleted_topics::of_link(link));
     for (topic, stop) in facts.catalog.unfinished_stops(&link.id) {
         // These topics have stopped, so they change nothing about a stop of the others.
@@ -56,6 +58,22 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
         found.push(Finding::new(SyncOff, detail));
     }
     found
+}
+
+/// Only a topic's own link grants write access at a stop, so another link's ACL sync does not cover it.
+fn withheld_by_parallel_link(Facts { catalog, link, .. }: Facts<'_>) -> Option<Finding> {
+    if ACL_SYNC_ENABLE.is_enabled(&link.configs) {
+        return None;
+    }
+    catalog.parallel_links(link).find_map(|other| {
+        let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced()).map(|mirror| &mirror.name);
+        let topics: Names = running.filter(|topic| !withheld_grants(catalog, &other.id, topic).is_empty()).collect();
+        let detail = format!(
+            "link '{}' withholds write grants, which a stop of this link will not create while {ACL_SYNC_ENABLE} is off",
+            other.name
+        );
+        (topics.count > 0).then(|| Finding { topics, ..Finding::new(AccessNotCopied, detail) })
+    })
 }
 
 /// Returns the opposite link if a failback or a reversal has handed it all topics of this link, and it still mirrors.

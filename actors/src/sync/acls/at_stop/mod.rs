@@ -265,10 +265,8 @@ async fn without_sync(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     let outcome = |mirror: &MirrorTopic| {
         let mut outcome = StepOutcome::default();
         outcome.risks.extend(denies.iter().map(|denies| denies.risk(mirror, |_| false)));
-        let recorded =
-            links.iter().flat_map(|link| record::recorded_for(&applied.catalog, link, &mirror.name));
-        let withheld = recorded.filter(|(_, state)| *state != AclState::Written);
-        let withheld: BTreeSet<Acl> = withheld.filter_map(|(acl, _)| narrowed(&acl, &mirror.name)).collect();
+        let withheld: BTreeSet<Acl> =
+            links.iter().flat_map(|link| withheld_grants(&applied.catalog, link, &mirror.name)).collect();
         if !withheld.is_empty() {
             let text = format!(
                 "{ACL_SYNC_ENABLE} is off, so withheld ACLs were not written; create those that clients need manually: {}",
@@ -279,6 +277,13 @@ async fn without_sync(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
         outcome
     };
     set.mirrors.iter().map(|mirror| (mirror.name.clone(), Ok(outcome(mirror)))).collect()
+}
+
+/// Returns the write grants on a topic that a link has recorded, and is not known to have written.
+pub fn withheld_grants(catalog: &Catalog, link: &LinkId, topic: &Arc<str>) -> BTreeSet<Acl> {
+    let recorded = record::recorded_for(catalog, link, topic);
+    let withheld = recorded.iter().filter(|(_, state)| **state != AclState::Written);
+    withheld.filter_map(|(acl, _)| narrowed(acl, topic)).collect()
 }
 
 /// Returns a clause that describes the age of the recorded ACLs.
