@@ -17,8 +17,10 @@ use crate::{exec, setup};
 
 const BINARY: &str = "lockstep";
 /// The other files of the archive. They have the same paths in the repository.
-const FILES: [&str; 9] = [
+const FILES: [&str; 11] = [
     "LICENSE",
+    "deploy/flink/CheckpointReceipts.java",
+    "deploy/flink/ChooseCheckpoint.java",
     "deploy/monitoring/alerts.yaml",
     "deploy/monitoring/dashboard.json",
     "deploy/systemd/lockstep-relay.env",
