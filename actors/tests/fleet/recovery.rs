@@ -10,7 +10,7 @@ use data_path::clusters::recovery_store::{self, StoredRecord};
 use kafka::{Client, ClientConfig};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, FetchRequest};
 use tokio::time::sleep;
 
 use crate::SECOND;
@@ -125,4 +125,14 @@ async fn a_refused_record_is_a_risk_and_an_accepted_one_is_written_only_on_chang
     world.west.with(|state| drop(state.delete_topic(&recovery_store::topic_name(&mirror().link))));
     sleep(700 * SECOND).await;
     assert!(stored(&world).await.written_at_ms > written_at_ms, "a deleted record returns");
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_record_that_lockstep_cannot_read_is_a_risk() {
+    let world = TestFleet::start(1, 1).await;
+    sleep(60 * SECOND).await;
+    world.west.interceptors().add(|_: &Caller, _: &FetchRequest| Fault::Drop);
+    set(&world, Link::RECOVERY_RECORD_KEY, "true");
+    let has_risk = || link(&world).risks.contains_key(&RiskKind::RecoveryRecordNotWritten);
+    world.until("the unreadable record is a risk", 90 * SECOND, has_risk).await;
 }

@@ -9,7 +9,7 @@ use catalog::cuts::Verdict;
 use catalog::events::LinkName;
 use catalog::fleet::LEVEL;
 use catalog::link_operation::OperationRequest;
-use catalog::ownership::LinkOwnership;
+use catalog::ownership::{LinkOwnership, Takeover};
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::recovery::{ENCODED_BYTES_MAX, LinkRecord, RecordError, RecordedMirrors};
 use catalog::schemas::SchemaPhase;
@@ -217,6 +217,36 @@ fn a_damaged_or_newer_record_is_refused() {
         LinkRecord::decode(&wrapped(&codec::encode_catalog(&old))),
         Err(RecordError::Damaged(_))
     ));
+}
+
+#[test]
+fn a_small_record_of_many_empty_values_is_refused_before_it_is_decoded() {
+    let mut old = old_fleet(&[]);
+    orders_mut(&mut old).partitions.resize(100_000, Default::default());
+    let mirrors = &mut link_mut(&mut old).mirrors;
+    let wide = mirrors["orders"].clone();
+    for number in 0..5 {
+        mirrors.insert(number.to_string().into(), wide.clone());
+    }
+    let forged = wrapped(&codec::encode_catalog(&old));
+    let measured = allocation_counter::measure(|| assert!(LinkRecord::decode(&forged).is_err()));
+    assert!(measured.bytes_max < 64 << 20, "{} bytes took {measured:?}", forged.len());
+}
+
+#[test]
+fn a_repeated_recovery_does_not_take_the_link_from_its_own_fleet() {
+    let old = old_fleet(&[]);
+    let mut new = recovered(&old);
+    let repeated = |generation: u64| {
+        let Action::RecoverLink { link, record, .. } = recovery(&old, "west") else { unreachable!() };
+        Action::RecoverLink { link, record, ownership: LinkOwnership { generation, taken: None } }
+    };
+    apply_ok(&mut new, Action::FailOverMirror { mirror: key("orders") });
+    apply_ok(&mut new, Action::RecordTakeover { link: id(), takeover: Takeover { generation: 2, at_ms: 0 } });
+    assert!(apply(&mut new, repeated(3)).is_err(), "another fleet may have had generation 2");
+    apply_ok(&mut new, repeated(2));
+    assert_eq!(link_mut(&mut new).ownership, LinkOwnership { generation: 2, taken: None });
+    assert!(orders_mut(&mut new).is_fenced());
 }
 
 fn random_id(seed: impl Hash) -> TopicId {

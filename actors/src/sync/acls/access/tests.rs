@@ -268,3 +268,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn no_acl_waits_for_a_grant_on_the_recovery_record() {
+    let mut case = case(ordinary(true), &[READ_ALL], &[OWN]).with(Link::RECOVERY_RECORD_KEY, "true");
+    case.lists.facts.local.clear();
+    assert!(case.settles_at(&[OWN, READ_ALL]).needed_grants.is_empty());
+}
