@@ -19,10 +19,6 @@ use super::scope::Scope;
 
 const CHANGES: [Operation; 4] = [Write, Delete, Alter, AlterConfigs];
 
-pub fn pattern() -> Resource {
-    Resource::prefixed(ResourceType::Topic, RECORD_PREFIX)
-}
-
 fn deny_for(acl: &Acl, operation: Operation) -> Acl {
     Acl {
         resource_type: ResourceType::Topic,

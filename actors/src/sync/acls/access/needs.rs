@@ -1,4 +1,6 @@
 //! Lists the resources that Lockstep uses at a destination, across all links that have the cluster at either end.
+//!
+//! Recovery records are left out, because a link must work without a grant on them.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +14,7 @@ use settings::filters::Filters;
 use settings::link_keys::AUTO_CREATE_FILTERS;
 
 use super::topic;
-use crate::sync::acls::{recovery_topics, staging};
+use crate::sync::acls::staging;
 use crate::sync::group_offsets::settings::OffsetSettings;
 
 /// Returns the operations that Lockstep needs on a resource of this type at a destination.
@@ -83,7 +85,6 @@ impl Needs {
             if user.destination_cluster_id == link.destination_cluster_id {
                 needs.topics.extend(mirrors.map(|mirror| topic(&mirror.name)));
                 needs.patterns.extend(user.is_transactional().then(staging::topics));
-                needs.patterns.extend(user.keeps_record().then(recovery_topics::pattern));
                 needs.add_selections(user, user.prefix(), Link::group_prefix(&user.configs));
             } else if user.source_cluster_id == link.destination_cluster_id {
                 needs.topics.extend(mirrors.map(|mirror| topic(&mirror.source_topic)));
