@@ -16,6 +16,8 @@ const COMPRESSION_LEVEL: i32 = 1;
 pub const ENCODED_BYTES_MAX: usize = 7 * 1024 * 1024;
 /// A topic takes about 1.2 kB and an ACL about 70 bytes, so 20,000 topics and 200,000 ACLs fit.
 const SNAPSHOT_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// A tag or a short length takes one byte in a snapshot, and about 30 in memory. A partition has 15 of them.
+const SMALL_VALUES_MAX: usize = 8_000_000;
 
 /// The text completes a sentence whose subject is the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +28,8 @@ pub enum RecordError {
     Newer { found: u8, reads: u8 },
     #[error("exceeds the limit of {0} bytes")]
     TooLarge(usize),
+    #[error("has too many topics, partitions or ACLs")]
+    TooManyValues,
 }
 
 impl LinkRecord {
@@ -36,7 +40,7 @@ impl LinkRecord {
         let mut catalog = self.rest.clone();
         catalog.links.insert(self.link.id.clone(), Arc::new(self.link.clone()));
         let snapshot = codec::encode_as(codec::CATALOG_VERSION, &catalog);
-        check_size(&snapshot, SNAPSHOT_BYTES_MAX)?;
+        check_snapshot(&snapshot)?;
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);
         bytes.extend(compress(&snapshot).map_err(damaged)?);
@@ -58,7 +62,7 @@ impl LinkRecord {
             _ => return Err(damaged("it does not start like a recovery record")),
         };
         let snapshot = decompress(frame).map_err(damaged)?;
-        check_size(&snapshot, SNAPSHOT_BYTES_MAX)?;
+        check_snapshot(&snapshot)?;
         let catalog = codec::decode_catalog(&snapshot).map_err(|error| match error {
             CodecError::Version { found, reads } if found > reads => RecordError::Newer { found, reads },
             error => damaged(error),
@@ -83,6 +87,13 @@ fn decompress(frame: &[u8]) -> io::Result<Vec<u8>> {
     let mut snapshot = Vec::new();
     zstd::Decoder::with_buffer(frame)?.take(SNAPSHOT_BYTES_MAX as u64 + 1).read_to_end(&mut snapshot)?;
     Ok(snapshot)
+}
+
+/// Bounds the memory that the decoded snapshot takes. Text does not count as small values, because it keeps its size.
+fn check_snapshot(snapshot: &[u8]) -> Result<(), RecordError> {
+    check_size(snapshot, SNAPSHOT_BYTES_MAX)?;
+    let small_values = snapshot.iter().filter(|byte| **byte < b' ').count();
+    if small_values > SMALL_VALUES_MAX { Err(RecordError::TooManyValues) } else { Ok(()) }
 }
 
 fn check_size(bytes: &[u8], limit: usize) -> Result<(), RecordError> {
