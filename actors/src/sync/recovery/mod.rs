@@ -118,6 +118,10 @@ impl RecordWriter {
             let clusters = &context.clusters;
             recovery_store::write(clusters.destination(), link, &bytes, clusters.now_ms(), Some(gate))
                 .await?;
+            // A login that may write the record but not read it could not recover the link.
+            if !has_changed && !is_stored(context, link, &bytes).await? {
+                return Err(StoreError::Unavailable("the record was replaced at once".into()).into());
+            }
         }
         self.stored = Some(Stored { record, bytes, confirmed_at: Instant::now() });
         Ok(())

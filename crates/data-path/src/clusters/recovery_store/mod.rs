@@ -60,6 +60,8 @@ pub fn write<'a>(
         }
         let topic = match RecoveryTopic::find(client, &link.id).await? {
             Some(topic) => topic,
+            // The topic may have just been removed with its link.
+            None if gate.as_ref().is_some_and(|is_open| !is_open()) => return Err(StoreError::Missing),
             None => RecoveryTopic::create(client, &link.id).await?,
         };
         let generation = link.ownership.generation;
