@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actors::sync::group_offsets::reset::reset;
 use broker::{Caller, Committed, Committer, Fault, InterceptorId};
+use catalog::link_operation::OperationRequest;
 use catalog::ownership::RECORD_PREFIX;
 use catalog::{Action, Link, MirrorStatus};
 use data_path::clusters::ownership::LinkDials;
@@ -247,4 +248,30 @@ async fn an_operator_commits_no_offset_through_a_fleet_that_has_not_noticed_the_
     store::take_over(&other_fleet(&world), &link.id, now_ms(&world)).await.expect("taken");
     let error = reset(world.dial(), &catalog, &link, "app").await.expect_err("the link is taken");
     assert!(error.to_string().contains("was not sent"), "{error}");
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_failover_that_waits_for_leaderless_claims_names_a_way_out_that_works() {
+    let world = TestFleet::start(1, 1).await;
+    world.east.with(|state| state.configure_topic(TOPIC, "compression.type", "lz4")).expect("valid");
+    enable_record(&world).await;
+    let topic = store::topic_name(&mirror().link);
+    world.west.with(|state| state.partition_mut(&topic, 1).expect("the claims").leader = None);
+    sleep(2 * OWNERSHIP).await;
+    let failover = Action::RequestOperation { link: mirror().link, request: OperationRequest::FailOver };
+    world.consensus.apply(failover).expect("accepted");
+    sleep(10 * SECOND).await;
+    let registry = world.consensus.engine(node(1)).status_registry().clone();
+    let wait = registry.shown_wait(&mirror()).unwrap_or_default();
+    assert!(wait.contains("no partition leader") && wait.contains("recovery.record.enable=false"), "{wait}");
+
+    let Link { id, configs, .. } = recorded_link();
+    world
+        .consensus
+        .apply(Action::AlterLinkConfigs { link: id, expected: configs, configs: [].into() })
+        .expect("accepted");
+    let status = || world.consensus.catalog().mirror(&mirror()).map(|mirror| mirror.status);
+    world.until("the failover", 10 * SECOND, || status() == Some(MirrorStatus::Stopped)).await;
+    let tasks = format!("{:?}", registry.tasks(&mirror().link));
+    assert!(!tasks.contains("another fleet"), "{tasks}");
 }

@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Link};
+use catalog::Action;
 use data_path::clusters::ownership::{Ownership, RENEW_AFTER};
 use data_path::status::problem::{Problem, ProblemKind};
+pub(super) use data_path::status::registry::OWNERSHIP_TASK as TASK;
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::sync::context::LinkContext;
 use crate::sync::link_task_owner;
 use crate::sync::runner::Reporter;
-
-pub(super) const TASK: &str = "LinkOwnership";
 
 /// The manager of an idle link notices a takeover within this time.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -39,7 +38,7 @@ pub(super) async fn run(context: LinkContext, ownership: Arc<Ownership>) {
         let is_reachable = context.clusters.metadata().destination_error.is_none();
         match &readings.error {
             Some(error) if is_reachable && !ownership.is_held() => {
-                reporter.report(&context, vec![unknown_owner(error)])
+                reporter.report(&context, vec![unknown_owner(&context.link_name, error)])
             }
             _ => reporter.clear(&context),
         }
@@ -66,11 +65,11 @@ async fn wait_while_idle(context: &LinkContext, ownership: &Ownership) -> bool {
     true
 }
 
-fn unknown_owner(error: &str) -> Problem {
+fn unknown_owner(name: &str, error: &str) -> Problem {
     let message = format!(
         "the link changes nothing, because it cannot read whether another fleet has recovered it ({error}); repair its \
-         recovery topic, or set {}=false if no other fleet has the link",
-        Link::RECOVERY_RECORD_KEY
+         recovery topic, or, if no other fleet has the link, run \
+         'lockstep link update {name} --config recovery.record.enable=false'"
     );
     Problem::of_link(ProblemKind::Failed, message)
 }

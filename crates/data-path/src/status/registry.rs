@@ -28,6 +28,8 @@ pub use crate::status::transactions::FetchedRange;
 
 /// The name of the topic config sync. Its row also shows why partitions cannot be added to a mirror topic.
 pub const TOPIC_CONFIGS_TASK: &str = "TopicConfigsSync";
+/// The name of the task that has a row while the node may change nothing for a link (ADR 31).
+pub const OWNERSHIP_TASK: &str = "LinkOwnership";
 /// The part of that sync that sets the configs for removing fillers. It shares the row.
 pub const FILLER_CONFIGS_TASK: &str = "FillerConfigs";
 
@@ -232,6 +234,17 @@ impl StatusRegistry {
     /// Returns the wait reason of a mirror topic, for example during its setup or its stop.
     pub fn waiting_for(&self, mirror: &MirrorKey) -> Option<String> {
         self.inner.lock().waiting.get(mirror).cloned()
+    }
+
+    /// Returns the wait reason for an operator. A step whose request was not sent cannot know that the ownership is the cause.
+    pub fn shown_wait(&self, mirror: &MirrorKey) -> Option<String> {
+        let inner = self.inner.lock();
+        let own = inner.waiting.get(mirror)?;
+        let ownership = inner.tasks.get(&mirror.link).and_then(|tasks| tasks.get(OWNERSHIP_TASK));
+        Some(match ownership.and_then(|task| task.problems.first()) {
+            Some(problem) => format!("this fleet's ownership of the link: {}", problem.detail),
+            None => own.clone(),
+        })
     }
 
     /// Returns the bytes appended by each partition that runs on this node or is temporarily stopped here.

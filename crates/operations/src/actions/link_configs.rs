@@ -77,6 +77,9 @@ pub fn change<'a>(
             schema_sync::check_link(api, &applied.catalog, Some(link), &altered, options.should_probe)
                 .await?,
         );
+        if link.keeps_record() && !altered.keeps_record() {
+            super::recovery::check_not_taken(api, &applied.catalog, link).await?;
+        }
         api.submit(action, options.validate_only).await?;
         if !options.validate_only && !altered.keeps_record() {
             checked.warnings.extend(super::recovery::remove(api, &applied.catalog, link).await);

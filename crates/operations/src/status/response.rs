@@ -37,7 +37,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
             healthy_ends: healthy.iter().map(|view| view.mirror_end_offset).collect(),
             awaiting_transactions,
             copy,
-            waiting_for: registry.waiting_for(key),
+            waiting_for: registry.shown_wait(key),
             configs_left_out: registry
                 .left_out(key)
                 .map(|all| all.iter().map(views::topics::left_out).collect()),

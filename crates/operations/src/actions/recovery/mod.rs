@@ -23,6 +23,8 @@ use crate::error::{ApiError, ApiResult};
 
 /// The deletion of a link has spent most of the CLI's minute by then.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(8);
+/// This covers a reading that waits for one silent broker. A failover may be waiting meanwhile.
+const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn list<'a>(api: &'a Api, cluster: &'a str) -> BoxFuture<'a, ApiResult<RecoveryRecords>> {
     Box::pin(async move {
@@ -110,6 +112,23 @@ fn command(destination: &Cluster, found: &Found, ownership: LinkOwnership) -> Ac
     }
 }
 
+/// Refuses to give up the record of a link that another fleet has taken, because this fleet would then never notice that.
+/// Unreadable claims refuse nothing: giving up the record is the operator's way past them.
+pub(super) fn check_not_taken<'a>(
+    api: &'a Api,
+    catalog: &'a Catalog,
+    link: &'a Link,
+) -> BoxFuture<'a, ApiResult<()>> {
+    Box::pin(async move {
+        let records = Records::at(api, find_cluster(catalog, &link.destination)?)?;
+        let reading = recovery_store::last_takeover(&records.client, &link.id);
+        let Ok(Ok(claim)) = tokio::time::timeout(CLAIMS_TIMEOUT, reading).await else { return Ok(()) };
+        let mut found = link.clone();
+        found.ownership.taken = claim.filter(|claim| claim.generation > link.ownership.generation);
+        found.check_owned().map_err(ApiError::conflict)
+    })
+}
+
 /// Removes the record that `link` has kept until now. Returns a warning if the record may remain.
 pub(super) fn remove<'a>(
     api: &'a Api,
@@ -128,7 +147,8 @@ pub(super) fn remove<'a>(
         let result = tokio::time::timeout(REMOVAL_TIMEOUT, removal).await;
         let why = result.unwrap_or_else(|_| Err("no response".into())).err()?;
         Some(format!(
-            "an outdated recovery record may remain on '{}' ({why}); if topic '{}' exists, delete it with kafka-topics",
+            "an outdated recovery record may remain on '{}' ({why}); if topic '{}' exists and the link was never \
+             recovered, delete it with kafka-topics",
             link.destination,
             recovery_store::topic_name(&link.id)
         ))
