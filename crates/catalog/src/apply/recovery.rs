@@ -22,6 +22,11 @@ impl Catalog {
     ) -> ApplyResult {
         let record = LinkRecord::decode(record)
             .map_err(|error| CommandError::Invalid { field: "record".into(), message: error.to_string() })?;
+        if self.links.get(&record.link.id).is_some_and(|known| follows_directly(ownership, known.ownership)) {
+            // Two requests to this fleet have overlapped. No other fleet had the link in between, so its state stays.
+            self.link_mut(&record.link.id)?.ownership = ownership;
+            return Ok(Outcome::Done);
+        }
         // Work on a copy, so that no failover can find a part of the link. The clone copies only pointers.
         let mut changed = self.clone();
         let source = record.source().map(|source| changed.register_source(source, cause)).transpose()?;
@@ -115,6 +120,11 @@ impl Catalog {
         configs.remove(Link::PAUSED_KEY);
         self.apply_part(Action::AlterLinkConfigs { link: link.id.clone(), expected, configs }, cause)
     }
+}
+
+fn follows_directly(claimed: LinkOwnership, known: LinkOwnership) -> bool {
+    known.generation.checked_add(1) == Some(claimed.generation)
+        && known.taken.is_none_or(|takeover| takeover.generation == claimed.generation)
 }
 
 /// Pauses the link, and moves its counters past the values that the former fleet may have used.

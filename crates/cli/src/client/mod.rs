@@ -52,6 +52,7 @@ const CHECK_TIME_MAX: Duration = Duration::from_secs(40);
 /// The maximum size of a response body. It is far above the size of the largest page.
 const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
+#[derive(Clone)]
 pub struct Client {
     agent: Agent,
     authorization: Option<HeaderValue>,

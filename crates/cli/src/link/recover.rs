@@ -1,12 +1,13 @@
 //! `lockstep link recover`: lists the recovery records of a cluster, or rebuilds a link from one.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use api_model::text::{named, printable};
 use api_model::{RecoverLink, RecoveryPlan, RecoveryRecordRow};
 use clap::Args;
 
-use crate::client::Client;
+use crate::client::{Client, Received};
 use crate::failure::Failure;
 use crate::output::{self, Format, or_dash, print_message};
 use crate::{Remote, times};
@@ -26,9 +27,9 @@ pub struct Recover {
     /// Show the plan without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Has no effect, because the command always waits until the link is rebuilt
-    #[arg(long = "wait", value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "10m", value_parser = humantime::parse_duration)]
-    _wait: Option<Duration>,
+    /// Limit the wait for the rebuilt link (10m by default). The recovery continues after a timeout
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "10m", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
     /// Accept the plan without the confirmation prompt (required without a terminal)
     #[arg(long, visible_alias = "force")]
     yes: bool,
@@ -63,10 +64,24 @@ impl Recover {
         ));
         body.link.clone_from(&plan.record.link_id);
         body.consent = Some(plan.consent.clone());
-        let result = client.recover_link(&self.destination, &body)?;
+        let result = self.request(client, body)?;
         print_message(&format!("Recovered link '{name}'. It is paused."));
         result.next_steps.iter().for_each(|step| print_message(&printable(step)));
         output::show(remote.output, &result.json, String::new)
+    }
+
+    /// The node responds only when it has the link, so another thread waits for that.
+    fn request(&self, client: &Client, body: RecoverLink) -> Result<Received<RecoveryPlan>, Failure> {
+        let Some(limit) = self.wait else { return client.recover_link(&self.destination, &body) };
+        let client = client.clone();
+        let destination = self.destination.clone();
+        let (sender, receiver) = mpsc::sync_channel(1);
+        std::thread::spawn(move || drop(sender.send(client.recover_link(&destination, &body))));
+        receiver.recv_timeout(limit).unwrap_or_else(|_| {
+            Err(Failure::new(format!("the link is not rebuilt after {}", humantime::format_duration(limit))).hint(
+                "a recovery that has begun continues; if 'lockstep link list' lacks the link after a minute, repeat the command",
+            ))
+        })
     }
 
     fn list(&self, remote: &Remote, client: &Client) -> Result<(), Failure> {

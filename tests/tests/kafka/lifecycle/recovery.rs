@@ -93,13 +93,9 @@ impl Fixture {
         let refused = exits_with(2, node, "link recover dr --destination west")?;
         has(&refused, &["--yes", " ago", "User:local", "User:shop", &self.east.bootstrap()])?;
         let recover = |link: &str| run(node, &format!("link recover {link} --destination west --yes"));
-        // Each recovery waits for the former fleet, so they run together.
-        std::thread::scope(|scope| {
-            let logs = scope.spawn(|| recover("logs"));
-            has(&recover("dr")?, &["Recovered link 'dr'"])?;
-            logs.join().expect("no panic")
-        })?;
-        has(&recover("dr")?, &["already has"])?;
+        has(&exits_with(1, node, "link recover logs --destination west --yes --wait=5s")?, &["continues"])?;
+        has(&recover("dr")?, &["Recovered link 'dr'"])?;
+        has(&recover("logs")?, &["already has"])?;
         has(&run(node, "events")?, &["recovery from the record"])?;
         ensure!(!acls::acls(&self.west.bootstrap())?.contains(GRANT), "the recovery has opened the mirror");
         Ok(())

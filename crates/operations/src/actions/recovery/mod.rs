@@ -6,6 +6,7 @@
 mod plan;
 mod records;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::lifecycle::preflight::destination_client;
@@ -80,7 +81,10 @@ pub fn recover<'a>(
             ));
         }
         tracing::warn!(link = %found.record.link().name, key = api.caller.name.as_deref(), "taking the link over");
-        let latest = take_over(api, destination, &records, &found).await.map_err(|mut error| {
+        // The task outlives a client that disconnects, because the former fleet gives the link up in any case.
+        let task = tokio::spawn(take_over(api.clone(), destination.clone(), records, found));
+        let result = task.await.unwrap_or_else(|_| Err(ApiError::conflict("the recovery was interrupted")));
+        let latest = result.map_err(|mut error| {
             error.message.push_str("; the former fleet may have stopped mirroring, so repeat the recovery");
             error
         })?;
@@ -90,7 +94,12 @@ pub fn recover<'a>(
     })
 }
 
-async fn take_over(api: &Api, destination: &Cluster, records: &Records, planned: &Found) -> ApiResult<Found> {
+async fn take_over(
+    api: Api,
+    destination: Arc<Cluster>,
+    records: Records,
+    planned: Found,
+) -> ApiResult<Found> {
     let id = &planned.record.link().id;
     let ownership = recovery_store::take_over(&records.client, id, api.clock.now_ms())
         .await
@@ -100,7 +109,7 @@ async fn take_over(api: &Api, destination: &Cluster, records: &Records, planned:
     if plan::consent(&latest.record) != plan::consent(&planned.record) {
         return Err(ApiError::conflict("the record has changed just before the takeover"));
     }
-    api.submit(command(destination, &latest, ownership), false).await?;
+    api.submit(command(&destination, &latest, ownership), false).await?;
     Ok(latest)
 }
 

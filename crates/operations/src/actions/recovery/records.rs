@@ -1,6 +1,7 @@
 //! Reads the recovery records of a cluster, one at a time, because a decoded record can be large.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::recovery::input;
@@ -11,6 +12,7 @@ use catalog::recovery::LinkRecord;
 use catalog::{Catalog, Cluster, LinkId};
 use data_path::clusters::recovery_store::{self, StoreError, StoredRecord, topic_name};
 use kafka::{Client, ClientConfig};
+use tokio::time::{Instant, sleep};
 
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
@@ -18,6 +20,8 @@ use crate::views::link_operation::NAMED_MAX;
 
 /// A cluster is the destination of at most this many links. Further records are listed without being read.
 const READ_MAX: usize = 1_000;
+/// A read fails if a living fleet replaces the record at the same moment.
+const RETRY_LIMIT: Duration = Duration::from_secs(1);
 
 pub struct Records {
     pub client: Client,
@@ -99,8 +103,13 @@ impl Records {
     async fn read(&self, id: &LinkId) -> ApiResult<Option<Found>> {
         let refusal =
             |why: String| ApiError::conflict(format!("the record in topic '{}' {why}", topic_name(id)));
-        let stored = recovery_store::read(&self.client, id).await.map_err(|error| self.error(error))?;
-        let Some(stored) = stored else { return Ok(None) };
+        let deadline = Instant::now() + RETRY_LIMIT;
+        let mut stored = recovery_store::read(&self.client, id).await;
+        while matches!(stored, Err(StoreError::Unavailable(_))) && Instant::now() < deadline {
+            sleep(RETRY_LIMIT / 4).await;
+            stored = recovery_store::read(&self.client, id).await;
+        }
+        let Some(stored) = stored.map_err(|error| self.error(error))? else { return Ok(None) };
         let record = input::read(id, &stored.bytes).map_err(|error| refusal(error.to_string()))?;
         Ok(Some(Found { stored, record }))
     }
