@@ -62,6 +62,8 @@ pub struct RecoveryPlan {
     pub configs: BTreeMap<String, String>,
     /// The mirror topics by their status. The copies of deleted source topics are under `KEPT_COPY`.
     pub topics: BTreeMap<String, Vec<String>>,
+    /// Each `key=value` that a failover may set on one of these topics.
+    pub topic_configs: Vec<String>,
     /// The ACLs that a failover may create, and that the destination is not known to have.
     pub acls: Vec<String>,
     /// The time for which the request waits until the former fleet can change nothing.

@@ -11,7 +11,7 @@ mod check;
 mod contents;
 mod format;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use self::contents::{ConfigFilter, RecordedMirrors};
@@ -49,6 +49,20 @@ impl LinkRecord {
         let synced = self.rest.acls.values().flat_map(|record| record.acls.keys());
         let stops = self.rest.unfinished.values().flat_map(|stops| stops.topics.values());
         synced.chain(stops.flat_map(|stop| &stop.steps.acls).flat_map(|owed| &owed.value))
+    }
+
+    /// Returns each key and value that the recovered link may set on one of its topics without its source.
+    pub fn topic_configs(&self) -> BTreeSet<(&String, &String)> {
+        let mut configs = BTreeSet::new();
+        for mirror in self.link.mirrors.values().chain(self.link.kept_copies.values()) {
+            configs.extend(mirror.configs.iter().chain(&mirror.overridden_source_configs));
+            configs.extend(mirror.replaced_configs.iter().map(|(key, replaced)| (key, &replaced.original)));
+        }
+        let stops = self.rest.unfinished.values().flat_map(|stops| stops.topics.values());
+        for (key, owed) in stops.flat_map(|stop| &stop.steps.configs).flat_map(|owed| &owed.value) {
+            configs.extend(owed.wanted.iter().map(|value| (key, value)));
+        }
+        configs
     }
 
     /// Returns the number of source topics whose writers a promotion has blocked.

@@ -119,6 +119,7 @@ fn last_change(row: &RecoveryRecordRow) -> String {
 fn describe(plan: &RecoveryPlan) -> String {
     let mut rows = Vec::from_iter(plan.acls.iter().map(|acl| ("New ACL", acl.clone())));
     rows.extend(plan.configs.iter().map(|(key, value)| ("Config", format!("{key}={value}"))));
+    rows.extend(plan.topic_configs.iter().map(|config| ("Topic config", config.clone())));
     for (status, topics) in &plan.topics {
         rows.push(("Mirrors", format!("{status}: {}", named("topic", topics.iter(), NAMED_MAX))));
     }

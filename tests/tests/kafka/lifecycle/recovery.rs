@@ -81,6 +81,7 @@ impl Fixture {
         }
         wait_until("the record has the withheld grant", LIMIT, || has(&self.plan("dr")?, &["User:shop"]))?;
         self.wait_for_acls(&[WILDCARD, GUARD])?;
+        wait_until("the record has the held config", LIMIT, || has(&self.plan("dr")?, &["=LogAppendTime"]))?;
         old.kill9()?;
         write_keyed(&east, "orders", 0, 3)?;
         write_keyed(&east, "clicks", 0, 3)?;
@@ -91,7 +92,10 @@ impl Fixture {
         let node = &self.node;
         has(&run(node, "link recover --destination west")?, &["dr ", "logs ", " ago"])?;
         let refused = exits_with(2, node, "link recover dr --destination west")?;
-        has(&refused, &["--yes", " ago", "User:local", "User:shop", &self.east.bootstrap()])?;
+        has(
+            &refused,
+            &["--yes", " ago", "User:local", "User:shop", "=LogAppendTime", &self.east.bootstrap()],
+        )?;
         let recover = |link: &str| run(node, &format!("link recover {link} --destination west --yes"));
         has(&exits_with(1, node, "link recover logs --destination west --yes --wait=5s")?, &["continues"])?;
         has(&recover("dr")?, &["Recovered link 'dr'"])?;

@@ -2,7 +2,9 @@
 //!
 //! - `records`: reads the records.
 //! - `plan`: describes one, without I/O.
+//! - `outdated`: compares one with the destination's topics, without I/O.
 
+mod outdated;
 mod plan;
 mod records;
 
@@ -68,6 +70,10 @@ pub fn recover<'a>(
             }
             return Ok(RecoveryPlan { recovered: true, warnings: Vec::new(), ..plan });
         }
+        plan.warnings.extend(match records.client.metadata(None).await {
+            Ok(topics) => outdated::warnings(catalog, found.record.link(), &topics),
+            Err(error) => vec![format!("the record was not compared with the destination's topics: {error}")],
+        });
         // A refusal after the takeover would leave the link without a fleet.
         api.submit(command(destination, &found, LinkOwnership::default()), true).await?;
         if validate_only {

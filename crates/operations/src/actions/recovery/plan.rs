@@ -31,6 +31,7 @@ pub fn of(catalog: &Catalog, destination: &Cluster, found: &Found, access: Recor
         addresses,
         configs,
         topics: topics(link),
+        topic_configs: record.topic_configs().iter().map(|(key, value)| format!("{key}={value}")).collect(),
         acls: access.missing_acls.iter().map(ToString::to_string).collect(),
         wait_seconds: RECOVERY_WAIT.as_secs(),
         warnings: warnings(catalog, destination, record),
@@ -45,6 +46,7 @@ pub fn consent(record: &LinkRecord) -> String {
     digest.update(&codec::encode(&(&link.id, &link.name, &link.source, &link.source_cluster_id)));
     digest.update(&codec::encode(&(&link.configs, record.source_configs())));
     digest.update(&codec::encode(&BTreeSet::from_iter(record.acls())));
+    digest.update(&codec::encode(&record.topic_configs()));
     for mirror in link.mirrors.values().chain(link.kept_copies.values()) {
         let is_copy = link.kept_copies.contains_key(&mirror.name);
         digest.update(&codec::encode(&(&mirror.name, &mirror.source_topic, mirror.is_fenced(), is_copy)));
