@@ -84,6 +84,9 @@ impl Script {
         let load = tokio::spawn(self.clusters.clone().change_source(record_age_ms));
         let link = self.start_link().await?;
         sleep(Duration::from_millis(rng.between(5_000..=10_000))).await;
+        if matches!(case, Case::Healthy) {
+            self.give_stale_consent(&link).await?;
+        }
 
         self.disturb(case, &link, &mut rng)?;
         let link = self.recover(&link).await?;
@@ -149,17 +152,31 @@ impl Script {
         Ok(())
     }
 
-    async fn recover(&self, link: &Link) -> Result<Arc<Link>> {
+    /// Returns the request that accepts the current plan.
+    async fn plan(&self, link: &Link) -> Result<ApiRequest> {
         let route = format!("/lockstep/v1/clusters/{}/recovery-records:recover", DESTINATION.name);
+        let dry_run = ApiRequest::post(format!("{route}?validate_only=true"), json!({"link": &*link.name}));
+        let plan = send(&self.new, dry_run).await?;
+        Ok(ApiRequest::post(&route, json!({"link": &*link.name, "consent": plan["consent"]})))
+    }
+
+    /// Accepts a plan after the old fleet has recorded further grants.
+    async fn give_stale_consent(&self, link: &Link) -> Result<()> {
+        let stale = self.plan(link).await?;
+        sleep(15 * SECOND).await;
+        let result = format!("{:?}", send(&self.new, stale).await);
+        ensure!(result.contains("differs from the plan"), "a stale consent has led to {result}");
+        let topic = format!("{RECORD_PREFIX}{}", link.id.0);
+        let destination = &self.clusters.destination.cluster;
+        let claims = destination.with(|state| state.partition(&topic, 1).map(|claims| claims.log.end()));
+        ensure!(claims == Some(0), "a refused recovery has claimed the link");
+        Ok(())
+    }
+
+    async fn recover(&self, link: &Link) -> Result<Arc<Link>> {
         let mut errors = Vec::new();
         while errors.len() < RECOVERIES_MAX {
-            let attempt = async {
-                let dry_run =
-                    ApiRequest::post(format!("{route}?validate_only=true"), json!({"link": &*link.name}));
-                let plan = send(&self.new, dry_run).await?;
-                let body = json!({"link": &*link.name, "consent": plan["consent"]});
-                send(&self.new, ApiRequest::post(&route, body)).await
-            };
+            let attempt = async { send(&self.new, self.plan(link).await?).await };
             match attempt.await {
                 Ok(_) => return wait_for("the recovered link", LIMIT, || link_of(&self.new)).await,
                 Err(error) => errors.push(error.to_string()),
@@ -172,6 +189,8 @@ impl Script {
     /// Follows the old fleet's advice, which must change nothing either.
     async fn give_up_old_link(&self, link: &Link) -> Result<()> {
         let old = &self.old[0];
+        let turn_off = ApiRequest::alter_link(link, Link::RECOVERY_RECORD_KEY, "false".into(), true);
+        ensure!(send(old, turn_off).await.is_err(), "the old fleet has given up the record of a taken link");
         wait_until("the old fleet to notice the takeover", LIMIT, || {
             link_of(old).is_some_and(|link| link.is_taken())
         })
