@@ -12,6 +12,7 @@ use test_client::batch::{BatchIdentity, Record, TRANSACTIONAL, write_with};
 use tokio::time::sleep;
 
 use crate::SECOND;
+use crate::budgets::revert;
 use crate::clusters::{Clusters, TOPIC, append, mirror};
 use crate::fake_consensus::FakeConsensus;
 use crate::world::{TestFleet, node};
@@ -183,4 +184,31 @@ async fn a_mirror_joins_the_cut_although_long_transactions_always_overlap() {
         abort(&world, producer_id - 1);
     }
     assert!(link(&world).has_cut(), "{:#?}", link(&world));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_revert_copies_a_topic_again_only_if_the_cut_has_left_a_gap() {
+    use catalog::failback::FailbackMode::{Restore, Reverse};
+    let world = start(1, LEVEL, Profile::default()).await;
+    for mode in [Reverse, Restore] {
+        wait_for_cut(&world).await;
+        if mode == Restore {
+            open_transaction(&world, 7);
+        }
+        world.write_once();
+        sleep(5 * SECOND).await;
+        revert::fail_over(&world).await;
+        if mode == Restore {
+            abort(&world, 7);
+        }
+        let plans = revert::plan(&world).await;
+        assert_eq!(plans[0].command.mode, mode, "{:#?}", link(&world));
+        assert!(plans[0].partitions().iter().all(|lost| lost.offsets() == 0), "{plans:?}");
+        revert::start(&world, &plans, false);
+        revert::until_done(&world).await;
+    }
+    wait_for_cut(&world).await;
+    world.until("the mirror has caught up", 30 * SECOND, || world.is_caught_up()).await;
+    assert_eq!(mirrored(&world), Vec::from_iter((0..10).chain(11..21)));
+    assert_eq!(world.consensus.catalog().cut_defect(&link(&world)), None);
 }

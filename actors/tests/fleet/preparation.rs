@@ -8,6 +8,7 @@ use kafka::record::filler::prefix_filler_batch;
 use kafka_protocol::messages::{InitProducerIdRequest, ProduceRequest};
 
 use crate::SECOND;
+use crate::budgets::revert;
 use crate::clusters::{TOPIC, append, mirror};
 use crate::world::{TestFleet, node};
 
@@ -148,4 +149,28 @@ async fn a_waiting_topic_refuses_a_promotion_and_is_lost_in_a_failover() {
     let link = world.consensus.catalog().links[&mirror().link].clone();
     assert!(link.mirrors.is_empty() && !link.is_preparing && link.running_operation().is_none());
     assert_eq!(world.mirror_end(0), -1);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_revert_keeps_a_prepared_topic_or_waits_for_new_directories() {
+    let world = waiting().await;
+    continue_with(&world, 2);
+    world.wait_until_exact(60 * SECOND).await;
+    revert::fail_over(&world).await;
+    revert::start(&world, &revert::plan(&world).await, true);
+    revert::until_done(&world).await;
+    world.write_once();
+    world.wait_until_exact(60 * SECOND).await;
+
+    revert::fail_over(&world).await;
+    let batch = prefix_filler_batch(0, 1, 0, false).rewrite_header(-1, -1, -1);
+    append(&world.west, 1, &[&batch.head[..], &batch.payload].concat().into(), 0);
+    let plans = revert::plan(&world).await;
+    assert_eq!(Vec::from_iter(plans[0].partitions().iter().map(|lost| lost.offsets())), [0, 1]);
+    revert::start(&world, &plans, true);
+    until_operator(&world).await;
+    assert_eq!(world.mirror_end(0), -1, "the topic is deleted");
+    continue_with(&world, 2);
+    revert::until_done(&world).await;
+    world.wait_until_exact(60 * SECOND).await;
 }

@@ -11,7 +11,7 @@ mod link;
 mod manager;
 mod offsets;
 mod read_only;
-mod revert;
+pub mod revert;
 mod set_up;
 mod stops;
 mod waves;

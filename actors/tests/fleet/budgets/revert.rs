@@ -7,24 +7,26 @@ use actors::lifecycle::preflight::failback::FailbackPlan;
 use actors::lifecycle::preflight::failback::whole_link::{
     FailbackPlanner, PlannedTopic, method, submit_plans,
 };
-use broker::{ApiKey, Cluster};
-use catalog::link_operation::{OperationRequest, TopicFailback};
-use catalog::{Action, MirrorStatus, MirrorTopic};
+use broker::{ApiKey, Caller, Cluster, Fault};
+use catalog::link_operation::{OperationRequest, TopicFailback, TopicState};
+use catalog::{Action, Link, MirrorStatus, MirrorTopic};
+use kafka_protocol::messages::DeleteAclsRequest;
 use tokio::time::{Instant, sleep};
 
-use super::link::{LinkFleet, RECORDS, Shape, allows_writes, committed, topic};
+use super::link::{LinkFleet, RECORDS, Shape, allows_writes, committed, new_link, topic};
 use crate::SECOND;
+use crate::clusters::mirror;
 use crate::fake_consensus::FakeCatalogPort;
-use crate::world::node;
+use crate::world::{TestFleet, node};
 
 async fn protected(topics: usize) -> LinkFleet {
     LinkFleet::protected(Shape { nodes: 1, delay_max: Duration::ZERO, ..Shape::of(topics) }).await
 }
 
-async fn plan(world: &LinkFleet) -> Vec<FailbackPlan> {
+pub async fn plan(world: &TestFleet) -> Vec<FailbackPlan> {
     let catalog = world.consensus.catalog();
-    let link = world.link();
-    let planner = FailbackPlanner::new(world.counted_dial(), &catalog, &link, &link).expect("valid");
+    let link = catalog.links[&mirror().link].clone();
+    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, &link).expect("valid");
     let stopped: Vec<&MirrorTopic> =
         link.mirrors.values().map(Arc::as_ref).filter(|mirror| mirror.is_fenced()).collect();
     planner.choose(&stopped).await.into_iter().map(|plan| plan.expect("a plan")).collect()
@@ -44,6 +46,27 @@ async fn revert(world: &LinkFleet, plans: Vec<FailbackPlan>) {
     world.wait_until_ended().await;
 }
 
+/// Fails the link over, and waits for the end.
+pub async fn fail_over(world: &TestFleet) {
+    let request = OperationRequest::FailOver;
+    world.consensus.apply(Action::RequestOperation { link: mirror().link, request }).expect("accepted");
+    until_done(world).await;
+}
+
+/// Starts a revert that makes its own plans.
+pub fn start(world: &TestFleet, plans: &[FailbackPlan], prepares: bool) {
+    let OperationRequest::Revert { topics, .. } = request(plans) else { unreachable!("it is a revert") };
+    let request = OperationRequest::Revert { topics, prepares };
+    world.consensus.apply(Action::RequestOperation { link: mirror().link, request }).expect("accepted");
+}
+
+pub async fn until_done(world: &TestFleet) {
+    let latest =
+        || world.consensus.catalog().links[&mirror().link].operations.latest.clone().expect("an operation");
+    world.until("the operation has ended", 200 * SECOND, || !latest().is_running()).await;
+    assert!(!latest().has_failed(), "{:?}", latest());
+}
+
 fn end(cluster: &Cluster, topic: &str) -> Option<i64> {
     cluster.with(|state| Some(state.partition(topic, 0)?.log.end()))
 }
@@ -51,6 +74,15 @@ fn end(cluster: &Cluster, topic: &str) -> Option<i64> {
 async fn until_protected(world: &LinkFleet) {
     assert_eq!(world.count(MirrorStatus::Active), world.shape.topics, "{:?}", world.link().operations);
     assert!(world.link().auto_creates_mirrors());
+    until_done(world).await;
+    assert_eq!(world.topics().find(|topic| allows_writes(&world.west, topic)), None);
+    for (group, topic) in world.subscriptions() {
+        let found = committed(&world.west, &group, &topic);
+        assert!(
+            found >= Some(0) && found <= committed(&world.east, &group, &topic),
+            "{group} in {topic}: {found:?}"
+        );
+    }
     let is_copied = |topic: String| end(&world.east, &topic) == end(&world.west, &topic);
     world.wait_until("records are copied", || world.topics().all(is_copied)).await;
     world.wait_until("offsets are synced", || world.unequal_offset().is_none()).await;
@@ -153,4 +185,64 @@ async fn a_revert_works_in_bulk_and_its_plan_names_the_writers() {
     let cost = world.measure(async { revert(&world, plan(&world).await).await }).await;
     assert!(cost.entries <= 40 && cost.requests_of(ApiKey::DeleteTopics) <= 4, "{cost}");
     until_protected(&world).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_remaining_grant_or_commit_fails_each_revert_but_keeps_no_producer_blocked() {
+    let world = protected(4).await;
+    world.operate(OperationRequest::Promote { blocks_writes: true, back: None }).await;
+    let fault = world.west.interceptors().add(|_: &Caller, _: &DeleteAclsRequest| Fault::Drop);
+    let assert_fails_with = |words: &str| {
+        let latest = world.link().operations.latest.clone().expect("a revert");
+        let state = &latest.topics[topic(0).as_str()].state;
+        assert!(matches!(state, TopicState::Failed(why) if why.contains(words)), "{state:?}");
+    };
+    world.request(request(&plan(&world).await));
+    sleep(30 * SECOND).await;
+    assert!(!allows_writes(&world.east, &topic(0)), "the block is lifted last");
+    world.wait_until_ended().await;
+    assert_fails_with("write grant");
+    world.wait_until("the block is lifted", || allows_writes(&world.east, &topic(0))).await;
+
+    world.west.interceptors().remove(fault);
+    world.commit(&world.west, "group-0", &topic(0), RECORDS);
+    world.operate(request(&[])).await;
+    assert_fails_with("group 'group-0' is ahead");
+
+    world.commit(&world.east, "group-0", &topic(0), RECORDS);
+    world.operate(request(&[])).await;
+    until_protected(&world).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_prefixed_link_reverts_only_its_own_topics_and_groups_whatever_its_intervals() {
+    let world = LinkFleet::start(Shape { nodes: 1, delay_max: Duration::ZERO, ..Shape::of(2) }).await;
+    world.west.with(|state| state.create_topic("topic-0", 1, 1, Default::default()));
+    world.append(&world.west, "topic-0");
+    world.commit(&world.west, "group-0", "topic-0", 7);
+    let mut link = new_link(mirror().link, "east", "west");
+    link.configs.insert(Link::PREFIX_KEY.into(), "dr.".into());
+    link.configs.insert(Link::GROUP_PREFIX_KEY.into(), "true".into());
+    for key in ["acl.sync.ms", "consumer.offset.sync.ms"] {
+        link.configs.insert(key.into(), "200000".into());
+    }
+    world.consensus.apply(Action::CreateLink(link)).expect("accepted");
+    let names = ["dr.topic-0", "dr.topic-1"];
+    let is_synced = || names.map(|name| committed(&world.west, "dr.group-0", name)) == [Some(5); 2];
+    sleep(210 * SECOND).await;
+    assert!(is_synced());
+    world.operate(OperationRequest::FailOver).await;
+    world.append(&world.west, names[0]);
+    for name in names {
+        assert!(allows_writes(&world.west, name));
+        world.commit(&world.west, "dr.group-0", name, RECORDS);
+    }
+    let plans = plan(&world).await;
+    assert_eq!(Vec::from_iter(plans.iter().map(|plan| method(plan).lost())), [RECORDS, 0]);
+    revert(&world, plans).await;
+    until_done(&world).await;
+    assert_eq!(names.map(|name| allows_writes(&world.west, name)), [false; 2]);
+    world.wait_until("the offsets are synced", is_synced).await;
+    assert_eq!([names[0], names[1], "topic-0"].map(|name| end(&world.west, name)), [Some(RECORDS); 3]);
+    assert_eq!(committed(&world.west, "group-0", "topic-0"), Some(7));
 }

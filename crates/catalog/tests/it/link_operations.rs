@@ -573,3 +573,16 @@ fn a_recovery_record_has_the_stop_of_an_unfinished_revert() {
         |case: Case| recovery::LinkRecord::of(&case.0, case.link(), |_, _| true, &mut Default::default());
     assert_eq!(record(Case::reverting(&["a"])), record(Case::cut_over()));
 }
+
+#[test]
+fn a_revert_names_a_topic_whose_source_is_deleted_meanwhile() {
+    let mut case = Case::reverting(&["a"]);
+    case.ok(Action::AdvanceDeletion {
+        mirror: key("a"),
+        source_topic_id: new_mirror("a", 1).source_topic_id,
+        producer: None,
+        step: catalog::deleted_topics::DeletionStep::Retire { is_routine: true, has_successor: false },
+    });
+    let topic = &case.link().running_operation().expect("running").topics["a"];
+    assert!(matches!(topic.state, TopicState::Failed(_)), "{topic:?}");
+}
