@@ -137,7 +137,12 @@ impl Catalog {
         let link = self.link_mut(&key.link)?;
         if let Some(running) = link.operations.latest.as_mut().filter(|latest| latest.is_running()) {
             let running = Arc::make_mut(running);
-            running.topics.remove(&key.topic);
+            if running.kind != crate::link_operation::OperationKind::Revert {
+                running.topics.remove(&key.topic);
+            } else if let Some(topic) = running.topics.get_mut(&key.topic) {
+                let why = "the source has deleted the topic during the revert; check what the destination still has";
+                topic.state = TopicState::Failed(why.into());
+            }
             // No mirror may be left to release a held promotion.
             if link.mirrors.values().all(|mirror| mirror.is_fenced()) {
                 running.phase = Phase::Running;
