@@ -6,9 +6,11 @@
 //! - The loop in `stop::promotions` releases a held promotion.
 //! - [`failback::whole_link`] plans the mirrors of the reverse link.
 //! - `registry_mirrors` removes the failed mirror of a schema registry's topic.
+//! - `revert` waits until the groups and ACLs of reverted topics are protected again.
 //! - `source_activity` reports the clients that still use the source after a stop.
 
 pub(crate) mod registry_mirrors;
+mod revert;
 pub(crate) mod source_activity;
 
 use std::sync::Arc;
@@ -171,6 +173,9 @@ impl OperationRunner {
             .map(|(name, topic)| (name, catalog.topic_state(link, operation, name, topic)))
             .collect();
         if !states.iter().any(|(_, state)| state.is_pending()) {
+            if catalog.is_finishing_revert(link) {
+                Box::pin(self.finish_revert(link, operation)).await?;
+            }
             let unmirrored = self.list_unmirrored(catalog, link, operation).await;
             self.submit(link, OperationStep::End { unmirrored }).await?;
             tracing::info!(link = %link.name, kind = operation.kind.name(), "the operation on the link has ended");

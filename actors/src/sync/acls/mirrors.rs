@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use catalog::acls::AclState;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
+use super::settings::AclSettings;
 use crate::sync::link_task_owner;
 
 /// The resource name that matches every resource in a LITERAL ACL.
@@ -212,6 +214,23 @@ pub fn is_responsible_for_any(catalog: &Catalog, link: &Link, node: NodeId) -> b
 
 pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
     mirror.managing_node()
+}
+
+/// Returns those of `topics` with a write grant that the link's sync has yet to delete, or to find deleted.
+pub fn awaiting_withdrawal(
+    catalog: &Catalog,
+    link: &Link,
+    topics: &BTreeSet<Arc<str>>,
+) -> BTreeSet<Arc<str>> {
+    let mut open = BTreeSet::new();
+    if AclSettings::of(&link.configs).is_some_and(|settings| settings.withdraws_writes()) {
+        for (acl, state) in super::record::recorded(catalog, &link.id) {
+            if state != AclState::Withheld && grants_write(&acl) {
+                open.extend(matching(topics, &acl).cloned());
+            }
+        }
+    }
+    open
 }
 
 /// Returns true if the link has a mirror whose name it did not have before, or that a revert has set up.

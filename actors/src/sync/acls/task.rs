@@ -15,7 +15,7 @@ use crate::sync::context::LinkContext;
 use crate::sync::round_report::RoundReport;
 use crate::sync::runner::{LinkTask, Schedule};
 
-/// A new mirror at an open destination must not wait a whole interval for its first ACL.
+/// A new mirror at an open destination must not wait a whole interval for its first ACL, nor a revert for its end.
 const NEW_MIRROR_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval at which a DENY that refuses all writes is read again while the sync is off. An operator who has
@@ -33,7 +33,7 @@ impl LinkTask for AclTask {
     const NAME: &'static str = TASK;
     const LISTED_MAX: usize = 200;
 
-    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let settings = if link.is_paused() { None } else { AclSettings::of(&link.configs) };
         let Some(settings) = settings else {
             *self = Self::default();
@@ -43,7 +43,11 @@ impl LinkTask for AclTask {
             context.locks.authorizers.destination.last().is_some_and(|rules| rules.may_be_open());
         let is_urgent = may_be_open
             && self.link_of_last_round.as_ref().is_some_and(|before| mirrors::has_new_mirror(link, before));
-        Schedule::Every(if is_urgent { NEW_MIRROR_INTERVAL } else { settings.interval })
+        Schedule::Every(if is_urgent || catalog.is_finishing_revert(link) {
+            NEW_MIRROR_INTERVAL
+        } else {
+            settings.interval
+        })
     }
 
     async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {

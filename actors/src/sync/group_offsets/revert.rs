@@ -9,6 +9,7 @@ use std::sync::Arc;
 use catalog::Link;
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
+use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
 use kafka::api::subscriptions::Subscription;
 use kafka::net::connection::Gate;
@@ -18,6 +19,7 @@ use super::commit::IN_USE;
 use super::findings::GroupsByTopic;
 use super::read::{self, REQUESTS_MAX, Side, Wanted, cluster_error};
 use super::reset::NO_OFFSET;
+use super::scan::GroupScan;
 use super::settings::OffsetSettings;
 use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
@@ -126,4 +128,98 @@ async fn synced_groups(source: &Client, link: &Link, found: &Groups) -> Result<B
         positions.iter().filter(|(_, found)| !found.is_empty()).map(|(id, _)| settings.at_destination(id)),
     );
     Ok(known)
+}
+
+/// The positions in reverted topics that the sync has yet to give back. A position that appears at the source after the
+/// first check is not awaited, so that new groups cannot prolong the wait.
+#[derive(Default)]
+pub(crate) struct AwaitedPositions {
+    /// The mirror partitions, by the groups' ids at the destination.
+    wanted: Option<Wanted>,
+}
+
+impl AwaitedPositions {
+    /// Returns a reason for each mirror of `link` in which a synced group would skip records after a failover.
+    pub async fn check(
+        &mut self,
+        source: &Client,
+        destination: &Client,
+        link: &Link,
+    ) -> Result<BTreeMap<Arc<str>, String>, String> {
+        let mut reasons = BTreeMap::new();
+        let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(reasons) };
+        if self.wanted.is_none() && !link.mirrors.is_empty() {
+            self.wanted = Some(synced_partitions(source, link, &settings).await?);
+        }
+        let Some(wanted) = self.wanted.as_mut().filter(|wanted| !wanted.is_empty()) else {
+            return Ok(reasons);
+        };
+        let mut originals = Wanted::new();
+        for (group, partitions) in wanted.iter() {
+            let Some(id) = settings.at_source(group) else { continue };
+            originals
+                .insert(id.to_owned(), partitions.iter().filter_map(|at| read::original(link, at)).collect());
+        }
+        // The source is read last, so that a position that the sync commits in between does not seem to be ahead.
+        let (copied, errors) =
+            read::named_groups((Side::Destination, destination), wanted, &mut BTreeMap::new()).await;
+        first_error(errors)?;
+        let (at_source, errors) =
+            read::named_groups((Side::Source, source), &originals, &mut BTreeMap::new()).await;
+        first_error(errors)?;
+        let at_source = settings.by_destination_group(at_source);
+        let reason = |group: &str, at: &TopicPartition| -> Option<String> {
+            let original = at_source.get(group)?.get(&read::original(link, at)?)?;
+            let limit = original.offset.max(link.mirrors.get(&at.topic)?.start_offset(at.partition as usize));
+            match copied.get(group).and_then(|positions| positions.get(at)) {
+                None => Some(format!(
+                    "group '{group}' has no offset at the destination yet; 'lockstep link task list LINK' shows any \
+                     error of the offset sync"
+                )),
+                Some(found) if found.offset > limit => Some(format!(
+                    "group '{group}' is ahead of the source; stop its consumers at the destination, and run \
+                     'lockstep link sync-offsets LINK --reset GROUP'"
+                )),
+                Some(_) => None,
+            }
+        };
+        wanted.retain(|group, partitions| {
+            partitions.retain(|at| {
+                let Some(why) = reason(group, at) else { return false };
+                reasons.insert(at.topic.clone(), why);
+                true
+            });
+            !partitions.is_empty()
+        });
+        Ok(reasons)
+    }
+}
+
+/// Returns the mirror partitions in whose originals the link's groups have a position.
+async fn synced_partitions(
+    source: &Client,
+    link: &Link,
+    settings: &OffsetSettings,
+) -> Result<Wanted, String> {
+    let mut mirrors: BTreeMap<Arc<str>, Vec<Arc<str>>> = BTreeMap::new();
+    for mirror in link.mirrors.values() {
+        mirrors.entry(mirror.source_topic.clone()).or_default().push(mirror.name.clone());
+    }
+    let brokers =
+        source.metadata(Some(&[])).await.map_err(|error| cluster_error(Side::Source, &error).message)?;
+    let is_selected = |group: &str| settings.filters.includes(group);
+    let topics: BTreeSet<Arc<str>> = mirrors.keys().cloned().collect();
+    let mut found = GroupScan::default().read(Side::Source, (source, &brokers), is_selected, topics).await;
+    found.errors.retain(|group, error| group.is_none() || !error.is_authorization());
+    first_error(found.errors)?;
+    let mut wanted = Wanted::new();
+    for (group, positions) in settings.by_destination_group(found.positions) {
+        let partitions = wanted.entry(group).or_default();
+        for at in positions.keys() {
+            for topic in mirrors.get(&at.topic).into_iter().flatten() {
+                partitions.insert(TopicPartition { topic: topic.clone(), partition: at.partition });
+            }
+        }
+    }
+    Ok(wanted)
 }

@@ -91,7 +91,11 @@ impl LinkTask for OffsetSync {
         };
         match &self.state {
             Some(state) if state.has_rules(&settings, self.keeps_marks(catalog)) => {
-                let period = round_period(effective_interval(settings.interval, link), state.took);
+                let mut period = round_period(effective_interval(settings.interval, link), state.took);
+                // The groups of reverted topics have no offset until a round has run.
+                if catalog.is_finishing_revert(link) {
+                    period = period.min(HURRIED_PERIOD_MIN);
+                }
                 Schedule::Every(period.max(state.period_min))
             }
             _ => Schedule::Now,

@@ -398,6 +398,12 @@ impl Catalog {
                         self.topic_state(&link, operation, name, topic) == TopicState::FailbackDue
                     }) {
                         self.create_reverse_mirror(&link, &name, mirror, &mut saved_bytes, at_ms)?;
+                    } else if operation.kind == OperationKind::Revert
+                        && link.mirrors.get(&name).is_some_and(|reverted| !reverted.is_reverting)
+                        && let ReverseMirror::Impossible(why) = mirror
+                        && let Some(topic) = self.operation_mut(&link)?.topics.get_mut(&name)
+                    {
+                        topic.state = TopicState::Failed(why);
                     }
                 }
             }

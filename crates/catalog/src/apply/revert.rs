@@ -49,6 +49,18 @@ impl Catalog {
         self.check_operation_start(link, OperationKind::Revert)?;
         self.resume_recovered(link, cause)?;
         let mut topics = crate::PersistentMap::new();
+        // A topic that has failed after its set-up is checked again.
+        let earlier = link.operations.latest.iter().filter(|latest| latest.kind == OperationKind::Revert);
+        for (name, topic) in earlier.flat_map(|latest| &latest.topics) {
+            if matches!(topic.state, TopicState::Failed(_))
+                && link.mirrors.get(name).is_some_and(|mirror| mirror.stop.is_none())
+            {
+                topics.insert(
+                    name.clone(),
+                    new_topic(&topic.source_topic, topic.failback.clone(), TopicState::SettingUp),
+                );
+            }
+        }
         for (name, method) in planned {
             let mirror =
                 link.mirrors.get(&name).ok_or_else(|| CommandError::not_found("mirror topic", &name))?;

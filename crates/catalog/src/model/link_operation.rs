@@ -261,6 +261,7 @@ pub enum OperationStep {
 pub enum ReverseMirror {
     Swap(Box<Failback>, RestoredOffsets),
     New(NewMirror),
+    /// The topic fails. In a revert, that can also follow its set-up.
     Impossible(Arc<str>),
     /// See [`TopicFailback::LeaveOut`].
     LeaveOut(Arc<str>),
@@ -406,6 +407,17 @@ impl Catalog {
         self.unfinished_stops(&link.id)
             .filter(move |(topic, _)| stop.is_some_and(|stop| stop.topics.contains_key(*topic)))
             .map(|(topic, record)| (topic, &record.steps))
+    }
+
+    /// Returns true if the link's revert has set up its mirrors, and waits for the syncs of offsets and ACLs.
+    pub fn is_finishing_revert(&self, link: &Link) -> bool {
+        link.running_operation().is_some_and(|running| {
+            running.kind == OperationKind::Revert
+                && !running
+                    .topics
+                    .iter()
+                    .any(|(name, topic)| self.topic_state(link, running, name, topic).is_pending())
+        })
     }
 
     /// Returns the current state of the topic `name` in the link's operation.

@@ -115,7 +115,7 @@ pub fn submit_plans<'a>(
     })
 }
 
-async fn submit(
+pub(crate) async fn submit(
     port: &dyn CatalogPort,
     link: &Link,
     mirrors: Vec<(Arc<str>, ReverseMirror)>,

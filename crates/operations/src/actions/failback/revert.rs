@@ -1,6 +1,7 @@
 //! Plans and starts the revert of a link's stopped mirrors. `whole_link` plans it as a failback over the link itself.
 
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
+use actors::sync::acls::settings::AclSettings;
 use api_model::{LinkOperationRow, RevertLink, TopicOutcome, text};
 use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
 use catalog::write_blocks::BlockState;
@@ -10,7 +11,6 @@ use settings::filters::Filters;
 
 use super::whole_link::{Consent, hand_over_plans, plan_topics};
 use crate::actions::link_operation::{self, describe, skipping};
-use crate::actions::schema_sync;
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
@@ -61,7 +61,12 @@ pub fn start<'a>(
         plan.fill = fills::forecast(works, if body.prepare { Preparing::Chosen } else { Preparing::Offered });
         plan.warnings.extend(unprotected_warning(&planned));
         plan.warnings.extend(body.prepare.then(|| PREPARED_RESTORE.to_owned()));
-        plan.warnings.extend(schema_sync::check_reverse_link(api, catalog, link).await);
+        if AclSettings::of(&link.configs).is_some_and(|settings| !settings.withdraws_writes()) {
+            plan.warnings.push(format!(
+                "the link's ACL settings withdraw no grant, so clients can still write to the mirrors on '{}'",
+                link.destination
+            ));
+        }
         if catalog.count_blocks(link, &[BlockState::Intended, BlockState::Placed]) > 0 {
             let source = source_name(catalog, link);
             plan.warnings

@@ -278,6 +278,15 @@ impl Plan {
                  stop the producers that ignore failed sends, and super users, whom no ACL blocks"
             ));
         }
+        if self.kind == OperationKind::Failover
+            && link.running_operation().is_some_and(|running| running.kind == OperationKind::Revert)
+        {
+            limits.push(format!(
+                "the running revert may have left groups without offsets on '{}', so check those before you start \
+                 the consumers",
+                link.destination
+            ));
+        }
         if self.kind == OperationKind::Revert {
             limits.push(format!(
                 "stop the topics' clients on '{}' first: synced groups get the offsets of '{source}' again, and a later \
