@@ -100,7 +100,8 @@ pub struct FailBackLink {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RevertLink {
-    /// Globs for the names at the source. By default, all stopped mirrors are reverted.
+    /// Globs for the names at the source. By default, all stopped mirrors are reverted, except those that were promoted
+    /// in a wave or before the failover.
     pub topics: Vec<String>,
     /// Stopped mirrors to leave out this once, by their names in the plan.
     pub skip_topics: Vec<String>,

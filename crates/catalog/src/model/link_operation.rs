@@ -13,7 +13,8 @@ use crate::command::{CommandError, NewLink, NewMirror};
 use crate::failback::Failback;
 use crate::model::{Catalog, Link, LinkId, MirrorStatus, MirrorTopic};
 use crate::restored_offsets::RestoredOffsets;
-use crate::risks::Names;
+use crate::risks::{NAMES_MAX, Names};
+use crate::stop::StopKind;
 use crate::unfinished::Unfinished;
 
 /// What a link keeps of its operations.
@@ -216,8 +217,9 @@ impl fmt::Display for OperationRequest {
         match self {
             Self::FailOver => f.write_str("failover"),
             Self::Skipping { topics, request } => {
-                let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
-                write!(f, "{request}, skipping {}", names.join(", "))
+                let names: Vec<&str> = topics.iter().take(NAMES_MAX).map(|topic| &**topic).collect();
+                let rest = if topics.len() > NAMES_MAX { " and others" } else { "" };
+                write!(f, "{request}, skipping {}{rest}", names.join(", "))
             }
             Self::Wave { topics, request } => {
                 write!(f, "{request}, for a wave of {} of the topics", topics.len())
@@ -313,6 +315,20 @@ impl Link {
         let mut part = self.clone();
         part.mirrors.retain(|name, _| topics.contains(name));
         part
+    }
+
+    /// Returns true if the mirror was promoted on its own, in a wave or before the link's failover. Its production
+    /// probably runs at the destination, so a revert takes it only on request.
+    pub fn has_migrated(&self, mirror: &MirrorTopic) -> bool {
+        let Some(stop) = &mirror.stop else { return false };
+        let precedes_latest = self.operations.latest.as_ref().is_some_and(|latest| match latest.kind {
+            OperationKind::Failover => true,
+            OperationKind::Revert => latest.skipped.contains(&mirror.name),
+            OperationKind::Promotion { .. } | OperationKind::Failback => false,
+        });
+        mirror.status == MirrorStatus::Stopped
+            && stop.kind == StopKind::Promote
+            && (stop.is_wave || precedes_latest)
     }
 
     pub fn latest_wave(&self) -> Option<&Arc<LinkOperation>> {

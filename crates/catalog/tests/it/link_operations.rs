@@ -586,3 +586,19 @@ fn a_revert_names_a_topic_whose_source_is_deleted_meanwhile() {
     let topic = &case.link().running_operation().expect("running").topics["a"];
     assert!(matches!(topic.state, TopicState::Failed(_)), "{topic:?}");
 }
+
+#[test]
+fn a_promotion_before_a_failover_stays_out_of_its_revert_and_of_a_repetition() {
+    let has_migrated = |case: &Case| case.link().has_migrated(&case.link().mirrors["a"]);
+    let mut case = Case::cut_over();
+    assert!(!has_migrated(&case));
+    case.ok(request(OperationRequest::FailOver));
+    case.ok(step(2, END));
+    assert!(has_migrated(&case));
+    let revert = Box::new(OperationRequest::Revert { topics: [].into(), prepares: false });
+    case.ok(request(OperationRequest::Skipping { topics: ["a".into(), "b".into()].into(), request: revert }));
+    case.ok(step(3, END));
+    assert!(has_migrated(&case));
+    assert!(case.link().auto_creates_mirrors());
+    assert_eq!(case.blocks(), [Placed, Placed]);
+}

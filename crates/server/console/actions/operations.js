@@ -195,7 +195,7 @@ export function revertLink(link) {
   /** @typedef {{ row: Operation, consent: ReturnType<typeof deletionConsent> }} Preview */
   openDialog({
     title: `Revert: make ${at.cluster} follow ${source} again`,
-    fields: () => [{ name: 'globs', label: 'Topics to revert (optional)', hint: 'Names or globs, separated by commas. By default, all stopped mirrors.' }, SKIPPED],
+    fields: () => [{ name: 'globs', label: 'Topics to revert (optional)', hint: 'Names or globs, separated by commas. By default, all stopped mirrors but those promoted in a wave or before the failover.' }, SKIPPED],
     /** @param {{ globs?: string, skip?: string }} options */
     plan({ globs, skip }) {
       const body = { topics: parseNames(globs), skip_topics: parseNames(skip) };

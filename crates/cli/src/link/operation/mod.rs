@@ -116,7 +116,8 @@ pub struct Failback {
 pub struct Revert {
     #[command(flatten)]
     flags: OperationFlags,
-    /// Revert only the stopped mirrors whose source topics match (default: all stopped mirrors)
+    /// Revert only the stopped mirrors whose source topics match (default: all but those that were promoted in a wave
+    /// or before the failover)
     #[arg(long, value_name = "GLOB,…", value_delimiter = ',')]
     topics: Vec<String>,
     /// Save the records that only the destination holds to DIR/TOPIC.jsonl before they are deleted. A dry run writes

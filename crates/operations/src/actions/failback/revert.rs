@@ -37,15 +37,30 @@ pub fn start<'a>(
         let request = |topics| OperationRequest::Revert { topics, prepares: body.prepare };
         catalog
             .may_propose(&Action::RequestOperation { link: link.id.clone(), request: request([].into()) })?;
-        let skipped = skipping::parse(catalog, &body.skip_topics)?;
+        let mut skipped = skipping::parse(catalog, &body.skip_topics)?;
         let selected = select(link, &body.topics)?.skipping(&skipped)?;
+        let mut migrated = link.clone();
+        migrated
+            .mirrors
+            .retain(|name, mirror| link.has_migrated(mirror) && !selected.mirrors.contains_key(name));
+        skipped.extend(migrated.mirrors.keys().cloned());
+        let migrated = migrated_warning(&migrated);
         if is_repetition(&selected) {
             return describe(api, cluster, name).await;
         }
         catalog.check_operation_start(link, OperationKind::Revert)?;
+        if let Some(why) = &migrated
+            && selected.mirrors.is_empty()
+            && link.operations.latest.as_ref().is_none_or(|latest| latest.kind != OperationKind::Revert)
+        {
+            return Err(ApiError::conflict(why.clone()));
+        }
         check_has_work(&selected)?;
         let mut plan = Plan::new(OperationKind::Revert);
         plan.names_writers = validate_only;
+        if body.topics.is_empty() {
+            plan.warnings.extend(migrated);
+        }
         for mirror in selected.mirrors.values() {
             if let Err(error) = catalog.check_revert(link, mirror) {
                 plan.topics.set(&mirror.name, TopicOutcome::Failed, error.to_string());
@@ -104,9 +119,24 @@ fn select(link: &Link, globs: &[String]) -> ApiResult<Link> {
     let mut selected = link.clone();
     selected.mirrors.retain(|_, mirror| {
         (mirror.is_fenced() || mirror.is_landing())
-            && (globs.is_empty() || filters.includes(&mirror.source_topic))
+            && if globs.is_empty() {
+                !link.has_migrated(mirror)
+            } else {
+                filters.includes(&mirror.source_topic)
+            }
     });
     Ok(selected)
+}
+
+fn migrated_warning(migrated: &Link) -> Option<String> {
+    if migrated.mirrors.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "an earlier promotion has moved {} to '{}', and a revert takes such a topic only if --topics matches it",
+        text::named("topic", migrated.mirrors.values().map(|mirror| &mirror.source_topic), NAMED_MAX),
+        migrated.destination
+    ))
 }
 
 /// Returns true if the latest operation is a revert that leaves nothing to do for the selected mirrors.
