@@ -31,6 +31,7 @@ fn an_operator_protects_a_cluster_fails_it_over_and_brings_it_home() {
         desk.meet_a_conflict().context("meet a conflict")?;
         desk.export_and_failback(scenario.directory()).context("fail back")?;
         desk.go_home().context("go home")?;
+        desk.revert_a_drill(scenario.directory()).context("revert")?;
         desk.lose_the_source().context("fail over again")?;
         desk.discard_and_failback().context("fail back again")?;
         desk.check_the_policy()
@@ -199,6 +200,38 @@ impl Desk {
         let text = self.browser.wait_for("A failover now loses 0 records")?;
         ensure!(text.contains("Standby") && !text.contains("Move the clients"), "{text}");
         Ok(())
+    }
+
+    fn revert_a_drill(&self, downloads: &Path) -> Result<()> {
+        let browser = &self.browser;
+        self.cli("link promote east-west --topics payments --yes --wait")?;
+        write_records(&self.west.bootstrap, "payments", 0, 2, Batching::Large)?;
+        self.cli("link failover east-west --yes --wait")?;
+        let written = write_records(&self.west.bootstrap, "orders", 0, 3, Batching::Large)?;
+        self.go("#/", "east-west has failed over to west")?;
+        browser.click("Revert link")?;
+        browser.click("Review")?;
+        self.review("3 records that only west has")?;
+        browser.wait_for("earlier promotion has moved")?;
+        self.ensure_locked("east-west")?;
+        browser.click("Download the records")?;
+        browser.wait_for("It holds 3 records")?;
+        wait_until("the file holds the records", LIMIT, || {
+            let text = std::fs::read_to_string(downloads.join("east-west-only-on-west.jsonl"))?;
+            let records: Vec<Value> = text.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+            ensure!(
+                records.iter().map(|record| record["offset"].as_i64()).eq(written.clone().map(Some)),
+                "{text}"
+            );
+            Ok(())
+        })?;
+        browser.tick("saved")?;
+        self.confirm("east-west", "Revert")?;
+        browser.wait_for("The clients of the reverted topics belong on")?;
+        self.cli("link revert east-west --discard --yes --wait")?;
+        ensure!(self.status("east-west", "payments")? == "STOPPED", "the wave was reverted");
+        self.cli("link revert east-west --topics payments --discard --yes --wait")?;
+        self.go("#/", "A failover now loses 0 records")
     }
 
     fn discard_and_failback(&self) -> Result<()> {
