@@ -1,6 +1,6 @@
 //! The subjects and ids of one context, and the rules for changing them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -21,8 +21,10 @@ pub struct Context {
     /// A subject exists while it has a version, which may be soft-deleted.
     pub subjects: BTreeMap<String, BTreeMap<i32, Version>>,
     /// An id points to versions and has no content of its own. Overwriting a version therefore changes the old id.
-    places: BTreeMap<i32, BTreeSet<(String, i32)>>,
-    ids_by_guid: BTreeMap<String, i32>,
+    /// In each subject, it points to the version that was written last.
+    places: BTreeMap<i32, BTreeMap<String, i32>>,
+    /// The id under which each schema was written last.
+    pub ids_by_guid: BTreeMap<String, i32>,
     pub id_max: i32,
     /// The modes and the configs of subjects. The empty subject holds those of the context.
     pub modes: BTreeMap<String, String>,
@@ -37,7 +39,7 @@ impl Context {
         if found.is_empty() { Err(Error::NO_SUBJECT) } else { Ok(found) }
     }
 
-    /// Returns the version that a path names. It is assumed that `latest` is never a soft-deleted version.
+    /// Returns the version that a path names. The name `latest` is never a soft-deleted version.
     pub fn version(&self, subject: &str, number: &str, with_deleted: bool) -> Result<&Version> {
         if ["latest", "-1"].contains(&number) {
             return self.versions(subject, false)?.pop().ok_or(Error::NO_VERSION);
@@ -82,40 +84,27 @@ impl Context {
 
         self.id_max = self.id_max.max(id);
         self.ids_by_guid.insert(content.guid.clone(), id);
-        self.places.entry(id).or_default().insert((subject.to_owned(), number));
+        self.places.entry(id).or_default().insert(subject.to_owned(), number);
         let version = Version { number, id, is_deleted: false, content: Arc::new(content) };
         self.subjects.entry(subject.to_owned()).or_default().insert(number, version.clone());
         Ok(version)
     }
 
-    /// Stores a client's new version, and erases the subject's soft-deleted versions of the same schema.
-    pub fn register(&mut self, subject: &str, content: Content) -> Result<Version> {
-        self.check_compatibility(subject, &content)?;
-        let new = self.store(subject, content, None, None)?;
-        let versions = self.versions(subject, true)?.into_iter();
-        let erased: Vec<_> =
-            versions.filter(|old| old.is_deleted && old.id == new.id).map(|old| old.number).collect();
-        for number in erased {
-            self.hard_delete(subject, number);
-        }
-        Ok(new)
-    }
-
     pub fn soft_delete(&mut self, subject: &str, number: i32) {
         if let Some(version) = self.subjects.get_mut(subject).and_then(|versions| versions.get_mut(&number)) {
             version.is_deleted = true;
+            self.ids_by_guid.insert(version.content.guid.clone(), version.id);
+            self.places.entry(version.id).or_default().insert(subject.to_owned(), number);
         }
     }
 
-    /// Removes a version. The subject loses its mode with its last version.
     pub fn hard_delete(&mut self, subject: &str, number: i32) {
         let Some(versions) = self.subjects.get_mut(subject) else { return };
         if let Some(version) = versions.remove(&number) {
-            self.places.entry(version.id).or_default().remove(&(subject.to_owned(), number));
+            self.places.entry(version.id).or_default().retain(|name, own| name != subject || *own != number);
         }
         if versions.is_empty() {
             self.subjects.remove(subject);
-            self.modes.remove(subject);
         }
     }
 }

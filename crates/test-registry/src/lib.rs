@@ -1,7 +1,7 @@
 //! An in-memory schema registry for tests and benchmarks. It shares no code with the product, so a mistake in the
 //! schema sync cannot hide itself.
 //!
-//! [`Registry`] is a pure value, and [`Server`] serves it on loopback. It follows the OpenAPI description of
+//! [`Registry`] is a pure value, and [`Server`] serves it on loopback. It follows the public source code of
 //! Confluent's registry, and what Confluent 8.1.0, 8.3.1 and Karapace 6.2.0 did in trials. That includes the requests that
 //! destroy schemas without an error, which `tests.rs` lists. A comment says "assumed" where neither source applies.
 //!
@@ -26,6 +26,8 @@ pub use target::encode;
 /// The product that a [`Registry`] imitates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flavor {
+    /// Up to release 8.0, a subject loses its mode and its config with its last live version.
+    Confluent80,
     /// Confluent's community edition 8.1.
     Confluent,
     /// Release 8.3 marks deleted versions, and protects what soft-deleted versions reference.

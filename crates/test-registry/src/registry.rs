@@ -106,7 +106,12 @@ impl Registry {
             ("GET", ["schemas"]) => Ok(self.list_schemas(target)),
             ("GET", ["schemas", "ids", id, rest @ ..]) => {
                 let id = id.parse().map_err(|_| Error::NO_ROUTE)?;
-                self.search(target.name_in("subject", ""), |name| self.read_id(name, id, rest, target))
+                let name = target.name_in("subject", "");
+                let read = |name: Name| self.read_id(name, id, rest, target);
+                if name.subject.is_empty() || !name.context.is_empty() {
+                    return read(name);
+                }
+                self.search(name, read).or_else(|_| read(Name { context: "", subject: "" }))
             }
             ("GET", ["schemas", "guids", guid]) if !self.is_karapace() => {
                 let found = self.all_versions(true).find(|(_, version)| version.content.guid == *guid);
@@ -136,7 +141,7 @@ impl Registry {
         self.contexts.entry(name.context.to_owned()).or_default()
     }
 
-    /// Reads one schema. It is assumed that a miss in the default context falls back to the other contexts.
+    /// Reads one schema. A miss in the default context falls back to the other contexts.
     fn search(&self, name: Name, read: impl Fn(Name) -> Result<Value>) -> Result<Value> {
         read(name).or_else(|error| {
             let mut others =
@@ -187,7 +192,7 @@ impl Registry {
         })
     }
 
-    /// It is assumed that a list names each alias in the entries of its target.
+    /// A list names each alias in the entries of its target.
     fn aliases_of(&self, name: Name) -> Vec<String> {
         let context = &self.contexts[name.context];
         let aliases = context.configs.keys().filter(|subject| context.alias(subject) == Some(name.subject));
@@ -199,7 +204,7 @@ impl Registry {
         let context = self.context(name).map_err(|_| Error::NO_SCHEMA)?;
         let is_selected = |subject: &str| name.subject.is_empty() || subject == name.subject;
         let own = context.resolve(id).find(|(subject, _)| is_selected(subject));
-        let (_, version) = own.or_else(|| context.resolve(id).next()).ok_or(Error::NO_SCHEMA)?;
+        let (_, version) = own.ok_or(Error::NO_SCHEMA)?;
         match rest {
             [] => {
                 let mut fields = version.content.fields.clone();
@@ -209,6 +214,7 @@ impl Registry {
                 Ok(fields)
             }
             ["versions"] => {
+                let id = context.ids_by_guid[&version.content.guid];
                 let places =
                     context.resolve(id).filter(|(_, version)| target.flag("deleted") || !version.is_deleted);
                 Ok(target.page(places, usize::MAX, |(subject, version)| {
@@ -236,7 +242,7 @@ impl Registry {
 
     fn register(&mut self, name: Name, target: &Target, body: &Value) -> Result<Version> {
         let content = self.content(name, target, body)?;
-        let imports = matches!(self.flavor, Flavor::Confluent | Flavor::Confluent83);
+        let imports = matches!(self.flavor, Flavor::Confluent80 | Flavor::Confluent | Flavor::Confluent83);
         let positive = |key: &str| {
             let number = body[key].as_i64().filter(|number| imports && *number > 0);
             number.map(i32::try_from).transpose().map_err(|_| Error::BAD_REQUEST)
@@ -248,11 +254,32 @@ impl Registry {
         }
         context.check_not_read_only(name.subject)?;
         match (id, imports && context.mode(name.subject) == IMPORT) {
-            (Some(_), true) => context.store(name.subject, content, id, number),
-            (None, false) => context.register(name.subject, content),
-            (Some(_), false) => Err(Error::NOT_IMPORTING),
-            (None, true) => Err(Error::NOT_WRITABLE),
+            (Some(_), true) => {}
+            (None, false) => context.check_compatibility(name.subject, &content)?,
+            (Some(_), false) => return Err(Error::NOT_IMPORTING),
+            (None, true) => return Err(Error::NOT_WRITABLE),
         }
+        let new = context.store(name.subject, content, id, id.and(number))?;
+        let earlier = context.subjects[name.subject].range(..new.number);
+        let replaced: Vec<i32> = earlier
+            .filter(|(_, old)| old.is_deleted && old.id == new.id)
+            .map(|(number, _)| *number)
+            .collect();
+        for number in replaced {
+            if self.flavor != Flavor::Confluent83 || !self.is_referenced(name, &[number], true) {
+                self.context_mut(name).hard_delete(name.subject, number);
+            }
+        }
+        Ok(new)
+    }
+
+    fn is_referenced(&self, name: Name, numbers: &[i32], counts_deleted: bool) -> bool {
+        self.all_versions(counts_deleted).any(|(referrer, version)| {
+            version.content.references.iter().any(|(subject, number)| {
+                numbers.contains(number)
+                    && Name::parse(subject, referrer.context).qualified() == name.qualified()
+            })
+        })
     }
 
     fn delete_version(&mut self, name: Name, number: &str, is_permanent: bool) -> Result<Value> {
@@ -272,9 +299,6 @@ impl Registry {
             (false, true) => return Err(Error::SUBJECT_NOT_DELETED),
             _ => self.delete(name, &numbers, is_permanent)?,
         }
-        if is_permanent {
-            self.context_mut(name).configs.remove(name.subject);
-        }
         Ok(json!(numbers))
     }
 
@@ -282,17 +306,17 @@ impl Registry {
     fn delete(&mut self, name: Name, numbers: &[i32], is_permanent: bool) -> Result<()> {
         self.context(name)?.check_not_read_only(name.subject)?;
         let counts_deleted = is_permanent && self.flavor == Flavor::Confluent83;
-        let is_referenced = self.all_versions(counts_deleted).any(|(referrer, version)| {
-            version.content.references.iter().any(|(subject, number)| {
-                numbers.contains(number)
-                    && Name::parse(subject, referrer.context).qualified() == name.qualified()
-            })
-        });
-        if is_referenced {
+        if self.is_referenced(name, numbers, counts_deleted) {
             return Err(Error::REFERENCED);
         }
         let delete = if is_permanent { Context::hard_delete } else { Context::soft_delete };
         numbers.iter().for_each(|number| delete(self.context_mut(name), name.subject, *number));
+        let needs_permanent = self.flavor != Flavor::Confluent80;
+        let context = self.context_mut(name);
+        if is_permanent == needs_permanent && context.versions(name.subject, needs_permanent).is_err() {
+            context.modes.remove(name.subject);
+            context.configs.remove(name.subject);
+        }
         Ok(())
     }
 

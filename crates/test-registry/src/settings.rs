@@ -1,4 +1,4 @@
-//! The routes `/mode` and `/config`. A subject inherits from its context. It is assumed that a named context
+//! The routes `/mode` and `/config`. A subject inherits from its context. A named context
 //! inherits nothing from the default context.
 
 use serde_json::{Value, json};

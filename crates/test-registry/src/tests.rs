@@ -1,4 +1,4 @@
-//! The behaviour that real registries showed in trials. The tests of the schema sync rely on each of these hazards.
+//! The behaviour that real registries show in trials or in their source. The tests of the schema sync rely on each of these hazards.
 
 use serde_json::{Value, json};
 
@@ -94,7 +94,7 @@ fn a_repeated_import_revives_a_soft_deleted_version() {
 
 #[test]
 fn only_a_hard_deletion_removes_the_mode_and_the_config() {
-    for (path, config_error) in [("/subjects/a", json!(40408)), ("/subjects/a/versions/1", Value::Null)] {
+    for path in ["/subjects/a", "/subjects/a/versions/1"] {
         let mut registry = importing();
         registry.set_mode("/mode/a", "IMPORT");
         registry.send("PUT", "/config/a", json!({ "compatibility": "FULL" }));
@@ -103,7 +103,7 @@ fn only_a_hard_deletion_removes_the_mode_and_the_config() {
         assert_eq!(registry.get("/config/a")["compatibilityLevel"], "FULL");
         registry.remove(&format!("{path}?permanent=true"));
         assert_eq!(registry.get("/mode/a")["error_code"], 40409);
-        assert_eq!(registry.get("/config/a")["error_code"], config_error);
+        assert_eq!(registry.get("/config/a")["error_code"], 40408);
     }
 }
 
@@ -259,4 +259,33 @@ fn only_the_newer_release_marks_deleted_versions_and_protects_their_references()
         assert_eq!(registry.get("/schemas?deleted=true")[0]["deleted"] == true, is_newer);
         assert_eq!(registry.remove("/subjects/a?permanent=true")["error_code"] == 42206, is_newer);
     }
+}
+
+#[test]
+fn an_older_release_removes_the_mode_with_the_last_live_version() {
+    let mut registry = Registry::new(Flavor::Confluent80);
+    registry.add("a", INT);
+    registry.set_mode("/mode/a?force=true", "IMPORT");
+    registry.remove("/subjects/a/versions/1");
+    assert_eq!(registry.get("/mode/a")["error_code"], 40409);
+}
+
+#[test]
+fn an_import_erases_an_earlier_version_of_its_id_and_hides_the_versions_of_an_equal_schema() {
+    let mut registry = importing();
+    registry.remove("/subjects/a");
+    registry.import("a", 2, 7, INT);
+    assert_eq!(registry.get("/subjects/a/versions?deleted=true"), json!([2]));
+    registry.import("b", 1, 8, INT);
+    assert_eq!(registry.get("/schemas/ids/7/versions"), json!([{ "subject": "b", "version": 1 }]));
+}
+
+#[test]
+fn only_the_default_context_finds_an_id_outside_the_named_subject() {
+    let mut registry = Registry::new(Flavor::Confluent);
+    registry.add("a", INT);
+    registry.add(":.x:b", LONG);
+    assert_eq!(registry.get("/schemas/ids/1?subject=c")["schema"], INT);
+    assert_eq!(registry.get("/schemas/ids/1?subject=b")["schema"], LONG);
+    assert_eq!(registry.get("/schemas/ids/1?subject=:.x:c")["error_code"], 40403);
 }
