@@ -46,3 +46,13 @@ async fn a_late_schema_is_only_reported_and_a_failback_keeps_both_sides() {
     assert_eq!(conflicts(&pair.reversed().sync().await), [(VersionTaken, "orders")]);
     assert_eq!([late_id, new_id].map(|id| pair.source.schema(id)), [late, pair.destination.schema(new_id)]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_taken_id_is_found_although_its_schema_has_a_second_id() {
+    let pair = Pair::new();
+    pair.destination.register("local", avro("local"));
+    pair.destination.call("PUT", "/mode?force=true", &json!({ "mode": "IMPORT" }));
+    pair.destination.register("equal", json!({ "schema": avro("local")["schema"], "id": 9 }));
+    pair.source.register("orders", avro("order"));
+    assert_eq!(conflicts(&pair.sync().await), [(IdTaken, "orders")]);
+}

@@ -1,6 +1,7 @@
 //! Tests the copier against in-memory registries, on a paused clock.
 
 mod conflicts;
+mod contexts;
 mod copying;
 mod faults;
 mod modes;

@@ -118,3 +118,45 @@ async fn the_report_names_normalization_as_a_cause_and_as_a_cure() {
     let report = pair.sync().await;
     assert!(report.remarks.concat().contains("normalize.schemas=true"), "{report:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_subject_without_a_live_version_stays_fenced() {
+    for pair in Pair::of_each_kind() {
+        pair.source.register("orders", avro("old"));
+        pair.source.delete("/subjects/orders");
+        pair.sync().await;
+        assert_eq!(pair.destination.try_register("orders", avro("local")), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_import_of_a_schema_that_was_registered_again_erases_no_referenced_version() {
+    for pair in Pair::of_each_kind() {
+        pair.source.register("base", avro("base"));
+        let top = pair.source.register("top", referring("top", "base", 1));
+        let meaning = pair.source.meaning(top);
+        pair.sync().await;
+        pair.source.erase("top");
+        pair.source.delete("/subjects/base");
+        pair.sync().await;
+        pair.source.register("base", avro("base"));
+        assert_eq!(conflicts(&pair.sync().await), []);
+        assert_eq!(pair.destination.meaning(top), meaning);
+        assert_eq!(pair.destination.get("/subjects/base/versions"), json!([2]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_comparison_names_a_latest_version_that_the_source_has_withdrawn() {
+    let pair = Pair::new();
+    for subject in ["erased", "evolved", "hidden"] {
+        pair.source.register(subject, avro("first"));
+        pair.source.register(subject, avro(subject));
+    }
+    pair.sync().await;
+    pair.source.erase("erased/versions/2");
+    pair.source.delete("/subjects/hidden/versions/2");
+    assert_eq!(pair.release(1_000).await, Ok(true));
+    pair.destination.register("evolved", avro("local"));
+    assert_eq!(conflicts(&pair.compare().await), [(VersionTaken, "erased"), (VersionTaken, "hidden")]);
+}

@@ -1,17 +1,21 @@
 //! Changes the source at random, kills the sync at random, and compares what serializers get from both registries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use schemas::Copier;
 use serde_json::{Value, json};
 
 use crate::support::*;
 
+/// The variable `LOCKSTEP_SCHEMA_SEEDS` replaces this number.
 const SEEDS: u64 = 8;
 const ROUNDS: usize = 10;
 const SUBJECTS: [&str; 4] = ["base", "a", "a-value", "b-value"];
 
 struct Run {
     pair: Pair,
+    /// A copier that remembers its earlier passes. Without one, the sync dies and starts again.
+    survivor: Option<Copier>,
     random: Random,
     /// Without references, every difference can be repaired.
     has_references: bool,
@@ -19,7 +23,7 @@ struct Run {
     /// What each id meant when the source gave it out.
     meanings: BTreeMap<i64, Value>,
     /// The ids that have resolved at the destination.
-    arrived: Vec<i64>,
+    arrived: BTreeSet<i64>,
     schemas: Vec<Value>,
 }
 
@@ -44,8 +48,7 @@ impl Run {
         let field = format!("f{}", self.schemas.len());
         let schema = match self.random.below(3) {
             0 if self.has_references && subject != "base" => referring(&field, "base", 1),
-            // Registering a referenced schema again would break its referrers at the source.
-            1 if subject != "base" => avro("repeated"),
+            1 => avro("repeated"),
             _ => avro(&field),
         };
         if let Some(id) = self.pair.source.try_register(subject, schema.clone()) {
@@ -59,7 +62,7 @@ impl Run {
         for (id, meaning) in &self.meanings {
             if self.arrived.contains(id) || self.pair.destination.schema(*id).is_string() {
                 assert_eq!(&self.pair.destination.meaning(*id), meaning, "id {id}: {:#?}", self.history);
-                self.arrived.push(*id);
+                self.arrived.insert(*id);
             }
         }
     }
@@ -74,12 +77,20 @@ impl Run {
             for _ in 0..3 {
                 self.change_source();
             }
-            let requests = self.random.below(150);
-            self.history.push(format!("death after {requests} requests"));
-            self.pair.sync_until(requests).await;
+            if let Some(copier) = &mut self.survivor {
+                self.history.push("pass".into());
+                pass(copier).await.expect("a pass");
+            } else {
+                let requests = self.random.below(200);
+                self.history.push(format!("death after {requests} requests"));
+                self.pair.sync_until(requests).await;
+            }
             self.check_ids();
         }
-        let report = self.pair.sync().await;
+        let mut restarted = self.pair.copier();
+        let copier = self.survivor.as_mut().unwrap_or(&mut restarted);
+        copier.forget();
+        let report = pass(copier).await.unwrap_or_else(|error| panic!("{error}: {:#?}", self.history));
         self.history.push(format!("pass with {:?}", report.conflicts));
         self.arrived.extend(self.meanings.keys().filter(|id| self.pair.source.schema(**id).is_string()));
         self.check_ids();
@@ -102,16 +113,22 @@ impl Run {
 
 #[tokio::test(start_paused = true)]
 async fn serializers_get_the_same_answers_and_no_id_changes() {
-    for seed in 0..SEEDS {
+    let seeds = std::env::var("LOCKSTEP_SCHEMA_SEEDS").map_or(SEEDS, |text| text.parse().expect("a number"));
+    for seed in 0..seeds {
         for (kind, pair) in Pair::of_each_kind().into_iter().enumerate() {
             pair.source.register("unchanged", avro("unchanged"));
+            if seed % 4 >= 2 {
+                // A second context changes how a repair keeps an id.
+                pair.destination.register(":.other:own", avro("own"));
+            }
             let mut run = Run {
+                survivor: (seed % 8 >= 4).then(|| pair.copier()),
                 pair,
                 random: Random(seed * 100 + kind as u64),
                 has_references: seed % 2 == 1,
                 history: vec![format!("seed {seed}, kind {kind}")],
                 meanings: BTreeMap::new(),
-                arrived: Vec::new(),
+                arrived: BTreeSet::new(),
                 schemas: Vec::new(),
             };
             for _ in 0..ROUNDS {

@@ -95,6 +95,11 @@ impl Remote {
         self.resolve(&self.get(&format!("/schemas/ids/{id}")))
     }
 
+    /// Returns what a consumer gets that names its subject, as Confluent's deserializers do.
+    pub fn schema_in(&self, subject: &str, id: i64) -> Value {
+        self.get(&format!("/schemas/ids/{id}?subject={subject}"))["schema"].clone()
+    }
+
     fn resolve(&self, version: &Value) -> Value {
         let referenced = version["references"].as_array().into_iter().flatten().map(|reference| {
             let subject = encode(reference["subject"].as_str().expect("a name"));
@@ -170,7 +175,7 @@ impl Pair {
         let both = |flavor| {
             [Self::of(Flavor::Confluent83, flavor), Self::of(Flavor::Confluent83, flavor).by_topic()]
         };
-        [Flavor::Confluent, Flavor::Confluent83].into_iter().flat_map(both).collect()
+        [Flavor::Confluent80, Flavor::Confluent, Flavor::Confluent83].into_iter().flat_map(both).collect()
     }
 
     pub fn by_topic(mut self) -> Self {
@@ -267,6 +272,13 @@ impl Pair {
 
     pub async fn sync(&self) -> SchemaReport {
         pass(&mut self.copier()).await.expect("the pass ends")
+    }
+
+    /// Runs the pass that follows a release.
+    pub async fn compare(&self) -> SchemaReport {
+        let mut comparer = self.copier_with(None, false);
+        let survey = comparer.survey().await.expect("a survey");
+        comparer.pass(&survey).await.expect("the pass ends")
     }
 
     pub async fn release(&self, reserved_id: i32) -> Result<bool, Error> {

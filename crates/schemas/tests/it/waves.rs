@@ -41,7 +41,7 @@ async fn a_moved_subject_keeps_its_own_versions_and_config_and_late_ids_arrive()
 
     let late =
         ["a-value", "local"].map(|subject| pair.source.register(subject, avro(&format!("late {subject}"))));
-    assert_eq!(conflicts(&pair.sync().await), [(VersionTaken, "local"), (Setting, "a-value")]);
+    assert_eq!(conflicts(&pair.sync().await), [(VersionTaken, "a-value"), (VersionTaken, "local")]);
     assert_eq!(late.map(|id| west.meaning(id)), late.map(|id| pair.source.meaning(id)));
     assert_eq!(west.latest("a-value"), Some(moved));
     assert_eq!(west.get("/config/a-value")["compatibilityLevel"], "FULL");
@@ -169,4 +169,19 @@ async fn a_preview_names_colliding_ids_and_read_only_subjects() {
         let warning = preview::read_only_subjects(&copier, &survey).await.expect("a preview");
         assert!(warning.is_some_and(|warning| warning.contains("'orders'")));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_conflict_outlasts_the_stop_until_the_producer_finds_its_schema() {
+    let mut pair = mirroring().await;
+    pair.destination.register("local", referring("local", "a-value", 1));
+    pair.source.erase("a-value");
+    pair.source.register("a-value", avro("recreated"));
+    assert_eq!(conflicts(&pair.sync().await), [(VersionTaken, "a-value")]);
+    stop(&mut pair, "a").await;
+    assert_eq!(conflicts(&pair.sync().await), [(VersionTaken, "a-value")]);
+    assert_eq!(conflicts(&pair.compare().await), [(VersionTaken, "a-value")]);
+    pair.destination.register("a-value", avro("recreated"));
+    assert_eq!(conflicts(&pair.sync().await), [(Setting, "a-value")]);
+    assert_eq!(conflicts(&pair.compare().await), [(Setting, "a-value")]);
 }

@@ -1,6 +1,7 @@
 //! Tests a link whose subjects move with their topics.
 
 use anyhow::{Result, ensure};
+use serde_json::json;
 use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::support::scenario::Scenario;
 use tests::wait_until;
@@ -72,5 +73,68 @@ fn subjects_of_every_context_move_with_a_wave_and_return_with_it() {
         fixture.run("link failover east-west --yes --wait")?;
         fixture.link().wait_state("RELEASED")?;
         west.register(":.team:orders-value", "eighth").map(drop)
+    });
+}
+
+#[test]
+fn a_revert_fences_the_subjects_again_and_keeps_the_ids_of_the_drill() {
+    Scenario::share("schema-revert", |scenario| {
+        let fixture = Fixture::start(scenario)?;
+        let Fixture { east, west, .. } = &fixture;
+        fixture.run("link update east-west --config=schema.sync.release=topic")?;
+        for topic in ["orders", "bills"] {
+            fixture.clusters.create_topic(topic, 1, &[])?;
+            east.register(&format!("{topic}-value"), topic)?;
+            fixture.run(&format!("mirror create {topic} --link east-west --wait"))?;
+        }
+        fixture.turn_on()?;
+        fixture.wait_copied()?;
+
+        for (stop, subject) in [
+            ("link promote east-west --topics orders", "orders-value"),
+            ("link failover east-west", "bills-value"),
+        ] {
+            scenario.note(stop);
+            fixture.run(&format!("{stop} --yes --wait"))?;
+            let field = subject.replace("-value", "_drill");
+            let drill = wait_until("the subject is writable", LIMIT, || west.register(subject, &field))?;
+            fixture.run("link revert east-west --discard --yes --wait")?;
+            west.wait_subject_fenced(subject)?;
+            let versions = format!("/subjects/{subject}/versions");
+            wait_until("the drill's version is withdrawn", LIMIT, || {
+                ensure!(west.get(&versions)? == json!([1]));
+                Ok(())
+            })?;
+
+            east.register(subject, "next")?;
+            let advice = format!("DELETE {versions}/2?permanent=true");
+            fixture
+                .link()
+                .wait("the conflict has advice", |schemas| schemas.to_string().contains(&advice))?;
+            west.send("DELETE", &format!("{versions}/2?permanent=true"), None)?;
+            fixture.wait_copied()?;
+            ensure!(west.get(&format!("/schemas/ids/{drill}"))?.to_string().contains(&field));
+            ensure!(west.register("local-value", &format!("after_{field}"))? > drill);
+            for query in ["", "?permanent=true"] {
+                west.send("DELETE", &format!("/subjects/local-value{query}"), None)?;
+            }
+        }
+
+        scenario.note("a promotion's last pass follows references across contexts");
+        fixture.run("link update east-west --config=schema.sync.ms=60000")?;
+        east.register(":.z:base", "base")?;
+        let chain = [(":.a:middle", ":.z:base"), ("top", ":.a:middle")];
+        for (subject, referenced) in chain {
+            let reference = json!({ "name": "Order", "subject": referenced, "version": 1 });
+            east.register_body(subject, json!({ "schema": "\"int\"", "references": [reference] }))?;
+        }
+        fixture.run("link promote east-west --yes --wait")?;
+        for (subject, _) in chain {
+            let path = format!("/subjects/{subject}/versions/1");
+            ensure!(west.get(&path)?["guid"] == east.get(&path)?["guid"]);
+        }
+        let result = &fixture.node.mirror_json(WEST, LINK, "orders")?["stop_result"];
+        ensure!(result["complete"] == true, "{result:#}");
+        Ok(())
     });
 }

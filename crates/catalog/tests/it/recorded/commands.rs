@@ -370,3 +370,16 @@ fn only_the_released_kinds_have_a_released_level() {
         }
     }
 }
+
+#[test]
+fn the_schema_steps_of_level_20_keep_their_encoding() {
+    let ids = schema_scope::ContextIds { found_id_max: 3, reserved_id: Some(4) };
+    for (step, recorded) in [
+        (schemas::SchemaStep::Context { name: "c".into(), ids }, "0b0163060108"),
+        (schemas::SchemaStep::SubjectsReleased { last_stop: 5 }, "0c05"),
+    ] {
+        // The first byte is the format's version.
+        assert_eq!(codec::encode(&step)[1..], super::parse_hex(recorded));
+        assert_eq!(Action::AdvanceSchemas { link: LinkId("l".into()), term: 2, step }.level(), 20);
+    }
+}
