@@ -57,8 +57,27 @@ impl SchemaTask {
         Ok(survey)
     }
 
-    /// A context that fails does not keep the others from being copied.
+    /// Copies all contexts. Each repetition follows one more level of references between them.
     pub(super) async fn pass(
+        &self,
+        copiers: &mut Copiers,
+        survey: &Survey,
+        sync: &mut SchemaSync,
+    ) -> Result<SchemaReport, Error> {
+        let mut blocked_before = u64::MAX;
+        loop {
+            let report = self.pass_each_context(copiers, survey, sync).await?;
+            let blocked: u64 = copiers.all().map(|copier| copier.blocked_count()).sum();
+            if copiers.further.is_empty() || blocked == 0 || blocked >= blocked_before {
+                return Ok(report);
+            }
+            blocked_before = blocked;
+            copiers.all().for_each(Copier::forget_blocked);
+        }
+    }
+
+    /// A context that fails does not keep the others from being copied.
+    async fn pass_each_context(
         &self,
         copiers: &mut Copiers,
         survey: &Survey,

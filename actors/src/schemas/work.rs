@@ -1,14 +1,16 @@
 //! The task's jobs: importing, releasing subjects or the whole destination, and comparing afterwards.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use ::schemas::{Copier, Error, Registry, Survey, mode};
+use ::schemas::{Copier, Error, FenceGuard, Registry, Survey, mode};
 use catalog::schema_scope::{MAIN_CONTEXT, Side, topic_of};
 use catalog::schemas::{
     REPORT_REFRESH_MS, SYNC_ENABLE_KEY, SchemaPhase, SchemaReport, SchemaStep, SchemaSync,
 };
 use catalog::{Action, Link};
 use data_path::status::task_rounds::{RoundResult, count_round};
+use futures_util::FutureExt;
 use runtime::backoff::ExponentialBackoff;
 use settings::link_keys::SCHEMA_SYNC_MS;
 use tokio::time::{Instant, sleep};
@@ -42,6 +44,27 @@ impl SchemaTask {
         }
     }
 
+    /// Returns a check that the fleet has stopped no topic since it had this state of the link.
+    fn fence_guard(&self, known: Arc<Link>) -> FenceGuard {
+        let port = self.catalog.clone();
+        Arc::new(move || {
+            let port = port.clone();
+            let known = known.clone();
+            let check = async move {
+                let current = port.read().await.map_err(catalog_error)?;
+                let is_unchanged = current.catalog.links.get(&known.id).is_some_and(|link| {
+                    !link.schemas.phase.has_ended()
+                        && link.schema_scope.last_stop == known.schema_scope.last_stop
+                });
+                match is_unchanged {
+                    true => Ok(()),
+                    false => Err(catalog_error("a topic has stopped during the pass")),
+                }
+            };
+            check.boxed()
+        })
+    }
+
     pub(super) async fn import(&self, copier: Copier) {
         let mut copiers = Copiers::new(copier);
         let (mut failures, mut number) = (0, 0);
@@ -51,7 +74,12 @@ impl SchemaTask {
             if std::mem::replace(&mut number, sync.wanted_pass) != sync.wanted_pass {
                 copiers.all().for_each(Copier::forget);
             }
+            copiers.all().for_each(|copier| copier.set_guard(self.fence_guard(link.clone())));
             let result = self.import_once(&mut copiers, &mut sync).await;
+            if self.link().schema_scope.last_stop != link.schema_scope.last_stop {
+                // The release comes next, and an error of this pass must not count as its failure.
+                return;
+            }
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
             if let Err(error) = result {
                 self.record_failure(&sync, error).await;

@@ -1,8 +1,10 @@
 //! Puts single subjects into the mode IMPORT and releases them, while the rest of their context stays writable.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use catalog::schema_scope::Side;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 
 use crate::client::{Error, Method, optional, quote};
@@ -15,6 +17,9 @@ use crate::{KEPT_IDS_SUBJECT, RESERVED_IDS_SUBJECT, Result};
 /// No list shows a subject that has a mode and no version. This free-text field in the config of the placeholders names
 /// the subject that was fenced last, which is the only one that can be in that state.
 const LAST_FENCED: &str = "compatibilityGroup";
+
+/// Fails if the copier's rules may be outdated, because a former owner of the task must not fence a released subject.
+pub type FenceGuard = Arc<dyn Fn() -> BoxFuture<'static, Result<()>> + Send + Sync>;
 
 /// Who decides a subject's versions at the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,11 +40,15 @@ impl Importer {
         if subject == KEPT_IDS_SUBJECT {
             return Ok(Role::Local);
         }
-        if !self.rules.is_by_topic || !self.writes {
+        if !self.rules.is_by_topic {
             return Ok(Role::Followed);
         }
         let side = self.rules.side_of(subject);
-        if side == Some(Side::Destination) {
+        if !self.writes {
+            return Ok(if side == Some(Side::Destination) { Role::Moved } else { Role::Followed });
+        }
+        if side == Some(Side::Destination) && imports(&self.destination, subject).await? {
+            self.confirm_rules().await?;
             self.destination.release_subject(subject).await?;
         }
         if side != Some(Side::Source) && self.rules.has_opposite && imports(&self.source, subject).await? {
@@ -67,12 +76,15 @@ impl Importer {
         let is_copy = own.iter().all(|(number, (id, is_live))| {
             !is_live || wanted.get(number).is_some_and(|(wanted, _)| wanted == id)
         }) && alias_in(&own_config).is_none_or(|alias| Some(alias) == alias_in(&wanted_config));
-        let is_behind =
-            is_copy && wanted.iter().any(|(number, (_, is_live))| *is_live && !own.contains_key(number));
+        let is_behind = is_copy
+            && wanted.iter().any(|(number, (id, is_live))| {
+                *is_live && own.get(number).is_none_or(|(own_id, _)| own_id != id)
+            });
         let began_here = own.values().next().is_some_and(|(id, _)| self.ranges.lock().is_local(*id));
         let is_at_source = !wanted.is_empty() || alias_in(&wanted_config).is_some();
         let belongs_to_source = is_at_source && (is_mirrored || !(began_here || self.rules.has_opposite));
         if is_behind || (belongs_to_source && (is_copy || self.rules.has_returned)) {
+            self.confirm_rules().await?;
             self.destination.set_mode(subject, IMPORT).await?;
         }
         // The import of a reference may also have fenced the subject in the meantime.
@@ -97,7 +109,15 @@ impl Importer {
                 Error::is_rejection,
             )?;
         }
+        self.confirm_rules().await?;
         self.destination.set_mode(subject, IMPORT).await
+    }
+
+    async fn confirm_rules(&self) -> Result<()> {
+        match &self.guard {
+            Some(guard) => guard().await,
+            None => Ok(()),
+        }
     }
 }
 

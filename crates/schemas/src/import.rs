@@ -10,9 +10,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
 use crate::client::{Error, quote};
-use crate::fences::Role;
+use crate::fences::{FenceGuard, Role};
 use crate::ranges::Ranges;
-use crate::registry::{CONTEXT_START, Registry, split_context};
+use crate::registry::{CONTEXT_START, Registry, alias_in, split_context};
 use crate::version::{Reference, Version, has_id, is_in_place};
 use crate::{KEPT_IDS_SUBJECT, Result};
 
@@ -27,6 +27,7 @@ pub(crate) struct Importer {
     /// False after the release, when differences are only reported.
     pub writes: bool,
     pub rules: Arc<SubjectRules>,
+    pub guard: Option<FenceGuard>,
     pub ranges: Mutex<Ranges>,
     /// The reasons why versions stay, by subject, number and id. Finding one reads the whole destination.
     pub unrepairable: Mutex<BTreeMap<(String, i32, i32), String>>,
@@ -46,6 +47,7 @@ impl Importer {
             destination,
             writes,
             rules: Arc::default(),
+            guard: None,
             ranges: Mutex::default(),
             unrepairable: Mutex::default(),
             lacks_guids: false.into(),
@@ -122,7 +124,11 @@ impl Importer {
         let _halt = self.halt.lock().await;
         self.fence(&wanted.subject).await?;
         match self.destination.version(&wanted.subject, wanted.version).await? {
-            Some(copy) if copy.id == wanted.id => self.destination.import(&copy).await,
+            Some(copy) if copy.id == wanted.id => {
+                let revived = self.revive_earlier(&copy, None).await?;
+                self.destination.import(&copy).await?;
+                self.hide_again(revived).await
+            }
             _ => Ok(()),
         }
     }
@@ -150,7 +156,7 @@ impl Importer {
         {
             return Ok(conflict);
         }
-        if !self.writes {
+        if !self.writes && (holder.is_none() || role == Role::Followed) {
             let detail = "the destination lacks this version, and the link imports nothing after its stop";
             return Ok(Some(match existing {
                 Some(old) if holder.is_some() => version_taken(wanted, &old, "the link has stopped"),
@@ -175,35 +181,51 @@ impl Importer {
             }
         }
         if role != Role::Followed {
-            return Ok(self.not_followed(wanted, role));
+            return self.not_followed(wanted, role).await;
         }
         if let Some(old) = existing
             && let Some(reason) = self.vacate(&old).await?
         {
+            if self.is_hidden(wanted).await? {
+                self.append_deleted(&content, None).await?;
+            }
             return Ok(Some(version_taken(wanted, &old, &reason)));
         }
+        let revived = if holder.is_some() { self.revive_earlier(&content, None).await? } else { Vec::new() };
         let copy = self.write(&content).await?;
+        self.hide_again(revived).await?;
         if self.destination.may_be_alias(&copy.subject) {
             self.keep(&copy).await?;
         }
         self.compare(wanted, &copy).await
     }
 
-    fn not_followed(&self, wanted: &Version, role: Role) -> Option<SchemaConflict> {
+    /// Returns true if consumers that name the version's subject miss its id. An alias hides ids at the source too.
+    pub async fn is_hidden(&self, wanted: &Version) -> Result<bool> {
+        Ok(!self.destination.resolves(wanted.id, &wanted.subject).await?
+            && alias_in(&self.destination.config(&wanted.subject).await?).is_none())
+    }
+
+    async fn not_followed(&self, wanted: &Version, role: Role) -> Outcome {
         if wanted.subject == KEPT_IDS_SUBJECT {
-            return None;
+            return Ok(None);
+        }
+        if role != Role::Local && self.destination.offers(wanted).await? {
+            let detail =
+                "the subject has moved to the destination, where this schema has another version or id";
+            return Ok(Some(wanted.conflict(ConflictKind::Setting, detail)));
         }
         if role != Role::Local {
-            let detail =
-                "the subject has moved to the destination without this version; its records decode there";
-            return Some(wanted.conflict(ConflictKind::Setting, detail));
+            let detail = "the subject has moved to the destination without this version; register the schema there, or \
+                          delete the version at the source if no producer needs it";
+            return Ok(Some(wanted.conflict(ConflictKind::VersionTaken, detail)));
         }
         let detail = format!(
             "the destination's subject has its own versions or is read-only, so only the id was copied. To let it follow \
              the source, send the destination PUT {}?force=true with {{\"mode\":\"IMPORT\"}}",
             quote(&self.destination.setting_path("mode", &wanted.subject))
         );
-        Some(wanted.conflict(ConflictKind::VersionTaken, detail))
+        Ok(Some(wanted.conflict(ConflictKind::VersionTaken, detail)))
     }
 
     /// Writes a version whose number the caller has found free, and reads it back.
@@ -271,7 +293,7 @@ impl Importer {
 
 fn version_taken(wanted: &Version, old: &Version, reason: &str) -> SchemaConflict {
     let detail = format!(
-        "records decode, but producers do not find this version. It has id {} at the destination and stays, because {reason}",
+        "producers do not find this version. It has id {} at the destination and stays, because {reason}",
         old.id
     );
     wanted.conflict(ConflictKind::VersionTaken, detail)

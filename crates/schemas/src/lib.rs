@@ -28,6 +28,7 @@ mod vanished;
 mod version;
 
 pub use client::{Error, Method, Response, Transport};
+pub use fences::FenceGuard;
 pub use pass::{Copier, SubjectFilter, Survey};
 pub use registry::Registry;
 

@@ -293,7 +293,7 @@ impl Registry {
                 let name = self.own_name(&version.subject).unwrap_or_default();
                 selects &= name.starts_with(subject);
                 if name == subject && bytes < SUBJECT_BYTES_MAX {
-                    bytes += version.content().to_string().len();
+                    bytes += version.content(&self.context).to_string().len();
                     loaded.insert(version.version, self.without_context(subject, version));
                 }
             }

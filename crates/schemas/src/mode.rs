@@ -86,7 +86,8 @@ async fn enter_import(source: &Registry, destination: &Registry, scope: &str) ->
 
 /// Checks that the mode has an effect. A registry that ignores it then stores a placeholder, and none of the source's schemas.
 pub async fn probe(destination: &Registry) -> Result<()> {
-    let (path, without_id) = (destination.versions_path(RESERVED_IDS_SUBJECT), placeholder(0).content());
+    let path = destination.versions_path(RESERVED_IDS_SUBJECT);
+    let without_id = placeholder(0).content(&destination.context);
     match optional(destination.client.send(Method::Post, &path, Some(&without_id)).await, Error::is_refusal)?
     {
         None => Ok(()),

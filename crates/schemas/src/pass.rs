@@ -10,6 +10,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::client::{Error, quote};
 use crate::config::subject_conflict;
+use crate::fences::FenceGuard;
 use crate::import::Importer;
 use crate::listing::{CONCURRENT_SUBJECTS, Head, is_answer};
 use crate::registry::{Registry, WHOLE_CONTEXT, split_context};
@@ -43,6 +44,15 @@ struct Checked {
     head: Option<Head>,
     pass: u64,
     findings: Findings,
+}
+
+impl Checked {
+    /// Returns true if this pass has found a conflict that a change in another context may end.
+    fn is_blocked_in(&self, pass: u64) -> bool {
+        let lacks_version =
+            self.findings.conflicts.iter().any(|found| found.kind == ConflictKind::NotImported);
+        self.pass == pass && (lacks_version || self.findings.refused_deletions > 0)
+    }
 }
 
 /// Copies one context. It remembers a few numbers for each subject, and no schema.
@@ -79,12 +89,18 @@ impl Copier {
         let filter = self.filter.clone().map(|filter| {
             Box::new(move |subject: &str| filter(&format!("{prefix}{subject}"))) as SubjectFilter
         });
-        Self::new(
+        let mut copier = Self::new(
             self.source().in_context(context),
             self.destination().in_context(context),
             filter,
             self.importer.writes,
-        )
+        );
+        copier.importer.guard.clone_from(&self.importer.guard);
+        copier
+    }
+
+    pub fn set_guard(&mut self, guard: FenceGuard) {
+        self.importer.guard = Some(guard);
     }
 
     pub fn writes(&self) -> bool {
@@ -138,6 +154,17 @@ impl Copier {
         self.checked.clear();
         self.importer.unrepairable.lock().clear();
         self.is_search_due = true;
+    }
+
+    /// Counts the last pass's conflicts in the subjects that a reference across contexts may have blocked.
+    pub fn blocked_count(&self) -> u64 {
+        let blocked = self.checked.values().filter(|checked| checked.is_blocked_in(self.passes));
+        blocked.map(|checked| checked.findings.conflict_count).sum()
+    }
+
+    /// Makes the next pass check those subjects again.
+    pub fn forget_blocked(&mut self) {
+        self.checked.retain(|_, checked| !checked.is_blocked_in(self.passes));
     }
 
     fn selects(&self, subject: &str) -> bool {

@@ -11,6 +11,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value, json};
 
 use crate::client::{Client, Error, Method, Transport, optional, quote};
+use crate::listing::Listed;
 use crate::version::Version;
 use crate::{KEPT_IDS_SUBJECT, Result};
 
@@ -96,6 +97,7 @@ impl Registry {
     }
 
     pub(crate) fn without_context(&self, subject: &str, mut version: Version) -> Version {
+        version.written_references = version.references().to_vec();
         for reference in version.references.iter_mut().flatten() {
             reference.subject = self.own_name(&reference.subject).unwrap_or(&reference.subject).into();
         }
@@ -154,8 +156,9 @@ impl Registry {
         Ok(self.find_version(subject, number, false).await?.map(|version| version.id))
     }
 
-    /// Returns the subject and the number of each version that has this id.
-    pub(crate) async fn places(&self, id: i32) -> Result<Vec<(String, i32)>> {
+    /// Returns the subject and the number of versions that have this id's schema. If that schema has two ids,
+    /// Confluent's registry answers for the one that was written last.
+    async fn places(&self, id: i32) -> Result<Vec<(String, i32)>> {
         #[derive(Deserialize)]
         struct Place {
             subject: String,
@@ -171,7 +174,26 @@ impl Registry {
 
     /// Returns one of the versions that have this id.
     pub(crate) async fn holder(&self, id: i32) -> Result<Option<Version>> {
-        for (subject, number) in self.places(id).await? {
+        let mut places = self.places(id).await?;
+        if places.is_empty() {
+            return Ok(None);
+        }
+        places.push((KEPT_IDS_SUBJECT.to_owned(), id));
+        if let Some(version) = self.holder_among(id, places).await? {
+            return Ok(Some(version));
+        }
+        let mut places = Vec::new();
+        let take = |listed: Listed| {
+            if listed.id == id {
+                places.extend(self.own_name(&listed.subject).map(|name| (name.to_owned(), listed.version)));
+            }
+        };
+        self.list_schemas(&format!("deleted=true{}", self.context_parameter("subjectPrefix")), take).await?;
+        self.holder_among(id, places).await
+    }
+
+    async fn holder_among(&self, id: i32, places: Vec<(String, i32)>) -> Result<Option<Version>> {
+        for (subject, number) in places {
             if let Some(version) = self.version_of_any(&subject, number).await?
                 && version.id == id
             {
@@ -179,6 +201,28 @@ impl Registry {
             }
         }
         Ok(None)
+    }
+
+    /// Returns true if a consumer that names this subject gets the context's schema for the id. If the subject lacks the
+    /// id, a named context returns nothing, and the default one prefers that subject in another context.
+    pub(crate) async fn resolves(&self, id: i32, subject: &str) -> Result<bool> {
+        #[derive(Deserialize, PartialEq)]
+        struct Schema {
+            schema: String,
+        }
+        let path = |subject: &str| format!("/schemas/ids/{id}?subject={}", self.encode(subject));
+        let in_subject: Option<Schema> = self.client.find(&path(subject)).await?;
+        let in_context: Option<Schema> = self.client.find(&path(WHOLE_CONTEXT)).await?;
+        Ok(in_subject.is_some() && in_subject == in_context)
+    }
+
+    /// Returns true if a producer finds this schema among the live versions of its subject.
+    pub(crate) async fn offers(&self, version: &Version) -> Result<bool> {
+        let path = format!("/subjects/{}", self.encode(&version.subject));
+        let body = version.content(&self.context);
+        let found: Option<Version> =
+            optional(self.client.call(Method::Post, &path, Some(&body)).await, Error::is_refusal)?;
+        Ok(found.is_some_and(|found| self.is_own(&found)))
     }
 
     /// Returns the highest id of the context. A registry that does not tell it gives `known_id`.
@@ -206,7 +250,7 @@ impl Registry {
                 &own.subject
             };
         let path = format!("/subjects/{}?deleted=true", self.encode(subject));
-        let body = Version { schema: other.schema.clone(), ..own.clone() }.content();
+        let body = Version { schema: other.schema.clone(), ..own.clone() }.content(&self.context);
         let found: Option<Version> =
             optional(self.client.call(Method::Post, &path, Some(&body)).await, Error::is_refusal)?;
         Ok(found
@@ -219,7 +263,7 @@ impl Registry {
         struct Registered {
             id: i32,
         }
-        let mut body = version.content();
+        let mut body = version.content(&self.context);
         (body["id"], body["version"]) = (version.id.into(), version.version.into());
         let Registered { id } = self.change(Method::Post, &version.subject, "", Some(&body)).await?;
         if id == version.id {
@@ -241,9 +285,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Deletes a version permanently. Only a repair may call this.
+    /// Deletes a soft-deleted version permanently. Only a repair may call this.
     pub(crate) async fn erase(&self, version: &Version) -> Result<()> {
-        self.soft_delete(&version.subject, version.version, version.id).await?;
         let rest = format!("/{}?permanent=true", version.version);
         self.change::<IgnoredAny>(Method::Delete, &version.subject, &rest, None).await.map(drop)
     }

@@ -1,12 +1,22 @@
 //! Frees the number of a version that the source has given to another schema. The old id resolves after every request.
 
-use crate::client::{Error, quote};
+use crate::client::{Error, optional, quote};
 use crate::import::Importer;
 use crate::listing::{EVERY_CONTEXT, Listed};
 use crate::mode::imports;
 use crate::registry::{CONTEXT_START, WHOLE_CONTEXT, split_context};
 use crate::version::Version;
 use crate::{KEPT_IDS_SUBJECT, Result};
+
+/// What the destination's list of all versions shows about one of them.
+#[derive(Default)]
+struct Uses {
+    referrer: Option<String>,
+    /// True if another subject has its id.
+    is_shared: bool,
+    /// True if the list has shown the kept id, which proves that it includes soft-deleted versions.
+    is_complete: bool,
+}
 
 impl Importer {
     /// Stores a schema under the subject of the kept ids, and reads it back.
@@ -22,6 +32,50 @@ impl Importer {
             )));
         }
         self.destination.soft_delete(KEPT_IDS_SUBJECT, version.id, version.id).await
+    }
+
+    /// Soft-deletes a version of a followed subject. Up to release 8.0, the mode ends with the last live version.
+    pub async fn hide(&self, version: &Version) -> Result<()> {
+        self.destination.soft_delete(&version.subject, version.version, version.id).await?;
+        self.fence(&version.subject).await
+    }
+
+    /// An import erases the subject's earlier soft-deleted versions with its id, up to release 8.1 even referenced ones.
+    /// This makes them live, except the number `erasable`, and returns them for [`Self::hide_again`].
+    pub async fn revive_earlier(&self, target: &Version, erasable: Option<i32>) -> Result<Vec<Version>> {
+        let mut revived = Vec::new();
+        for (number, (id, is_live)) in self.destination.history(&target.subject).await? {
+            if id == target.id && !is_live && number < target.version && Some(number) != erasable {
+                let earlier = Version { version: number, ..target.clone() };
+                self.fence(&target.subject).await?;
+                self.destination.import(&earlier).await?;
+                revived.push(earlier);
+            }
+        }
+        Ok(revived)
+    }
+
+    /// The next check of the subject reports a version that stays live.
+    pub async fn hide_again(&self, revived: Vec<Version>) -> Result<()> {
+        for version in revived {
+            optional(self.hide(&version).await, Error::is_refusal)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps an id in its own subject, as a soft-deleted version after the last one. A repair moves it on when the source
+    /// reaches that number.
+    pub async fn append_deleted(&self, version: &Version, erasable: Option<i32>) -> Result<()> {
+        let at_source = self.source.versions(&version.subject).await?.all.pop_last();
+        let at_destination = self.destination.versions(&version.subject).await?.all.pop_last();
+        let number = at_source.max(at_destination).unwrap_or_default().checked_add(1).ok_or_else(|| {
+            Error::Invalid(format!("'{}' has no version number left", quote(&version.subject)))
+        })?;
+        let appended = Version { version: number, ..version.clone() };
+        let revived = self.revive_earlier(&appended, erasable).await?;
+        self.write(&appended).await?;
+        self.hide(&appended).await?;
+        self.hide_again(revived).await
     }
 
     /// Deletes `old` permanently, or returns the reason why it stays.
@@ -53,42 +107,55 @@ impl Importer {
                 quote(&old.subject)
             )));
         }
-        self.destination.erase(old).await?;
+        self.hide(old).await?;
+        // With several contexts, the kept subject does not serve a consumer that names its own subject.
+        if self.destination.contexts().await?.is_some_and(|names| names.iter().any(|name| name != ".")) {
+            self.append_deleted(old, Some(old.version)).await?;
+        }
+        // That import may have erased the version already.
+        optional(self.destination.erase(old).await, Error::is_absence)?;
         let remains = self.destination.version(&old.subject, old.version).await?.is_some();
         Ok(remains.then(|| "the destination has not deleted it".to_owned()))
     }
 
     async fn obstacle(&self, old: &Version) -> Result<Option<String>> {
-        if let Some(reason) = self.find_referrer(old).await? {
-            return Ok(Some(reason));
+        let uses = self.find_uses(old).await?;
+        if let Some(referrer) = uses.referrer {
+            return Ok(Some(format!("{referrer} references it")));
         }
-        let places = self.destination.places(old.id).await?;
-        if !places.iter().any(|(subject, _)| subject == KEPT_IDS_SUBJECT) {
+        if !uses.is_complete {
+            return Ok(Some("the destination does not list all versions that may reference it".to_owned()));
+        }
+        if !self.destination.resolves(old.id, KEPT_IDS_SUBJECT).await? {
             return Ok(Some(format!("its id does not resolve under '{KEPT_IDS_SUBJECT}'")));
         }
         self.read_ranges().await?;
         // A client that registers a known schema under another subject gets the imported id.
-        let may_be_reused = self.rules.has_returned && places.len() > 2;
+        let may_be_reused = self.rules.has_returned && uses.is_shared;
         if self.ranges.lock().is_imported(old.id) && !may_be_reused {
             return Ok(None);
         }
+        let path = format!("{}/{}", quote(&self.destination.versions_path(&old.subject)), old.version);
+        let is_live = self.destination.live_id(&old.subject, old.version).await?.is_some();
+        let first = if is_live { format!("DELETE {path} and then ") } else { String::new() };
         Ok(Some(format!(
-            "a client may have registered it there. Its id is kept, so you can send the destination DELETE {}/{}, and \
-             then the same with ?permanent=true",
-            quote(&self.destination.versions_path(&old.subject)),
-            old.version
+            "a client may have registered it there. Its id is kept, so you can send the destination {first}DELETE \
+             {path}?permanent=true"
         )))
     }
 
     /// Reads every version, because the route `referencedby` leaves out soft-deleted ones, whose records still decode.
-    async fn find_referrer(&self, old: &Version) -> Result<Option<String>> {
+    async fn find_uses(&self, old: &Version) -> Result<Uses> {
         let destination = &self.destination;
         let scope = if destination.contexts().await?.is_some() { EVERY_CONTEXT } else { "" };
-        let mut reason = None;
-        let mut shows_deleted = false;
+        let mut uses = Uses::default();
         let take = |listed: Listed| {
-            shows_deleted |=
-                listed.id == old.id && destination.own_name(&listed.subject) == Some(KEPT_IDS_SUBJECT);
+            if listed.id == old.id
+                && let Some(name) = destination.own_name(&listed.subject)
+            {
+                uses.is_complete |= name == KEPT_IDS_SUBJECT;
+                uses.is_shared |= name != KEPT_IDS_SUBJECT && name != old.subject;
+            }
             for reference in listed.references.iter().flatten() {
                 let (context, subject) = match reference.subject.starts_with(CONTEXT_START) {
                     true => split_context(&reference.subject),
@@ -98,18 +165,13 @@ impl Importer {
                     && subject == old.subject
                     && [old.version, -1].contains(&reference.version)
                 {
-                    reason = Some(format!(
-                        "version {} of '{}' references it",
-                        listed.version,
-                        quote(&listed.subject)
-                    ));
+                    uses.referrer =
+                        Some(format!("version {} of '{}'", listed.version, quote(&listed.subject)));
                 }
             }
         };
         let is_listed = destination.list_schemas(&format!("deleted=true{scope}"), take).await?;
-        if !is_listed || !shows_deleted {
-            return Ok(Some("the destination does not list all versions that may reference it".to_owned()));
-        }
-        Ok(reason)
+        uses.is_complete &= is_listed;
+        Ok(uses)
     }
 }

@@ -62,11 +62,17 @@ impl Importer {
                 })?,
             };
             findings.id_max = findings.id_max.max(wanted.id);
-            let conflict = match destination.loaded.remove(&number).filter(|copy| copy.id == wanted.id) {
+            let mut conflict = match destination.loaded.remove(&number).filter(|copy| copy.id == wanted.id) {
                 Some(copy) => self.compare(&wanted, &copy).await?,
                 None => self.copy(&wanted, role).await?,
             };
             let has_copy = is_in_place(conflict.as_ref());
+            if !has_copy && has_id(conflict.as_ref()) && self.is_hidden(&wanted).await? {
+                let detail = "its id was copied, but not into this subject, so a consumer that names the subject gets no \
+                              schema or that of another context; import the id under a free version of the subject, or \
+                              delete the source's version permanently if no record uses it";
+                conflict = Some(wanted.conflict(ConflictKind::NotImported, detail));
+            }
             let is_live = source.live.contains(&number);
             findings.versions += u64::from(has_copy);
             // No producer misses a soft-deleted version, unless another one is live in its place.
@@ -91,12 +97,34 @@ impl Importer {
             if config.is_some() || copied_config.is_some() {
                 findings.add(self.sync_config(subject, config).await?);
             }
-        } else if role == Role::Followed && alias_in(&config).is_some() && alias_in(&copied_config).is_none()
-        {
+        } else if !self.writes && alias_in(&config).is_some() && alias_in(&copied_config).is_none() {
             let detail = "the destination lacks this alias, and the link copies nothing after its stop";
             findings.add(Some(subject_conflict(ConflictKind::OnlyAtSource, subject, detail.into())));
         }
+        if !follows
+            && role != Role::Local
+            && let Some(&latest) = destination.live.last()
+            && source.live.last().is_some_and(|wanted| *wanted < latest)
+        {
+            findings.add(self.check_latest(subject, latest).await?);
+        }
         Ok(findings)
+    }
+
+    /// Names the latest version of a released subject if it is the copy of one that the source has withdrawn.
+    async fn check_latest(&self, subject: &str, number: i32) -> Outcome {
+        let Some(copy) = self.destination.version(subject, number).await? else { return Ok(None) };
+        let is_withdrawn = match self.source.version(subject, number).await? {
+            Some(wanted) => wanted.id == copy.id && self.source.live_id(subject, number).await?.is_none(),
+            None => {
+                self.read_ranges().await?;
+                let is_local = self.ranges.lock().is_local(copy.id);
+                // A client at the destination gets a source's id for a schema of another subject.
+                !is_local && self.source.holder(copy.id).await?.is_none()
+            }
+        };
+        let detail = "the source has withdrawn this version, but it is the latest at the destination; soft-delete it there";
+        Ok(is_withdrawn.then(|| copy.conflict(ConflictKind::VersionTaken, detail)))
     }
 
     async fn sync_deletion(&self, wanted: &Version, is_live: bool) -> Outcome {
@@ -125,11 +153,7 @@ impl Importer {
 
     async fn soft_delete(&self, version: &Version) -> Outcome {
         let _halt = self.halt.lock().await;
-        deletion_outcome(
-            version,
-            "source",
-            self.destination.soft_delete(&version.subject, version.version, version.id).await,
-        )
+        deletion_outcome(version, "source", self.hide(version).await)
     }
 }
 

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::KEPT_IDS_SUBJECT;
 use crate::client::quote;
+use crate::registry::split_context;
 
 const AVRO: &str = "AVRO";
 
@@ -19,6 +20,9 @@ pub struct Version {
     pub schema: String,
     pub schema_type: Option<String>,
     pub references: Option<Vec<Reference>>,
+    /// The references as the registry has returned them. They may name their own context, which changes the GUID.
+    #[serde(skip)]
+    pub written_references: Vec<Reference>,
     pub metadata: Option<Value>,
     pub rule_set: Option<Value>,
     pub guid: Option<String>,
@@ -40,10 +44,16 @@ impl Version {
         self.references.as_deref().unwrap_or_default()
     }
 
-    /// Returns the body of a lookup. An import adds the id and the version.
-    pub fn content(&self) -> Value {
+    /// Returns the body of a lookup in this context. An import adds the id and the version.
+    pub fn content(&self, context: &str) -> Value {
+        let mut references = self.references().to_vec();
+        for (reference, written) in references.iter_mut().zip(&self.written_references) {
+            if split_context(&written.subject) == (context, reference.subject.as_str()) {
+                reference.subject.clone_from(&written.subject);
+            }
+        }
         let mut body =
-            json!({ "schema": self.schema, "schemaType": self.format(), "references": self.references() });
+            json!({ "schema": self.schema, "schemaType": self.format(), "references": references });
         for (name, value) in [("metadata", &self.metadata), ("ruleSet", &self.rule_set)] {
             if let Some(value) = value {
                 body[name] = value.clone();
@@ -82,7 +92,11 @@ impl Version {
     }
 
     pub fn with_references_of(&self, other: &Self) -> Self {
-        Self { references: other.references.clone(), ..self.clone() }
+        Self {
+            references: other.references.clone(),
+            written_references: other.written_references.clone(),
+            ..self.clone()
+        }
     }
 
     pub fn conflict(&self, kind: ConflictKind, detail: impl Into<String>) -> SchemaConflict {

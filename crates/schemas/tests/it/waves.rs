@@ -1,11 +1,13 @@
 //! Subjects move with their topics, while both registries give out ids.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use catalog::schema_scope::Side;
 use catalog::schemas::ConflictKind::*;
 use catalog::schemas::FEW_IDS_LEFT;
-use schemas::{RESERVED_IDS_SUBJECT, preview};
+use futures_util::FutureExt;
+use schemas::{Error, RESERVED_IDS_SUBJECT, preview};
 use serde_json::json;
 
 use crate::support::*;
@@ -184,4 +186,20 @@ async fn a_conflict_outlasts_the_stop_until_the_producer_finds_its_schema() {
     pair.destination.register("a-value", avro("recreated"));
     assert_eq!(conflicts(&pair.sync().await), [(Setting, "a-value")]);
     assert_eq!(conflicts(&pair.compare().await), [(Setting, "a-value")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_owner_fences_no_released_subject() {
+    for subject in ["a-value", "a-key"] {
+        let mut pair = mirroring().await;
+        let mut former = pair.copier();
+        pass(&mut former).await.expect("a pass");
+        let error = Error::Unavailable("no quorum".into());
+        let refusal: Result<(), Error> = Err(error.clone());
+        former.set_guard(Arc::new(move || std::future::ready(refusal.clone()).boxed()));
+        stop(&mut pair, "a").await;
+        pair.source.register(subject, avro("late"));
+        assert_eq!(pass(&mut former).await, Err(error));
+        pair.destination.register(subject, avro("moved"));
+    }
 }
