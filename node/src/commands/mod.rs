@@ -6,6 +6,7 @@ mod advice;
 mod api_key;
 mod completions;
 mod explain;
+mod man_pages;
 mod recover;
 mod run_relay;
 mod shared_flags;
@@ -86,6 +87,8 @@ enum Command {
     Verify(verify::VerifyCommand),
     /// Print a script that completes commands and flags in a shell
     Completions(completions::CompletionsCommand),
+    /// Write a man page for each command into a folder
+    ManPages(man_pages::ManPagesCommand),
 }
 
 pub fn run() -> ExitCode {
@@ -119,6 +122,7 @@ pub fn run() -> ExitCode {
         Command::Events(command) => command.run(),
         Command::Verify(command) => command.run(),
         Command::Completions(command) => command.run(),
+        Command::ManPages(command) => command.run(),
     };
     if is_dry_run(&matches) {
         cli::output::print_message("This was a dry run. Nothing has changed.");
