@@ -12,6 +12,7 @@ mod linters;
 mod mutants;
 mod nextest;
 mod nightly;
+mod openapi;
 mod parts;
 mod progress;
 mod released;
@@ -83,8 +84,10 @@ enum Command {
     /// Check the files of `deploy/` with the tools that read them
     #[command(subcommand)]
     Deploy(deploy::Command),
-    /// Build the release archive, check that it runs outside the checkout, and write it to target/dist
+    /// Build the archive and the Debian package, check them outside the checkout, and write them to target/dist
     Dist(dist::Arguments),
+    /// Write the description of the API to target/reports, and compare it with that of each release
+    Openapi(openapi::Arguments),
     /// Repeat the tests on real Kafka in all variants, with new seeds. The log goes to target/reports
     Nightly {
         /// No round starts after this time
@@ -118,6 +121,7 @@ fn main() -> ExitCode {
         Command::Sim { arguments } => sim::run(&arguments),
         Command::Deploy(command) => deploy::run(command),
         Command::Dist(arguments) => dist::run(&arguments),
+        Command::Openapi(arguments) => openapi::run(&arguments),
         Command::Nightly { minutes, kills, older, modules } => nightly::run(minutes, kills, &older, &modules),
     };
     xtask::exit_code(outcome)

@@ -57,7 +57,8 @@ pub fn all(sources: &Snapshot, seed: u64) -> Vec<Part> {
         Step::LinterSamples,
         Step::ToolTests(Librdkafka),
     ];
-    let crates = vec![Step::CrateTests(Librdkafka), Step::BrokerTests, Step::DeployFiles];
+    let crates =
+        vec![Step::CrateTests(Librdkafka), Step::BrokerTests, Step::DeployFiles, Step::ApiCompatibility];
     let mut parts = vec![
         Part { name: "lints", steps: lints },
         Part { name: "crates", steps: crates },

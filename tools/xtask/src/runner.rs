@@ -12,7 +12,7 @@ use crate::inputs::{Inputs, Snapshot, module_of_test};
 use crate::nextest::{self, Run, Tests};
 use crate::progress::Progress;
 use crate::step::{Build, Step};
-use crate::{check, deploy, dist, exec, linters, released, setup, sim};
+use crate::{check, deploy, dist, exec, linters, openapi, released, setup, sim};
 
 /// This limit covers the demo's start, its duration and its final comparison on a busy machine.
 const DEMO_LIMIT: Duration = Duration::from_secs(180);
@@ -118,8 +118,9 @@ impl Runner {
                 exec::run_within(demo.args(["demo", "--for", "10s"]), DEMO_LIMIT)?;
             }
             Step::DeployFiles => left_out = deploy::check(&Profile::Dev.binary("lockstep")?)?,
-            Step::ArchiveRehearsal => dist::rehearse(&Profile::Dev.binary("lockstep")?)?,
-            Step::ReleaseArchive => dist::write_release()?,
+            Step::ApiCompatibility => openapi::check(&Profile::Dev.binary("lockstep")?)?,
+            Step::ArchiveRehearsal => left_out = dist::rehearse(&Profile::Dev.binary("lockstep")?)?,
+            Step::ReleaseArchive => left_out = dist::write_release()?,
             // The step consists of its build.
             Step::OptimisedBinaries => {}
             Step::ReleasedBinaries => drop(released::binaries(&released::COMMITS)?),

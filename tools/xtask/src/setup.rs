@@ -26,7 +26,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 const KERBEROS_PACKAGES: [&str; 4] = ["krb5-admin-server", "krb5-kdc", "krb5-user", "libfaketime"];
 /// A check that lacks one of these Debian packages is named as left out.
 const OPTIONAL_PACKAGES: [(Tier, &str); 3] = [
-    (Tier::Kafka, "docker-compose python3-venv systemd"),
+    (Tier::Kafka, "docker-compose dpkg-dev python3-venv systemd"),
     (Tier::Full, "iproute2 nftables"),
     (Tier::Nightly, "buildah mmdebstrap"),
 ];
@@ -37,7 +37,7 @@ const TOOLS: [(Tier, &str, &str); 6] = [
     (Tier::Kafka, "ruff", "ruff=0.16.9"),
     (Tier::Kafka, "shellcheck", "shellcheck=0.11.0"),
     (Tier::Kafka, "tsc", "typescript=5.9.3"),
-    (Tier::Nightly, "cargo-deny", "cargo-deny=0.19.0"),
+    (Tier::Kafka, "cargo-deny", "cargo-deny=0.19.0"),
 ];
 /// The control plane and the clients of the chart's tests, as program and conda-forge package.
 const KUBERNETES: [(&str, &str); 4] = [
@@ -100,7 +100,7 @@ pub fn require(tier: Tier) -> Result<()> {
     require_build_packages()?;
     let absent = missing(&KERBEROS_PACKAGES)?.unwrap_or_default();
     ensure!(absent.is_empty(), "the Kerberos tests need {}. Run `cargo xtask setup`", absent.join(", "));
-    for program in PROGRAMS.iter().map(|(program, _)| *program).chain(["cargo-nextest"]) {
+    for program in PROGRAMS.iter().map(|(program, _)| *program).chain(["cargo-deny", "cargo-nextest"]) {
         tool(program)?;
     }
     let (_, text) = exec::capture(Command::new("java").arg("-version"))?;
@@ -111,10 +111,6 @@ pub fn require(tier: Tier) -> Result<()> {
     );
     ensure!(has_go(), "Go {GO_VERSION_MIN} or later is missing. Run `cargo xtask setup`");
     ensure!(tier < Tier::Full || has_kubernetes(), "Kubernetes is missing. Run `cargo xtask setup --full`");
-    ensure!(
-        tier < Tier::Nightly || tool("cargo-deny").is_ok(),
-        "cargo-deny is missing. Run `cargo xtask setup --nightly`"
-    );
     Ok(())
 }
 

@@ -6,7 +6,7 @@ use harness::support::scenario::SEED_VARIABLE;
 
 use crate::build::Features;
 use crate::inputs::{Inputs, Snapshot};
-use crate::released;
+use crate::{openapi, released};
 
 /// The files that the checks of the packaging read, including the code of those checks.
 const PACKAGING: [&str; 4] = ["LICENSE", "deploy", "tools/xtask/src/deploy", "tools/xtask/src/dist"];
@@ -42,6 +42,7 @@ pub enum Step {
     BrokerTests,
     Demo(Features),
     DeployFiles,
+    ApiCompatibility,
     ArchiveRehearsal,
     ReleaseArchive,
     OptimisedBinaries,
@@ -71,9 +72,10 @@ impl Step {
             Step::CrateTests(features) => format!("crate tests {features}"),
             Step::BrokerTests => format!("crate tests on a real broker, seed {seed}"),
             Step::Demo(features) => format!("demo {features}"),
+            Step::ApiCompatibility => "API compatibility".into(),
             Step::DeployFiles => "deploy files".into(),
-            Step::ArchiveRehearsal => "archive of the test build".into(),
-            Step::ReleaseArchive => "release archive".into(),
+            Step::ArchiveRehearsal => "packages of the test build".into(),
+            Step::ReleaseArchive => "release packages".into(),
             Step::OptimisedBinaries => "optimised binaries".into(),
             Step::ReleasedBinaries => format!("binaries of {}", released::describe()),
             Step::Simulation { arguments, .. } => format!("sim {arguments}"),
@@ -98,9 +100,11 @@ impl Step {
             Step::ToolTests(features) | Step::CrateTests(features) | Step::Demo(features) => {
                 Some(Build::Dev(*features))
             }
-            Step::BrokerTests | Step::DeployFiles | Step::ArchiveRehearsal | Step::EveryFeature => {
-                Some(Build::Dev(Features::Librdkafka))
-            }
+            Step::BrokerTests
+            | Step::DeployFiles
+            | Step::ApiCompatibility
+            | Step::ArchiveRehearsal
+            | Step::EveryFeature => Some(Build::Dev(Features::Librdkafka)),
             Step::OptimisedBinaries | Step::Modules { .. } => Some(Build::Optimised),
             Step::Simulation { build, .. } => Some(*build),
         }
@@ -121,6 +125,7 @@ impl Step {
             Step::DeployFiles | Step::ArchiveRehearsal | Step::ReleaseArchive => {
                 Inputs::ProductAnd(&PACKAGING)
             }
+            Step::ApiCompatibility => Inputs::ProductAnd(&[openapi::RELEASED, "tools/xtask/src/openapi.rs"]),
             Step::Simulation { .. } => Inputs::Simulation,
             Step::Modules { modules, .. } => Inputs::Modules(modules),
             // The commits in the step's name are its only input.

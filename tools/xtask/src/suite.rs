@@ -156,7 +156,15 @@ fn run_kafka(runner: &Runner) -> Result<()> {
     test_without_kafka(runner, features)?;
     beside(
         || runner.run(&simulations(Build::Dev(features), &sim::BESIDE_KAFKA)),
-        || runner.run(&[Step::DeployFiles, Step::ArchiveRehearsal, Step::BrokerTests, Step::EveryFeature]),
+        || {
+            runner.run(&[
+                Step::DeployFiles,
+                Step::ApiCompatibility,
+                Step::ArchiveRehearsal,
+                Step::BrokerTests,
+                Step::EveryFeature,
+            ])
+        },
     )
 }
 

@@ -1,8 +1,9 @@
-//! Checks a release archive as a new user would: unpacks it outside the checkout and runs the binary there, with
+//! Checks the packages as a new user would: unpacks them outside the checkout and runs the binary there, with
 //! a clean environment.
 
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -11,25 +12,40 @@ use anyhow::{Context, Result, ensure};
 use harness::support::process::{Process, log_tail};
 use harness::{poll_until, workspace_root};
 
-use super::{Archive, BINARY, FILES, TemporaryDirectory};
+use super::{BINARY, FILES, NOTICES, Packages, TemporaryDirectory, debian};
 use crate::exec;
 
 /// The time limit of each command. The demo needs most: it kills a node and waits until the node is back.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(20);
+/// The notices must quote the licences of the bundled C libraries.
+const BUNDLED_LICENCES: [&str; 4] =
+    ["jemalloc/COPYING", "librdkafka/LICENSES.txt", "LICENSE-BoringSSL", "zstd/LICENSE"];
 
-pub(super) fn run(archive: &Archive) -> Result<()> {
-    let packed = &archive.folder.0;
-    exec::run(Command::new("sha256sum").args(["--check", &archive.checksum_name()]).current_dir(packed))?;
+pub(super) fn run(packages: &Packages) -> Result<()> {
+    let packed = &packages.folder.0;
+    let archive = packages.archive();
+    for name in packages.debian.iter().chain([&archive]) {
+        exec::run(
+            Command::new("sha256sum").arg("--check").arg(format!("{name}.sha256")).current_dir(packed),
+        )?;
+    }
     let elsewhere = TemporaryDirectory::new("unpack")?;
     let mut tar = Command::new("tar");
-    tar.args(["--extract", "--gzip", "--file"]).arg(packed.join(archive.file_name()));
+    tar.args(["--extract", "--gzip", "--file"]).arg(packed.join(archive));
     exec::run(tar.current_dir(&elsewhere.0))?;
 
-    let unpacked = Unpacked { folder: elsewhere.0.join(&archive.name), scratch: &elsewhere.0 };
+    let unpacked = Unpacked { folder: elsewhere.0.join(&packages.name), scratch: &elsewhere.0 };
     unpacked.check_files()?;
+    if let Some(name) = &packages.debian {
+        unpacked.check_debian(&packed.join(name))?;
+    }
     unpacked.check_verify()?;
     unpacked.check_demo()
+}
+
+fn read(path: PathBuf) -> Result<Vec<u8>> {
+    fs::read(&path).with_context(|| format!("read {}", path.display()))
 }
 
 /// An unpacked archive.
@@ -41,11 +57,33 @@ struct Unpacked<'a> {
 
 impl Unpacked<'_> {
     fn check_files(&self) -> Result<()> {
-        let read = |path: PathBuf| fs::read(&path).with_context(|| format!("read {}", path.display()));
         for file in FILES {
             let is_same = read(self.folder.join(file))? == read(workspace_root().join(file))?;
             ensure!(is_same, "{file} in the archive differs from the file in the checkout");
         }
+        let notices = String::from_utf8(read(self.folder.join(NOTICES))?)?;
+        for file in BUNDLED_LICENCES {
+            ensure!(notices.contains(&format!("): {file}\n")), "{NOTICES} lacks {file}");
+        }
+        Ok(())
+    }
+
+    /// Compares the Debian package with the archive. The check installs nothing, so it runs no script of the package.
+    fn check_debian(&self, package: &Path) -> Result<()> {
+        let root = self.scratch.join("debian");
+        exec::run(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&root))?;
+        for (from, to) in debian::PLACES {
+            let is_same = read(self.folder.join(from))? == read(root.join(to))?;
+            ensure!(is_same, "/{to} in the Debian package differs from {from} in the archive");
+        }
+        for file in debian::PRIVATE_FILES {
+            let mode = fs::metadata(root.join(file))?.permissions().mode() & 0o777;
+            ensure!(mode == 0o600, "/{file} has the mode {mode:o}, but only root may read it");
+        }
+        read(root.join("usr/share/man/man1/lockstep-link-create.1.gz"))?;
+        let needs = exec::output(Command::new("dpkg-deb").arg("--field").arg(package).arg("Depends"))?;
+        ensure!(needs.contains("libc6 (>= "), "the Debian package names no oldest glibc: {needs}");
+        eprintln!("the Debian package needs {}", needs.trim());
         Ok(())
     }
 

@@ -1,9 +1,11 @@
-//! `cargo xtask dist`: writes the release archive and its SHA-256 file to `target/dist`.
+//! `cargo xtask dist`: writes the archive, the Debian package and their SHA-256 files to `target/dist`.
 //!
-//! The archive is packed and checked in a temporary directory, so `target/dist` only receives archives that
-//! have passed the check. Packing needs GNU `tar`, `gzip`, `strip` and `sha256sum`.
+//! Both are packed and checked in a temporary directory, so `target/dist` only receives files that have passed the
+//! check. Packing needs GNU's usual tools, `strip` and cargo-deny, and `dpkg-dev` for the Debian package.
 
 mod check;
+mod debian;
+mod notices;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,11 +15,18 @@ use anyhow::{Context, Result};
 use harness::workspace_root;
 
 use crate::build::release_lockstep;
+use crate::deploy::tools::on_path;
 use crate::{exec, setup};
 
 const BINARY: &str = "lockstep";
-/// The other files of the archive. They have the same paths in the repository.
-const FILES: [&str; 11] = [
+const NOTICES: &str = "THIRD-PARTY-NOTICES";
+const MAN_PAGES: &str = "man/man1";
+/// Each entry has a shell, and the name of its script in the folder `completions`.
+const COMPLETIONS: [(&str, &str); 3] =
+    [("bash", "lockstep.bash"), ("fish", "lockstep.fish"), ("zsh", "_lockstep")];
+/// The archive copies these files from the same paths in the repository.
+const FILES: [&str; 12] = [
+    "CHANGELOG.md",
     "LICENSE",
     "deploy/flink/CheckpointReceipts.java",
     "deploy/flink/ChooseCheckpoint.java",
@@ -39,57 +48,75 @@ pub struct Arguments {
     binary: Option<PathBuf>,
 }
 
+#[derive(Clone, Copy)]
+enum Purpose {
+    Release,
+    /// A rehearsal saves the time for compressing the Debian package.
+    Rehearsal,
+}
+
 pub fn run(arguments: &Arguments) -> Result<()> {
-    match &arguments.binary {
+    let left_out = match &arguments.binary {
         Some(given) => {
-            write(&fs::canonicalize(given).with_context(|| format!("--binary {}", given.display()))?)
+            write(&fs::canonicalize(given).with_context(|| format!("--binary {}", given.display()))?)?
         }
-        None => setup::require_build_packages().and_then(|()| write_release()),
-    }
-}
-
-/// Builds the release and writes its checked archive to `target/dist`.
-pub fn write_release() -> Result<()> {
-    write(&release_lockstep()?)
-}
-
-/// Packs `binary`, checks the archive and discards it. A test build must not end up in `target/dist`, where it
-/// could be mistaken for a release.
-pub fn rehearse(binary: &Path) -> Result<()> {
-    check::run(&Archive::pack(binary)?)
-}
-
-fn write(binary: &Path) -> Result<()> {
-    let archive = Archive::pack(binary)?;
-    check::run(&archive)?;
-    let folder = workspace_root().join("target").join("dist");
-    for name in [archive.file_name(), archive.checksum_name()] {
-        let path = folder.join(&name);
-        copy(&archive.folder.0.join(&name), &path)?;
-        println!("{}", path.display());
+        None => write_release()?,
+    };
+    for item in left_out {
+        eprintln!("This run left out {item}");
     }
     Ok(())
 }
 
-/// An archive and its checksum file, in a temporary directory.
-struct Archive {
-    folder: TemporaryDirectory,
-    /// `lockstep-VERSION-TARGET`, which also names the only top-level folder in the archive.
-    name: String,
+/// Builds the release, writes its checked packages to `target/dist`, and returns what it left out.
+pub fn write_release() -> Result<Vec<String>> {
+    setup::require_build_packages()?;
+    setup::tool("cargo-deny")?;
+    write(&release_lockstep()?)
 }
 
-impl Archive {
-    fn pack(binary: &Path) -> Result<Archive> {
-        let version = exec::output(Command::new(binary).arg("--version"))?;
+/// Packs `binary`, checks the packages and discards them. A test build must not end up in `target/dist`, where it
+/// could be mistaken for a release.
+pub fn rehearse(binary: &Path) -> Result<Vec<String>> {
+    let packages = Packages::pack(binary, Purpose::Rehearsal)?;
+    check::run(&packages)?;
+    Ok(packages.left_out())
+}
+
+fn write(binary: &Path) -> Result<Vec<String>> {
+    let packages = Packages::pack(binary, Purpose::Release)?;
+    check::run(&packages)?;
+    let folder = workspace_root().join("target").join("dist");
+    for name in files_in(packages.folder.path())? {
+        let path = folder.join(&name);
+        copy(&packages.folder.0.join(&name), &path)?;
+        println!("{}", path.display());
+    }
+    Ok(packages.left_out())
+}
+
+/// The packages and their checksum files, in a temporary directory.
+struct Packages {
+    folder: TemporaryDirectory,
+    /// `lockstep-VERSION-TARGET`, which names the archive and its only top-level folder.
+    name: String,
+    /// The file name of the Debian package, if this system can build one.
+    debian: Option<String>,
+}
+
+impl Packages {
+    fn pack(binary: &Path, purpose: Purpose) -> Result<Packages> {
+        let version_line = exec::output(Command::new(binary).arg("--version"))?;
+        let version = version_in(&version_line)?;
         let target = exec::output(Command::new("rustc").args(["--print", "host-tuple"]))?;
-        let archive =
-            Archive { name: archive_name(&version, &target)?, folder: TemporaryDirectory::new("pack")? };
-        let folder = &archive.folder.0;
-        let content = folder.join(&archive.name);
-        for file in FILES {
-            copy(&workspace_root().join(file), &content.join(file))?;
-        }
-        exec::run(Command::new("strip").arg("-o").arg(content.join(BINARY)).arg(binary))?;
+        let mut packages = Packages {
+            folder: TemporaryDirectory::new("pack")?,
+            name: format!("lockstep-{version}-{}", target.trim()),
+            debian: None,
+        };
+        let folder = packages.folder.0.clone();
+        let content = folder.join(&packages.name);
+        gather(binary, target.trim(), &content)?;
         // The archive must not depend on the user who packs it, or on that user's umask.
         let mut tar = Command::new("tar");
         tar.args([
@@ -100,29 +127,70 @@ impl Archive {
             "--group=root:0",
             "--mode=u=rwX,go=rX",
         ]);
-        exec::run(tar.args(["--file", &archive.file_name(), &archive.name]).current_dir(folder))?;
+        exec::run(tar.args(["--file", &packages.archive(), &packages.name]).current_dir(&folder))?;
+        if on_path("dpkg-shlibdeps").is_ok() {
+            packages.debian = Some(debian::pack(&content, version, purpose, &folder)?);
+        }
         fs::remove_dir_all(&content).with_context(|| format!("remove {}", content.display()))?;
-        let checksum = exec::output(Command::new("sha256sum").arg(archive.file_name()).current_dir(folder))?;
-        let path = folder.join(archive.checksum_name());
-        fs::write(&path, checksum).with_context(|| format!("write {}", path.display()))?;
-        Ok(archive)
+        for name in files_in(&folder)? {
+            let checksum = exec::output(Command::new("sha256sum").arg(&name).current_dir(&folder))?;
+            write_file(&folder.join(format!("{name}.sha256")), &checksum)?;
+        }
+        Ok(packages)
     }
 
-    fn file_name(&self) -> String {
+    fn archive(&self) -> String {
         format!("{}.tar.gz", self.name)
     }
 
-    fn checksum_name(&self) -> String {
-        format!("{}.sha256", self.file_name())
+    fn left_out(&self) -> Vec<String> {
+        match self.debian {
+            Some(_) => Vec::new(),
+            None => vec!["the Debian package, which needs dpkg-dev".to_owned()],
+        }
     }
 }
 
-/// Returns `lockstep-VERSION-TARGET`, given the output of `lockstep --version`.
-fn archive_name(version_line: &str, target: &str) -> Result<String> {
-    let version = version_line.strip_prefix("lockstep ").and_then(|rest| rest.split_whitespace().next());
-    let version =
-        version.with_context(|| format!("the binary is not lockstep: its version is {version_line:?}"))?;
-    Ok(format!("lockstep-{version}-{}", target.trim()))
+/// Writes the files of the archive into the folder `content`.
+fn gather(binary: &Path, target: &str, content: &Path) -> Result<()> {
+    for file in FILES {
+        copy(&workspace_root().join(file), &content.join(file))?;
+    }
+    write_file(&content.join(NOTICES), &notices::generate(target)?)?;
+    for (shell, name) in COMPLETIONS {
+        let script = exec::output(Command::new(binary).args(["completions", shell]).env_clear())?;
+        write_file(&content.join("completions").join(name), &script)?;
+    }
+    exec::run(Command::new(binary).arg("man-pages").arg(content.join(MAN_PAGES)).env_clear())?;
+    exec::run(Command::new("strip").arg("-o").arg(content.join(BINARY)).arg(binary))
+}
+
+/// Returns the version in the output of `lockstep --version`.
+fn version_in(line: &str) -> Result<&str> {
+    let version = line.strip_prefix("lockstep ").and_then(|rest| rest.split_whitespace().next());
+    version.with_context(|| format!("the binary is not lockstep: its version is {line:?}"))
+}
+
+/// Returns the relative paths of the files at any depth of `folder`, in alphabetical order.
+pub fn files_in(folder: &Path) -> Result<Vec<String>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder).with_context(|| format!("list {}", folder.display()))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if entry.file_type()?.is_dir() {
+            files.extend(files_in(&entry.path())?.iter().map(|inner| format!("{name}/{inner}")));
+        } else {
+            files.push(name);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+/// Writes a file, and creates its folder if necessary.
+pub fn write_file(path: &Path, text: &str) -> Result<()> {
+    let written = path.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(path, text));
+    written.with_context(|| format!("write {}", path.display()))
 }
 
 /// Copies a file, and creates the folder of the copy if necessary.
@@ -160,16 +228,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_has_the_version_of_the_binary_and_the_target() {
-        let name = archive_name("lockstep 1.2.3\n", "aarch64-unknown-linux-gnu\n").unwrap();
-        assert_eq!(name, "lockstep-1.2.3-aarch64-unknown-linux-gnu");
-        assert!(archive_name("tar (GNU tar) 1.34\n", "x").is_err());
+    fn the_version_is_that_of_the_binary() {
+        assert_eq!(version_in("lockstep 1.2.3\n").unwrap(), "1.2.3");
+        assert!(version_in("tar (GNU tar) 1.34\n").is_err());
     }
 
     #[test]
-    fn the_archive_has_every_systemd_file() {
+    fn both_packages_have_every_systemd_file() {
         for entry in fs::read_dir(workspace_root().join("deploy/systemd")).unwrap() {
             let path = entry.unwrap().path();
+            assert!(debian::PLACES.iter().any(|(file, _)| path.ends_with(file)), "{}", path.display());
             assert!(FILES.iter().any(|file| path.ends_with(file)), "{}", path.display());
         }
     }
