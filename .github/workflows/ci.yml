@@ -31,11 +31,53 @@ jobs:
         run: .ci/run
       - if: github.event_name == 'schedule'
         run: cargo xtask setup --nightly && cargo xtask nightly --minutes 120
-      - if: github.ref_type == 'tag'
-        run: cargo xtask dist
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          path: |
-            target/dist
-            target/reports
+          path: target/reports
+
+  packages:
+    if: github.ref_type == 'tag' || github.event_name == 'schedule'
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, page_bits: 12 }
+          # Some ARM systems have pages of 64 KiB, and jemalloc must know the largest size when it is built.
+          - { runner: ubuntu-24.04-arm, page_bits: 16 }
+    runs-on: ${{ matrix.runner }}
+    # The image's glibc decides on which systems the binary runs.
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    timeout-minutes: 90
+    env:
+      JEMALLOC_SYS_WITH_LG_PAGE: ${{ matrix.page_bits }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: apt-get update && apt-get install -y cmake
+      - run: cargo install --locked cargo-deny@0.19.0
+      - run: cargo xtask dist
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages-${{ runner.arch }}
+          path: target/dist
+
+  install:
+    needs: packages
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    # This is the oldest system that the manual names for the Debian package.
+    container:
+      image: ubuntu:22.04
+      options: --init
+    timeout-minutes: 15
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages-${{ runner.arch }}
+      - run: apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y ./lockstep_*.deb
+      - run: lockstep demo --for 10s
+      - run: apt-get purge -y lockstep
