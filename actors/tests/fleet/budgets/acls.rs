@@ -1,12 +1,15 @@
 //! The cost of the ACL sync, and of the write patterns of a whole link.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use broker::{Acl, ApiKey, Caller, Fault, TopicConfigs};
 use catalog::MirrorStatus;
 use catalog::link_operation::OperationRequest;
 use data_path::status::registry::TaskView;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
+use kafka_protocol::messages::{
+    DescribeAclsRequest, DescribeAclsResponse, MetadataRequest, MetadataResponse,
+};
 use tokio::time::sleep;
 
 use super::link::{LinkFleet, Shape, TOPIC_PREFIX, WRITE, allows_writes, grant, topic};
@@ -123,4 +126,23 @@ async fn the_task_list_explains_a_pattern_that_a_failover_would_leave_expanded()
     });
     sleep(70 * SECOND).await;
     assert!(!is_explained());
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_stop_waits_a_short_time_for_a_broker_that_does_not_list_its_grants() {
+    let world = LinkFleet::protected(Shape { delay_max: Duration::ZERO, ..Shape::of(2) }).await;
+    world.west.interceptors().add(|_: &Caller, _: &DescribeAclsRequest| {
+        Fault::ApplyThenAnswer(Box::new(|mut response: DescribeAclsResponse| {
+            for resource in &mut response.resources {
+                resource.acls.retain(|acl| acl.operation != WRITE);
+            }
+            response
+        }))
+    });
+    world.request(OperationRequest::FailOver);
+    world.wait_until("the grants exist", || allows_writes(&world.west, &topic(0))).await;
+    sleep(SECOND).await;
+    assert_eq!(world.count(MirrorStatus::Stopped), 0);
+    sleep(5 * SECOND).await;
+    assert_eq!(world.count(MirrorStatus::Stopped), 2);
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use broker::{Acl, ApiKey, Caller, Cluster, Fault, TopicConfigs};
 use catalog::cuts::Verdict;
 use catalog::deleted_topics::DeletionStep;
-use catalog::link_operation::{OperationRequest, Phase, ReverseLink};
+use catalog::link_operation::{OperationRequest, Phase, ReverseLink, TopicFailback};
 use catalog::risks::RiskKind;
 use catalog::{Action, Link, LinkId, MirrorKey, MirrorStatus};
 use kafka_protocol::messages as m;
@@ -216,4 +216,65 @@ async fn a_deleted_mirror_is_remembered_only_while_its_topics_exist() {
     delete(&world.east, 0);
     create(&world, 0, 3);
     world.wait_until("the successor is mirrored", || end(&world.west, 0) == Some(3 * RECORDS)).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_former_source_is_replaced_only_if_all_its_records_were_mirrored() {
+    let world = protected(4).await;
+    world.operate(OperationRequest::FailOver).await;
+    world.append(&world.east, &topic(1));
+    (0..3).for_each(|number| delete(&world.west, number));
+    let mut new = new_link(LinkId("back".into()), "west", "east");
+    new.configs.insert(RETENTION.into(), "0".into());
+    let back_id = new.id.clone();
+    let back = || world.consensus.catalog().links[&back_id].clone();
+    let topics = world.topics().map(|name| (name.into(), TopicFailback::Reverse)).collect();
+    world.operate(OperationRequest::Failback { back: ReverseLink::New(new), topics }).await;
+    assert_succeeded(&world);
+    let outcomes = format!("{:?}", world.link().operations.latest);
+    assert_eq!(outcomes.matches("10 offsets that were never mirrored").count(), 1, "{outcomes}");
+    for number in [0, 1] {
+        world.west.with(|state| state.create_topic(&topic(number), 1, 1, TopicConfigs::default()));
+        (0..3).for_each(|_| world.append(&world.west, &topic(number)));
+    }
+    let superseded = || back().kept_copies.values().filter(|copy| copy.has_successor()).count();
+    world.wait_until("both successors are known", || superseded() == 2).await;
+    let replace = |number: usize| {
+        let link = back();
+        let copy = &link.kept_copies[&*topic(number)];
+        world.consensus.apply(link.deletion_command(copy, DeletionStep::RequestReplacement))
+    };
+    assert!(replace(1).is_err());
+    sleep(LONG).await;
+    let batches = || [0, 1, 2].map(|number| end(&world.east, number).unwrap_or(0) / RECORDS);
+    assert_eq!(batches(), [1, 2, 1]);
+    replace(0).expect("accepted");
+    sleep(LONG).await;
+    assert_eq!(batches(), [3, 2, 1]);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_topic_that_a_failback_leaves_out_holds_back_no_acl() {
+    let world = protected(2).await;
+    let new = new_link(LinkId("back".into()), "west", "east");
+    let back_id = new.id.clone();
+    world
+        .operate(OperationRequest::Promote { blocks_writes: false, back: Some(ReverseLink::New(new)) })
+        .await;
+    let request_on_back = |request: OperationRequest| {
+        world.consensus.apply(Action::RequestOperation { link: back_id.clone(), request }).expect("accepted");
+    };
+    request_on_back(OperationRequest::FailOver);
+    sleep(LONG).await;
+    delete(&world.east, 0);
+    let topics = world.topics().map(|name| (name.into(), TopicFailback::Reverse)).collect();
+    request_on_back(OperationRequest::Failback {
+        back: ReverseLink::Existing(world.link().id.clone()),
+        topics,
+    });
+    world.wait_until("the other topic is mirrored again", || world.count(MirrorStatus::Active) == 1).await;
+    let prefixed = Acl { pattern_type: 4, ..grant("topic-", READ) };
+    world.east.with(|state| state.acls.as_mut().expect("ACLs").insert(prefixed.clone()));
+    let has_arrived = || world.west.with(|state| state.acls.as_ref().expect("ACLs").contains(&prefixed));
+    world.wait_until("the pattern has arrived", has_arrived).await;
 }

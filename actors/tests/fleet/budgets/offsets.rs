@@ -330,3 +330,38 @@ async fn an_offset_of_unknown_author_is_a_risk_while_it_is_ahead() {
     world.commit(&world.east, GROUP, &topic(0), LAST_COMMIT);
     world.wait_until("the risk has ended", || !has_warning()).await;
 }
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_group_that_returns_with_fewer_topics_loses_only_the_offsets_that_the_sync_gave_it() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    world.commit(&world.east, GROUP, &topic(3), FIRST_COMMIT);
+    world.commit(&world.west, GROUP, &topic(2), LAST_COMMIT);
+    sleep(15 * SECOND).await;
+    for group in [GROUP, "group-2"] {
+        assert!(world.east.with(|state| state.groups.delete(group)).is_ok());
+    }
+    world.east.with(|state| state.delete_topic(&topic(3)));
+    world.commit(&world.east, GROUP, &topic(0), 2);
+    sleep(20 * SECOND).await;
+    assert_eq!(committed(&world.west, GROUP, &topic(1)), Some(FIRST_COMMIT));
+    sleep(60 * SECOND).await;
+    let found = [0, 1, 2, 3].map(|number| committed(&world.west, GROUP, &topic(number)));
+    assert_eq!(found, [2, -1, LAST_COMMIT, FIRST_COMMIT].map(Some));
+    assert_eq!(committed(&world.west, "group-2", &topic(4)), Some(FIRST_COMMIT));
+    assert!(!world.link().mirrors[&*topic(1)].risks.contains_key(&RiskKind::GroupOffsetObsolete));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn offsets_that_many_groups_lose_together_stay_at_the_destination() {
+    let world = LinkFleet::protected(Shape::of(20)).await;
+    for number in 0..10 {
+        assert!(world.east.with(|state| state.groups.delete(&format!("group-{number}"))).is_ok());
+    }
+    sleep(20 * SECOND).await;
+    for (group, name) in world.subscriptions().skip(1) {
+        world.commit(&world.east, &group, &name, LAST_COMMIT);
+    }
+    sleep(90 * SECOND).await;
+    assert_eq!(committed(&world.west, GROUP, &topic(0)), Some(FIRST_COMMIT));
+    assert!(world.link().mirrors[&*topic(0)].risks.contains_key(&RiskKind::GroupOffsetObsolete));
+}

@@ -128,6 +128,11 @@ async fn a_grant_that_is_revoked_while_away_is_recorded_until_it_is_deleted_at_h
     assert!(detail.contains("lacks 1 of") && detail.contains(&topic(1)), "{detail}");
     revoke(&world.east);
     world.wait_until("the notice has ended", || notice().is_none()).await;
+    // West keeps its copy of this grant, and the reverse link does not bring it home.
+    world.east.with(|state| state.acls.get_or_insert_default().remove(&grant(&topic(0), READ)));
+    sleep(15 * SECOND).await;
+    let detail = notice().expect("a notice");
+    assert!(detail.contains("not copied back") && detail.contains(&topic(0)), "{detail}");
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
