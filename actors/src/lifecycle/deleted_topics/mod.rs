@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use catalog::deleted_topics::DeletionStep;
 use catalog::{Action, Catalog, Feature, Link};
+use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::link_clusters::LinkTopics;
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use data_path::status::problem::{Problem, ProblemKind};
+use data_path::support::concurrency::together;
 use kafka::client::confirm::topics::{Presence, Quorum, presence};
 use tokio::time::Instant;
 
@@ -154,7 +156,7 @@ impl DeletedTopics {
     }
 
     async fn carry_out(&mut self, context: &LinkContext, link: &Link, ready: Vec<Work>) {
-        let mut actions = Vec::new();
+        let mut actions = Box::pin(check_former_sources(context, link, &ready)).await;
         let mut deletions = BTreeMap::new();
         let mut excluded = Vec::new();
         let mut stopped = Vec::new();
@@ -189,6 +191,25 @@ impl DeletedTopics {
                 .insert(Work { topic, step: Step::Delete(reason) }, Attempt { at: Instant::now(), problem });
         }
     }
+}
+
+/// Looks for unmirrored records before a successor is reported, so that the first advice is right. A deletion checks again.
+async fn check_former_sources(context: &LinkContext, link: &Link, ready: &[Work]) -> Vec<Action> {
+    let mut copies = Vec::new();
+    let mut reads = Vec::new();
+    for work in ready {
+        if work.step == Step::Record(DeletionStep::RecordSuccessor { exists: true })
+            && let Some(copy) = link.kept_copies.get(&work.topic)
+            && copy.is_kept_former_source()
+        {
+            copies.push(copy);
+            reads.push(Box::pin(kept_copy::read(context.clusters.destination(), copy)));
+        }
+    }
+    let contents = together(reads).await;
+    let foreign =
+        copies.into_iter().zip(contents).filter(|(_, content)| *content == Ok(CopyContent::Foreign));
+    foreign.map(|(copy, _)| link.deletion_command(copy, DeletionStep::RecordForeignRecords)).collect()
 }
 
 /// Returns the work that also follows from what the brokers agree on now.

@@ -165,7 +165,8 @@ impl Facts<'_> {
         } else if self.has_expired(copy) && !is_held {
             Some(Reason::Expired)
         } else {
-            (is_superseded && self.needs_no_consent(copy)).then_some(Reason::Superseded)
+            let may_go_if_empty = self.needs_no_consent(copy) || copy.is_kept_former_source();
+            (is_superseded && may_go_if_empty).then_some(Reason::Superseded)
         }
     }
 

@@ -37,8 +37,9 @@ fn recreated(link: &Link, copy: &MirrorTopic, recreated_count: usize) -> Finding
         // Several topics share one risk only if their details are equal.
         let topic = if recreated_count == 1 { copy.name.to_string() } else { link.mirror_name("TOPIC") };
         detail.push_str(&format!(
-            "; the old copy is never replaced, because {why}, so save its records and run \
-             'lockstep mirror delete {topic} --link {} --delete-topic'",
+            "; the old copy is never replaced, because {why}, so save its records with \
+             'lockstep mirror export {topic} --link {0} --file FILE' and run \
+             'lockstep mirror delete {topic} --link {0} --delete-topic'",
             link.name
         ));
     } else if copy

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{ApplyResult, replace};
 use crate::deleted_topics::{DeletionStep, KEPT_COPIES_MAX, SourceDeletion};
 use crate::link_operation::{Phase, TopicFailback, TopicState};
+use crate::model::{Link, is_enabled};
 use crate::ordering::MirrorOrdering;
 use crate::{
     Catalog, CommandError, Failure, LinkId, MirrorError, MirrorKey, MirrorStatus, MirrorTopic, Outcome,
@@ -104,7 +105,7 @@ impl Catalog {
         self.forget_exclusion(&key.link, &before.source_topic);
         self.take_out_of_promotion(key)?;
         for opposite in self.opposite_links(&key.link) {
-            self.end_failback_of(&opposite, before)?;
+            self.end_failback_of(&opposite, &key.link, before, deletion.at_ms)?;
         }
         Ok(Outcome::Done)
     }
@@ -119,16 +120,36 @@ impl Catalog {
         link.change_scope();
         if let Some(copy) = link.mirrors.remove(&key.topic).filter(|mirror| mirror.source_deletion.is_some())
         {
-            link.kept_copies.insert(key.topic.clone(), copy);
+            keep_copy(link, copy);
         }
-        if link.kept_copies.len() > KEPT_COPIES_MAX {
-            let oldest = link
-                .kept_copies
-                .values()
-                .min_by_key(|copy| copy.source_deletion.map(|deletion| deletion.at_ms));
-            if let Some(name) = oldest.map(|copy| copy.name.clone()) {
-                link.kept_copies.remove(&name);
-            }
+        Ok(())
+    }
+
+    /// Removes a stopped mirror that a failback or revert leaves out. If the `receiving` link would mirror a successor, it
+    /// keeps track of the topic that stays at its destination.
+    pub(super) fn leave_out(
+        &mut self,
+        key: &MirrorKey,
+        receiving: &LinkId,
+        at_ms: i64,
+    ) -> Result<(), CommandError> {
+        let Some(stopped) = self.mirror(key).cloned() else { return Ok(()) };
+        self.take_out_of_link(key)?;
+        let copy = if *receiving == key.link {
+            let deletion = SourceDeletion { at_ms, is_routine: true, ..SourceDeletion::default() };
+            Some(MirrorTopic { source_deletion: Some(deletion), ..MirrorTopic::clone(&stopped) })
+        } else {
+            // The topic's clients have left, so it must not hold back the ACLs of that link's mirrors.
+            self.forget_stopped(&MirrorKey { link: receiving.clone(), topic: stopped.source_topic.clone() });
+            stopped.source_as_copy(at_ms)
+        };
+        if let Some(copy) = copy
+            && let Ok(link) = self.link_mut(receiving)
+            && is_enabled(&link.configs, Link::AUTO_CREATE_KEY)
+            && *copy.name == link.mirror_name(&copy.source_topic)
+            && link.mirror_or_copy(&copy.name).is_none()
+        {
+            keep_copy(link, Arc::new(copy));
         }
         Ok(())
     }
@@ -152,13 +173,19 @@ impl Catalog {
     }
 
     /// Removes what the link `forward` has recorded about the failback that created the retired mirror.
-    fn end_failback_of(&mut self, forward: &LinkId, retired: &MirrorTopic) -> Result<(), CommandError> {
+    fn end_failback_of(
+        &mut self,
+        forward: &LinkId,
+        back: &LinkId,
+        retired: &MirrorTopic,
+        at_ms: i64,
+    ) -> Result<(), CommandError> {
         self.forget_exclusion(forward, &retired.name);
         let stopped = MirrorKey { link: forward.clone(), topic: retired.source_topic.clone() };
         if retired.is_pending_failback()
             && self.mirror(&stopped).is_some_and(|mirror| mirror.status == MirrorStatus::Stopped)
         {
-            self.take_out_of_link(&stopped)?;
+            self.leave_out(&stopped, back, at_ms)?;
         }
         let running = self.link_mut(forward)?.operations.latest.as_mut().filter(|latest| latest.is_running());
         if let Some(topic) = running.and_then(|running| Arc::make_mut(running).topics.get_mut(&stopped.topic))
@@ -234,6 +261,17 @@ impl Catalog {
             self.forget_stopped(&MirrorKey { link: id.clone(), topic: topic.clone() });
         }
         Outcome::Done
+    }
+}
+
+fn keep_copy(link: &mut Link, copy: Arc<MirrorTopic>) {
+    link.kept_copies.insert(copy.name.clone(), copy);
+    if link.kept_copies.len() > KEPT_COPIES_MAX {
+        let oldest =
+            link.kept_copies.values().min_by_key(|copy| copy.source_deletion.map(|deletion| deletion.at_ms));
+        if let Some(name) = oldest.map(|copy| copy.name.clone()) {
+            link.kept_copies.remove(&name);
+        }
     }
 }
 

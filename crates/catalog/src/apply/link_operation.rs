@@ -461,9 +461,8 @@ impl Catalog {
                 self.apply_part(Action::CreateMirror(mirror), &cause).map_err(describe)
             }
             ReverseMirror::LeaveOut(why) => {
-                if self.mirror(&link.key(name)).is_some() {
-                    self.take_out_of_link(&link.key(name))?;
-                }
+                let receiving = link.running_operation().and_then(|running| running.receiving_link(link));
+                self.leave_out(&link.key(name), receiving.ok_or_else(|| stale(link))?, at_ms)?;
                 left_out = Some(TopicFailback::LeaveOut(why));
                 Ok(Outcome::Done)
             }

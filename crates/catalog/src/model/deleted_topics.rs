@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::MirrorPartition;
 use crate::{Action, Link, MirrorError, MirrorTopic};
 
 /// The maximum number of copies that one link keeps track of. Beyond it, the oldest becomes an ordinary topic.
@@ -24,6 +25,8 @@ pub struct SourceDeletion {
     pub is_replacement_requested: bool,
     /// True while a request to delete the copy may be in flight.
     pub is_deleting: bool,
+    /// True if the "copy" is the original of a stopped mirror whose topic was deleted before its failback.
+    pub is_former_source: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -54,12 +57,60 @@ impl MirrorTopic {
         self.source_deletion.is_some_and(|deletion| deletion.has_successor)
     }
 
+    pub fn is_kept_former_source(&self) -> bool {
+        self.source_deletion.is_some_and(|deletion| deletion.is_former_source)
+    }
+
+    /// Describes the source topic of this stopped mirror as a kept copy of the reverse link. Its prefixes and its stop
+    /// bound the offsets that were mirrored.
+    pub fn source_as_copy(&self, at_ms: i64) -> Option<Self> {
+        if self.source_deletion.is_some() {
+            return None;
+        }
+        let mut stop = self.stopped().ok()?.clone();
+        stop.remarks.clear();
+        for end in &mut stop.ends {
+            end.log_end = end.records_end;
+        }
+        let has_omissions = self.partitions.iter().enumerate().any(|(index, partition)| {
+            partition.failure.is_some()
+                || partition.divergence.is_some()
+                || partition.keyless.is_some()
+                || !self.left_out(index).is_empty()
+        });
+        let deletion = SourceDeletion {
+            at_ms,
+            is_routine: true,
+            is_former_source: true,
+            has_foreign_records: has_omissions || stop.ends.iter().any(|end| end.is_ahead()),
+            ..SourceDeletion::default()
+        };
+        let only_prefix =
+            |of: &MirrorPartition| MirrorPartition { prefix: of.prefix, ..MirrorPartition::default() };
+        Some(Self {
+            name: self.source_topic.clone(),
+            source_topic: self.name.clone(),
+            source_topic_id: self.destination_topic_id,
+            destination_topic_id: self.source_topic_id,
+            status: self.status,
+            status_since_ms: at_ms,
+            producer: self.producer,
+            stop: Some(stop),
+            partitions: self.partitions.iter().map(only_prefix).collect(),
+            source_deletion: Some(deletion),
+            ..Self::default()
+        })
+    }
+
     /// Returns the reason why Lockstep never replaces or expires this copy, as a clause that can follow "because".
     pub fn reason_to_keep(&self) -> Option<&'static str> {
         let mut failures = self.partitions.iter().filter_map(|partition| partition.failure.as_ref());
-        if self.stop.is_some() {
+        let deletion = self.source_deletion.unwrap_or_default();
+        if self.stop.is_some() && !deletion.is_former_source {
             Some("its mirror was stopped")
-        } else if self.source_deletion.is_some_and(|deletion| deletion.has_foreign_records)
+        } else if deletion.is_former_source && deletion.has_foreign_records {
+            Some("it is a former source with records that were never mirrored")
+        } else if deletion.has_foreign_records
             || failures.any(|failure| {
                 matches!(failure.error, MirrorError::ForeignWrite | MirrorError::DestinationLogDiverged)
             })

@@ -1,5 +1,7 @@
 //! Finds out what the copy of a deleted source topic holds (ADR 30).
 
+use std::ops::Range;
+
 use catalog::MirrorTopic;
 use kafka::Client;
 
@@ -34,6 +36,9 @@ pub async fn read(client: &Client, copy: &MirrorTopic) -> Result<CopyContent, St
         if end <= log.start_offset {
             continue;
         }
+        if copy.is_kept_former_source() && unmirrored_in(copy, index as usize, log.start_offset..end) > 0 {
+            return Ok(CopyContent::Foreign);
+        }
         let Some((producer, partition)) = copy.producer.zip(copy.partitions.get(index as usize)) else {
             return Ok(CopyContent::Foreign);
         };
@@ -61,4 +66,28 @@ pub async fn read(client: &Client, copy: &MirrorTopic) -> Result<CopyContent, St
     }
     partition_leaders::confirm(client, name, &topic).await?;
     Ok(content)
+}
+
+/// Counts the offsets of a former source that lie before or after those that were mirrored.
+///
+/// # Errors
+/// Fails if the topic cannot be read.
+pub async fn count_unmirrored(client: &Client, copy: &MirrorTopic) -> Result<i64, kafka::Error> {
+    let topic = partition_leaders::topic(client, &copy.name).await?;
+    let is_same_topic = copy.destination_topic_id.may_match(topic.topic_id.as_bytes());
+    let mut count = 0;
+    for (index, log) in partition_leaders::log_ends(client, &copy.name, &topic.partitions).await? {
+        count += match is_same_topic {
+            true => unmirrored_in(copy, index as usize, log.start_offset..log.end_offset),
+            false => log.end_offset - log.start_offset,
+        };
+    }
+    Ok(count)
+}
+
+fn unmirrored_in(copy: &MirrorTopic, partition: usize, log: Range<i64>) -> i64 {
+    let stopped = copy.stop.as_ref().and_then(|stop| stop.ends.get(partition));
+    let mirrored_end = stopped.map_or(0, |stopped| stopped.records_end).min(log.end);
+    let mirrored_start = copy.start_offset(partition).max(log.start);
+    (log.end - log.start) - (mirrored_end - mirrored_start).max(0)
 }

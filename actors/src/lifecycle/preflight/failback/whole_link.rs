@@ -294,15 +294,15 @@ impl<'a> FailbackPlanner<'a> {
             }
             return plans;
         }
-        for (name, found) in presence(client, missing, Quorum::Majority).await {
-            if found == Presence::Absent {
-                add(
-                    &name,
-                    format!(
-                        "the topic was deleted on '{new}', and any topic of this name on '{former}' stays as it is"
-                    ),
-                );
-            }
+        let mut deleted = presence(client, missing, Quorum::Majority).await;
+        deleted.retain(|_, found| *found == Presence::Absent);
+        let counts = deleted.keys().map(|name| self.describe_unmirrored(name)).collect();
+        let descriptions = together(counts).await;
+        for (name, unmirrored) in deleted.keys().zip(descriptions) {
+            let why = format!(
+                "the topic was deleted on '{new}', and any topic of this name on '{former}' stays as it is{unmirrored}"
+            );
+            add(name, why);
         }
         let copies: Vec<_> = mirrors.iter().filter(|mirror| mirror.is_routinely_deleted()).collect();
         let reads = copies.iter().map(|copy| Box::pin(kept_copy::read(client, copy))).collect();
@@ -333,6 +333,23 @@ impl<'a> FailbackPlanner<'a> {
             }
         }
         plans
+    }
+
+    /// Returns a clause about the records that only the source of this stopped mirror has ever had, or an empty text.
+    fn describe_unmirrored<'b>(&'b self, name: &'b str) -> BoxFuture<'b, String> {
+        Box::pin(async move {
+            let Some(copy) = self.link.mirrors.get(name).and_then(|mirror| mirror.source_as_copy(0)) else {
+                return String::new();
+            };
+            match kept_copy::count_unmirrored(&self.clients.destination, &copy).await {
+                Ok(0) => String::new(),
+                Ok(count) => format!(", with {count} offsets that were never mirrored"),
+                Err(error) if error.code() == Some(kafka::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+                    String::new()
+                }
+                Err(error) => format!("; its unmirrored records cannot be counted ({error})"),
+            }
+        })
     }
 
     /// Returns the destination topics that the link's filters select and that are not its mirrors.
