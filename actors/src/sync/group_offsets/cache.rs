@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::obsolete::ObsoleteOffsets;
 use super::ordered::OrderedOffsets;
 use super::plan::{KeptOffset, Targets};
+use super::removal::Removals;
 use super::scan::{GroupScan, Topics};
 
 /// The interval between full rounds. The other rounds read the destination only for the groups that have changed.
@@ -31,6 +32,7 @@ pub struct GroupCache {
     pub coordinators: BTreeMap<String, i32>,
     pub scan: GroupScan,
     pub obsolete: ObsoleteOffsets,
+    pub removals: Removals,
     pub ordered: OrderedOffsets,
     /// The source's brokers, unless a request has failed since they were read.
     pub source_brokers: Option<Metadata>,

@@ -175,6 +175,7 @@ impl Coordinator<'_> {
             GroupWork::Follow(targets, rules, limits) => {
                 self.follow(group, targets, rules, current).limited(limits, current)
             }
+            GroupWork::Remove(positions) => plan::remove(positions, current),
             GroupWork::ReplaceMarks(_) => plan::replace_marks(current),
             GroupWork::Stop(StopWork { targets, rules, limits, stored }) => {
                 let mut plan = self.follow(group, targets, rules, current).limited(limits, current);

@@ -25,6 +25,7 @@
 //! - [`kept`]: the remark about positions that are not overwritten.
 //! - [`moved`]: reports positions that were moved forward over another client's commit.
 //! - `obsolete`: finds synced positions that the source no longer has.
+//! - `removal`: removes those of a group that goes on with other topics.
 //! - `back`: copies clients' commits on a mirror to its source topic.
 //! - `opposite`: finds positions on an opposite link's mirrors that do not reach the original.
 //! - `unsynced`: finds offsets of the selected groups that no link syncs.
@@ -60,6 +61,7 @@ mod ordered;
 mod owed;
 pub(crate) mod plan;
 pub(crate) mod read;
+mod removal;
 pub mod report;
 mod requests;
 pub mod reset;

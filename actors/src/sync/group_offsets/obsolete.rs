@@ -1,4 +1,4 @@
-//! Finds the positions that Lockstep committed and that the source no longer has. Only a reset removes them.
+//! Finds the positions that Lockstep committed and that the source no longer has.
 //!
 //! Kafka does not show whether an offset was deleted or has expired. A position that was synced within the last day
 //! counts as deleted, which is a risk. An older one counts as abandoned, and is only named. The risk is a mere

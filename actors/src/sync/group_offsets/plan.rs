@@ -106,7 +106,7 @@ pub struct KeptOffset {
 pub struct CommitPlan {
     /// The positions to commit.
     pub commits: GroupOffsets,
-    /// The commits that only renew a position which is not known to be Lockstep's. Renewing does not change that.
+    /// The commits that leave no position of Lockstep's: removals, and renewals of positions of unknown origin.
     pub unclaimed: BTreeSet<TopicPartition>,
     /// The number of commits that change nothing, and only make a position Lockstep's.
     pub taken_over: usize,
@@ -219,6 +219,18 @@ pub fn replace_marks(at_destination: &GroupOffsets) -> CommitPlan {
     let marked = at_destination.iter().filter(|(_, found)| is_marked(found));
     let commits = marked.map(|(at, found)| (at.clone(), GroupOffset::new(found.offset, ""))).collect();
     CommitPlan { commits, ..CommitPlan::default() }
+}
+
+/// Plans the removal of those `obsolete` positions that the destination still has.
+pub fn remove(obsolete: &GroupOffsets, at_destination: &GroupOffsets) -> CommitPlan {
+    let mut plan = CommitPlan::default();
+    for (at, found) in at_destination {
+        if obsolete.get(at) == Some(found) {
+            plan.commits.insert(at.clone(), GroupOffset::new(super::reset::NO_OFFSET, ""));
+            plan.unclaimed.insert(at.clone());
+        }
+    }
+    plan
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use super::findings::Findings;
 use super::plan::{self, Author, Limits, MirrorRange, OffsetSyncPolicy, Positions, Rules, Targets};
 use super::read::{self, ClusterGroups, Side};
 use super::settings::OffsetSettings;
-use super::{OffsetSyncContext, share_groups};
+use super::{OffsetSyncContext, removal, share_groups};
 use crate::sync::ExpectedProducers;
 use crate::sync::round_report::{Errors, RoundReport};
 
@@ -141,6 +141,13 @@ impl Round<'_> {
                 cache.obsolete.update(context, settings, &unchanged, positions).await;
             }
             found.add_obsolete(&cache.obsolete, &unchanged);
+            // An incomplete result would look like the end of a mass loss.
+            if cache.obsolete.errors.is_empty()
+                && let Some(link) = context.applied.catalog.links.get(&context.link)
+            {
+                let due = cache.removals.take_due(link, &cache.obsolete.deleted, positions, Instant::now());
+                Box::pin(removal::remove(context, link, self.gate(), due)).await;
+            }
         }
         Ok(())
     }
