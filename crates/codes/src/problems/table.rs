@@ -395,10 +395,9 @@ table! {
         "Producers can use the schemas that it has. Hold new schemas back until 'lockstep link describe' no \
          longer shows this risk.";
     OutdatedAcls(Notice, None) in OutdatedAcls:
-        "A former source has ACLs that the new source lacks, usually because they were deleted while the clients \
-         were away.",
-        "They apply again when the clients return.",
-        "Lockstep did not create these ACLs, so delete the unwanted ones with kafka-acls.sh. While the source \
+        "ACLs that moved with the clients were since deleted in only one of the two clusters.",
+        "Access changes when the clients return.",
+        "Delete them in the other cluster too, or create them again, with kafka-acls.sh. While the source \
          responds, 'lockstep doctor --link LINK' prints the commands.";
     AccessNotCopied(Warning, Incomplete) in AccessNotCopied:
         "An ACL is held back, because copying it would do harm at the destination. Or a write pattern stays \

@@ -15,7 +15,7 @@ use crate::sync::acls::deny_overlap::MissingDenies;
 use crate::sync::acls::mirrors::{grants_write, is_literal_for};
 use crate::sync::acls::plan::{AclPlan, AclPlanInput};
 use crate::sync::acls::settings::AclSyncMode;
-use crate::sync::acls::staging;
+use crate::sync::acls::{after_move, staging};
 
 /// The search for readers ends after this many ACLs, because each may be compared with every mirror.
 const EXPOSURES_MAX: usize = 10;
@@ -263,9 +263,17 @@ fn admitted_readers(input: AccessInput<'_>, destination: &Authorizer<'_>, plan: 
                 reads_staging && mirrors.values().any(|mirror| is_refused(input, reader, mirror));
             is_exposed.then(|| (reader, staging::topics()))
         })?;
+        let cure = match input.is_local(grant) && after_move::leads_home(input.catalog, input.link) {
+            true => format!(
+                "Lockstep did not create this ACL, so a revocation at the source does not delete it. If it is \
+                 revoked, run the kafka-acls command that 'lockstep doctor --link {}' prints. Otherwise narrow it",
+                input.link.name
+            ),
+            false => "Narrow the ACL".to_owned(),
+        };
         (!input.sync.settings.accepts_reader(reader.principal)).then(|| format!(
             "{} can read {resource} at the destination through the ACL {grant}, although the source refuses that. \
-             Narrow the ACL or add a DENY, or accept the reader in {ACL_ACCEPTED_READERS}",
+             {cure} or add a DENY, or accept the reader in {ACL_ACCEPTED_READERS}",
             reader.principal
         ))
     };

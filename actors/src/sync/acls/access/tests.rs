@@ -275,3 +275,26 @@ fn no_acl_waits_for_a_grant_on_the_recovery_record() {
     case.lists.facts.local.clear();
     assert!(case.settles_at(&[OWN, READ_ALL]).needed_grants.is_empty());
 }
+
+#[test]
+fn a_grant_that_only_a_former_source_has_is_reported_with_its_cure() {
+    let mut case = case(ordinary(false), &[], &[READ_ALL]);
+    assert!(!case.settle().exposures[0].contains("doctor"));
+    let former = catalog::failback::FormerSource {
+        mode: catalog::failback::FailbackMode::Reverse,
+        stopped_mirror: case.link.key(&"reversed".into()),
+        topic: catalog::adoption::ExistingTopicState {
+            topic_id: catalog::TopicId::NONE,
+            ends: vec![],
+            round: 0,
+        },
+        remarks: Vec::new(),
+    };
+    let reversed = MirrorTopic {
+        name: "reversed".into(),
+        former_source: Some(Arc::new(former)),
+        ..MirrorTopic::clone(&case.link.mirrors["orders"])
+    };
+    case.link.mirrors.insert(reversed.name.clone(), Arc::new(reversed));
+    assert!(case.settles_at(&[READ_ALL]).exposures[0].contains("command that 'lockstep doctor --link"));
+}

@@ -20,13 +20,14 @@ use kafka::client::Dial;
 
 pub use self::compare::{AccessChange, CHANGES_MAX};
 use self::compare::{Move, Side};
+use super::access::derived::{is_part_of, is_placeholder};
 use super::access::facts::Clusters;
 use super::mirrors::{grants_write, narrowed};
 use super::plan::AclPlan;
 use super::preview::plan_now;
-use super::read::{AclLists, acls_from_destination, reverse_links, written_by_others};
+use super::read::{AclLists, acls_from_destination, is_former_source, reverse_links, written_by_others};
 use super::settings::AclSettings;
-use super::{record, write_block};
+use super::{record, recovery_topics, staging, write_block};
 
 /// Returns at most [`CHANGES_MAX`] changes.
 ///
@@ -62,7 +63,7 @@ pub fn changes<'a>(
         let mut copied =
             &settings.prefix.at_destination(&lists.source.acls) - &acls_from_destination(catalog, link);
         copied.retain(|acl| settings.selects(acl) && !lists.own_principals.contains(&*acl.principal));
-        let is_return = mirrors.iter().any(|mirror| mirror.former_source.is_some());
+        let is_return = mirrors.iter().any(|mirror| is_former_source(catalog, link, &mirror.name));
         let exported =
             if is_return { exported(catalog, link, &lists.destination.acls) } else { BTreeSet::new() };
         let after = after_stop(&lists.destination.acls, &plan, &copied, mirrors);
@@ -103,7 +104,12 @@ fn after_stop(
     after
 }
 
-/// Describes the ACLs that a former source keeps although the new source lacks them. A round records the result, because
+/// Returns true if a running mirror of the link was a source before.
+pub(super) fn leads_home(catalog: &Catalog, link: &Link) -> bool {
+    link.mirrors.values().any(|mirror| !mirror.is_fenced() && is_former_source(catalog, link, &mirror.name))
+}
+
+/// Describes the ACLs that only one cluster has deleted since the clients left. A round records the result, because
 /// a failover cannot read the source.
 pub(super) fn outdated_acls(
     catalog: &Catalog,
@@ -111,7 +117,7 @@ pub(super) fn outdated_acls(
     settings: &AclSettings,
     lists: &AclLists,
 ) -> Option<String> {
-    if !link.mirrors.values().any(|mirror| mirror.former_source.is_some() && !mirror.is_fenced()) {
+    if !leads_home(catalog, link) {
         return None;
     }
     let at_source = settings.prefix.at_destination(&lists.source.acls);
@@ -125,16 +131,46 @@ pub(super) fn outdated_acls(
         !is_synced && settings.selects(acl) && !lists.own_principals.contains(&*acl.principal)
     });
     let outdated = compare::outdated(&exported(catalog, link, &extra), &at_source, &lists.destination.acls);
-    if outdated.is_empty() {
-        return None;
+    let home = &link.destination;
+    let list = |acls: &BTreeSet<Acl>| Vec::from_iter(acls.iter().map(Acl::to_string)).join("; ");
+    let mut parts = Vec::new();
+    // Lost access comes first, because a long text is shortened.
+    let orphans = copies_without_original(catalog, link, settings, lists);
+    if !orphans.is_empty() {
+        parts.push(format!(
+            "'{home}' has deleted the originals of {} of the source's ACLs, which are therefore not copied back: {}",
+            orphans.len(),
+            list(&orphans)
+        ));
     }
-    let named: Vec<String> = outdated.iter().map(Acl::to_string).collect();
-    Some(format!(
-        "the source lacks {} of the ACLs that apply when the clients return to '{}': {}",
-        named.len(),
-        link.destination,
-        named.join("; ")
-    ))
+    if !outdated.is_empty() {
+        parts.push(format!(
+            "the source lacks {} of the ACLs that apply when the clients return to '{home}': {}",
+            outdated.len(),
+            list(&outdated)
+        ));
+    }
+    (!parts.is_empty()).then(|| parts.join("; "))
+}
+
+/// Returns the source's ACLs that an opposite link has copied from the destination, which no longer has them.
+fn copies_without_original(
+    catalog: &Catalog,
+    link: &Link,
+    settings: &AclSettings,
+    lists: &AclLists,
+) -> BTreeSet<Acl> {
+    let at_home = &lists.destination.acls;
+    let outward = reverse_links(catalog, link).filter(|other| other.prefix().is_empty());
+    let mut copies: BTreeSet<Acl> = outward.flat_map(|other| record::written(catalog, &other.id)).collect();
+    copies.retain(|acl| {
+        !at_home.contains(acl)
+            && lists.source.acls.contains(acl)
+            && settings.selects(acl)
+            && !(staging::is_guard(acl) || recovery_topics::is_guard(acl) || is_placeholder(acl))
+            && !record::applying_to(at_home, &acl.resource_name).iter().any(|wider| is_part_of(acl, wider))
+    });
+    copies
 }
 
 /// Returns the ACLs of a former source that went with its clients when they left. If the link on which they left is
