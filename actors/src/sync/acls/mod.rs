@@ -51,6 +51,7 @@ mod prefix;
 pub mod prerequisites;
 pub mod preview;
 mod read;
+mod read_back;
 pub mod read_only;
 mod record;
 pub mod recovery_topics;

@@ -34,7 +34,7 @@ use super::mirrors::narrowed;
 use super::patterns::{self, Arrival};
 use super::read::{connect, own_principals};
 use super::settings::AclSettings;
-use super::{OPTIONAL_READ_LIMIT, record};
+use super::{AclWrite, OPTIONAL_READ_LIMIT, read_back, record};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
@@ -189,8 +189,14 @@ async fn write_topics(
     for topic in topics.extract_if(.., |topic| arrival.waiting.contains(&topic.mirror.name)) {
         results.insert(topic.mirror.name.clone(), Err(Wait::SharedAclPatterns));
     }
-    let allows = topics.iter().flat_map(|topic| topic.allows(&destination, &arrival.arrived)).collect();
-    destination.create(attempt, allows).await?;
+    let allows: BTreeSet<Acl> =
+        topics.iter().flat_map(|topic| topic.allows(&destination, &arrival.arrived)).collect();
+    destination.create(attempt, allows.clone()).await?;
+    let last_literal = allows.iter().rfind(|acl| destination.acls.contains(*acl));
+    let last_pattern = arrival.arrived.difference(&destination.acls).last();
+    if let Some(last) = last_literal.or(last_pattern) {
+        read_back::wait(attempt.destination, last, AclWrite::Create).await;
+    }
     for topic in &topics {
         let mut outcome = topic.outcome(&destination, &arrival.arrived);
         outcome.risks.extend(patterns::risk(&arrival.obstacles, topic.mirror));

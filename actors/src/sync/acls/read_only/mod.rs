@@ -184,6 +184,7 @@ pub fn placed(catalog: &Catalog, link: &Link, selects: impl Fn(&str) -> bool) ->
 
 /// Deletes the ACLs, except those that an ACL sync has copied too, and records that.
 async fn lift(attempt: Attempt<'_>, writers: &[DeniedWriter]) -> Result<(), Failure> {
+    let mut last_deleted = None;
     for writers in writers.chunks(ACLS_PER_REQUEST) {
         let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
         let applied = attempt.catalog.applied();
@@ -201,8 +202,12 @@ async fn lift(attempt: Attempt<'_>, writers: &[DeniedWriter]) -> Result<(), Fail
                     return Err(failure);
                 }
             }
+            last_deleted = denies.pop();
         }
         record(attempt, writers, Some(DenyState::Lifted)).await?;
+    }
+    if let Some(last) = last_deleted {
+        super::read_back::wait(attempt.destination, &last, AclWrite::Delete).await;
     }
     Ok(())
 }

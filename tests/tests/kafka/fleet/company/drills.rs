@@ -54,7 +54,6 @@ impl Company {
         let mut before = self.rights(self.active())?;
         let plan = self.wait_for_plan(&mut command)?;
         let result = self.operate(&command)?;
-        self.standby().wait_metadata()?;
         let wave = self.part_of_ledger(|topic| topic.starts_with(prefix));
         let mut after = self.rights(self.standby())?;
         for rights in [&mut before, &mut after] {

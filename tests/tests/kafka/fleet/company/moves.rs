@@ -176,7 +176,6 @@ impl Company {
 
     /// Compares the users' access in the standby with what they had before the move.
     fn access_findings(&mut self, before: Rights, plan: &Value, outage: Outage) -> Result<Vec<String>> {
-        self.standby().wait_metadata()?;
         self.ledger.missed_grants.clear();
         if outage != Outage::None {
             self.ledger.missed_grants.extend(&self.ledger.changed_grants);
