@@ -224,6 +224,12 @@ impl NewMirrors<'_> {
             advice.insert_str(0, &format!("it belongs to link '{}', so ", other.name));
         } else if !request.adopt {
             advice.push_str("; if it holds the source's records, adopt it with 'mirror create --adopt'");
+            let mut operations = catalog.links.values().filter_map(|other| other.operations.latest.as_ref());
+            if operations.any(|operation| operation.back.as_ref() == Some(&link.id)) {
+                advice.push_str(
+                    "; if the clients left it behind, save its records and delete it with Kafka's tools",
+                );
+            }
         }
         let next_step = failback::failback_hint(catalog, link, plan).unwrap_or(advice);
         let existing = existing::inspect(self, source_topic, &name, &next_step, request, plan).await?;

@@ -28,6 +28,7 @@
 //! - [`at_stop`]: writes the withheld ACLs when mirrors stop.
 //! - [`patterns`]: creates and withdraws the prefixed and wildcard grants of stopped topics.
 //! - `attempt`: sends the requests of those two modules.
+//! - `read_back`: waits until the brokers apply what a stop has changed.
 //! - [`read_only`]: closes running mirrors to the writers that the destination itself admits.
 //! - `stop_checks`: reports in advance what a stop could not grant.
 //! - [`prerequisites`]: checks whether the sync could run on a new link.
