@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::judge::messages;
-use super::names::{ADMIN_GRANT, LOCAL_GRANT, LOCKSTEP, Name, SHIPPING};
+use super::names::{ADMIN_GRANT, LOCAL_GRANT, LOCKSTEP, Name, SHIPPING, acls_of};
 use super::operator::{items, text};
 use super::script::Authorizer;
 use super::{Company, WEST};
@@ -25,6 +25,10 @@ impl Company {
             if message.contains("deleted and created again") {
                 self.cure_recreated_topics(risk)?;
             }
+            if message.contains("a revocation at the source does not delete it") {
+                self.revoke_as_advised(message)?;
+            }
+            self.settle_left_behind(risk)?;
             if self.ledger.has_lost_node && message.contains("of unknown author") {
                 self.reset_as_advised(risk)?;
             }
@@ -36,9 +40,47 @@ impl Company {
         Ok(())
     }
 
+    /// Deletes the standby's own original of a grant that was revoked while the clients were away.
+    fn revoke_as_advised(&mut self, message: &str) -> Result<()> {
+        let report = self.ask(advised(message, "doctor").context("the advice names no command")?)?;
+        let removal = format!("{}-admin.properties --remove --allow-principal", self.standby().name);
+        let mut removed = BTreeSet::new();
+        for command in messages(&report["clients"]).into_iter().filter(|command| command.contains(&removal)) {
+            removed.extend(grants_of(command)?.iter().flat_map(|grant| acls_of(grant)));
+        }
+        for grant in self.ledger.revoked_grants.clone() {
+            let is_named = grant.split(' ').nth(1).is_some_and(|principal| message.contains(principal));
+            if is_named && acls_of(grant).iter().all(|acl| removed.contains(acl)) {
+                eprintln!("    the operator revokes '{grant}' in {}", self.standby().name);
+                self.standby().set_grants(&[grant], false)?;
+                self.ledger.revoked_grants.remove(grant);
+            }
+        }
+        Ok(())
+    }
+
+    /// Chooses between two topics of one name, of which a failover has left one behind.
+    fn settle_left_behind(&mut self, risk: &Value) -> Result<()> {
+        let message = text(&risk["message"]);
+        for topic in self.ledger.left_behind.clone() {
+            if !items(&risk["topics"]).any(|listed| text(listed) == topic) {
+                continue;
+            }
+            let is_in_use = self.ledger.topics.contains_key(topic);
+            if is_in_use && message.contains("if the clients left it behind") {
+                eprintln!("    the operator follows: {message}");
+                self.standby().delete_topic(topic)?;
+                self.ledger.left_behind.remove(topic);
+            } else if !is_in_use && message.contains("delete the topic that you do not need") {
+                eprintln!("    the operator follows: {message}");
+                self.active().delete_topic(topic)?;
+            }
+        }
+        Ok(())
+    }
+
     fn reset_as_advised(&mut self, risk: &Value) -> Result<()> {
-        let advice = text(&risk["fix"]).split('\'').find_map(|part| part.strip_prefix("lockstep "));
-        let Some(advice) = advice else { return Ok(()) };
+        let Some(advice) = advised(text(&risk["fix"]), "link sync-offsets") else { return Ok(()) };
         for group in items(&risk["groups"]) {
             let command = advice.replace("LINK", self.link()).replace("GROUP", text(group));
             // The command exits with 1 while another group differs.
@@ -60,6 +102,12 @@ impl Company {
         let Some(cure) = quoted.find(|command| CURES.iter().any(|cure| command.starts_with(cure))) else {
             return Ok(());
         };
+        if let Some(export) = advised(&advice, "mirror export") {
+            for topic in &topics {
+                let file = format!("{}/copy-{}.jsonl", self.directory.display(), self.next_serial());
+                self.run(&export.replace("TOPIC", topic).replace("FILE", &file))?;
+            }
+        }
         let filled = |topic: &Name| cure.replace("LINK", self.link()).replace("TOPIC", topic);
         for command in BTreeSet::from_iter(topics.iter().map(filled)) {
             eprintln!("    the operator follows {}: {advice}", text(&risk["code"]));
@@ -91,7 +139,13 @@ impl Company {
     }
 }
 
-/// Returns the grants that `kafka-acls --add` would create. Running that tool would cost seconds of CPU time.
+/// Returns the first quoted command that begins with these words.
+fn advised<'a>(advice: &'a str, words: &str) -> Option<&'a str> {
+    let mut quoted = advice.split('\'').filter_map(|part| part.strip_prefix("lockstep "));
+    quoted.find(|command| command.starts_with(words))
+}
+
+/// Returns the grants that a `kafka-acls` command names. Running that tool would cost seconds of CPU time.
 fn grants_of(command: &str) -> Result<Vec<String>> {
     let words: Vec<_> = command.split([' ', '=']).map(|word| word.trim_matches('\'')).collect();
     let values = |flag: Name| words.windows(2).filter(move |pair| pair[0] == flag).map(|pair| pair[1]);

@@ -83,6 +83,10 @@ pub struct Ledger {
     pub used_names: BTreeSet<Name>,
     /// The topics that were created under a used name and are not mirrored yet. Each may need one command.
     pub recreated: BTreeSet<Name>,
+    /// The topics that a failover has lost as a whole, and that the former source still has.
+    pub left_behind: BTreeSet<Name>,
+    /// The grants whose revocation has not needed the operator yet.
+    pub revoked_grants: BTreeSet<Name>,
     /// The grants that have changed since the last check.
     pub changed_grants: BTreeSet<Name>,
     /// The grants that changed just before the source was lost. Lockstep may learn of them only when it returns.
@@ -167,12 +171,16 @@ impl Ledger {
     /// Lets the clients continue with what they find after a move. They give up a topic that has not arrived.
     pub fn continue_in(&mut self, view: &View) {
         self.copies_of_deleted.clear();
+        self.left_behind.clear();
         self.topics.retain(|name, topic| {
             let logs = super::judge::logs_of(view, name, topic);
             for (index, partition) in topic.partitions.iter_mut().enumerate() {
                 self.single_copies.extend(partition.continue_in(logs.get(index).unwrap_or(&Log::default())));
             }
             topic.partitions.resize_with(logs.len(), Partition::default);
+            if logs.is_empty() {
+                self.left_behind.insert(name);
+            }
             !logs.is_empty()
         });
     }

@@ -89,7 +89,7 @@ impl Company {
         Ok(())
     }
 
-    fn next_serial(&self) -> u64 {
+    pub fn next_serial(&self) -> u64 {
         self.serial.replace(self.serial.get() + 1)
     }
 
@@ -262,6 +262,9 @@ impl Company {
         let exists = self.active().acls()?.contains(&acls_of(grant)[0]);
         eprintln!("    {} {} it", self.active().name, if exists { "revokes" } else { "grants" });
         self.ledger.changed_grants.insert(grant);
+        if exists {
+            self.ledger.revoked_grants.insert(grant);
+        }
         self.active().set_grants(&[grant], !exists)
     }
 
