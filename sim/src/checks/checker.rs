@@ -83,7 +83,7 @@ pub struct MirrorLog<'a> {
     pub source: &'a PartitionHistory,
     cleaned: &'a CleanedLog,
     /// The source records that a failover has recorded as left out of its cut.
-    left_out: &'a [Range<i64>],
+    pub left_out: &'a [Range<i64>],
     pub fill_method: FillMethod,
     /// The offset below which the mirror skips the source's records.
     pub start_offset: i64,

@@ -3,7 +3,7 @@
 //!
 //! The reference is the `SourceHistory`. Every mirror record must have been visible at the same source
 //! offset, which excludes aborted and uncommitted records. A mirror never ends above the source's last stable
-//! offset.
+//! offset, unless a failover has left the open transaction out of its cut.
 //!
 //! The source also determines the gaps: markers, aborted records, holes, and offsets below any log start that
 //! it has had. In a gap, a mirror holds a marker (`gap.fill=control`) or a filler record (`gap.fill=record`,
@@ -48,7 +48,8 @@ impl LogCheck for InOrderCopy {
             next = stored.next_offset();
         }
         let stable_to = mirror_log.source.stable_to();
-        if mirror_log.end > stable_to {
+        let is_left_out = mirror_log.left_out.iter().any(|range| range.contains(&stable_to));
+        if mirror_log.end > stable_to && !is_left_out {
             return Err(format!(
                 "it ends at offset {}, its source was stable up to {stable_to}",
                 mirror_log.end
