@@ -1,20 +1,25 @@
 //! Tests the cuts of a transactional link with slow trims, config rules and open transactions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use broker::{Caller, Fault, Marker, Profile};
+use broker::{ApiKey, Caller, Fault, Marker, Profile};
+use catalog::cuts::{CutStep, Verdict};
 use catalog::fleet::LEVEL;
 use catalog::{Action, Link};
+use data_path::clusters::capabilities::prepare_destination;
+use data_path::config::topic::HELD;
 use kafka::record::batch;
-use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use kafka::{Client, ClientConfig};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, FetchRequest};
 use test_client::batch::{BatchIdentity, Record, TRANSACTIONAL, write_with};
 use tokio::time::sleep;
 
 use crate::SECOND;
 use crate::budgets::revert;
 use crate::clusters::{Clusters, TOPIC, append, mirror};
-use crate::fake_consensus::FakeConsensus;
+use crate::fake_consensus::{FakeCatalogPort, FakeConsensus};
 use crate::world::{TestFleet, node};
 
 const RELEASED_LEVEL: u32 = 19;
@@ -22,6 +27,7 @@ const RELEASED_LEVEL: u32 = 19;
 async fn start(partitions: u32, level: u32, profile: Profile) -> TestFleet {
     let clusters = Clusters::new(partitions, SECOND / 1_000);
     let world = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters };
+    world.consensus.clock.get_or_init(|| world.clocks().wall);
     world.east.with(|state| state.keep_coordinator_logs());
     world.west.set_profile(profile);
     world.admit_nodes(1, level);
@@ -29,8 +35,15 @@ async fn start(partitions: u32, level: u32, profile: Profile) -> TestFleet {
         if let Action::CreateLink(link) = &mut command {
             link.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
         }
+        if let Action::CreateMirror(mirror) = &mut command {
+            mirror.configs.extend(HELD.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        }
         world.consensus.apply(command).expect("accepted");
     }
+    let configs = BTreeMap::from([("bootstrap.servers".to_owned(), "west:9091".to_owned())]);
+    let client = Client::new(ClientConfig::from_configs(&configs).expect("valid"), world.dial());
+    let port = FakeCatalogPort { group: world.consensus.clone(), node: node(1) };
+    prepare_destination(&client, &port, &link(&world), world.clocks().wall.now_ms()).await.expect("prepared");
     world.run_node(1, world.dial()).await;
     world
 }
@@ -46,13 +59,36 @@ async fn wait_for_cut(world: &TestFleet) {
         }
         sleep(SECOND).await;
     }
-    panic!("the link has no cut: {:#?}", link(world));
+    panic!("the link has no cut: {:?}", link(world));
+}
+
+async fn land(world: &TestFleet) {
+    world.consensus.apply(Action::LandOnCut { link: mirror().link }).expect("accepted");
+    world.until("the landing", 100 * SECOND, || !link(world).is_landing()).await;
+    let verdict = link(world).mirrors[TOPIC].cut.verdict.clone();
+    assert!(matches!(verdict, Some(Verdict::Consistent { .. })), "{verdict:?}");
+}
+
+fn set_configs(world: &TestFleet, configs: BTreeMap<String, String>) {
+    let action =
+        Action::AlterLinkConfigs { link: mirror().link, expected: link(world).configs.clone(), configs };
+    world.consensus.apply(action).expect("accepted");
+}
+
+fn begin_term(world: &TestFleet) {
+    let action =
+        Action::AdvanceCuts { link: mirror().link, term: link(world).cuts.term, step: CutStep::Begin };
+    world.consensus.apply(action).expect("accepted");
 }
 
 /// Writes one record of a transaction to partition 0.
 fn open_transaction(world: &TestFleet, producer_id: i64) {
+    write_in_transaction(world, producer_id, 0);
+}
+
+fn write_in_transaction(world: &TestFleet, producer_id: i64, base_sequence: i32) {
     let now_ms = world.east.with(|state| state.now_ms());
-    let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 };
+    let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence };
     append(&world.east, 0, &write_with(TRANSACTIONAL, &[Record::new(now_ms, "open")], identity), now_ms);
 }
 
@@ -116,27 +152,119 @@ async fn trims_share_their_requests_and_a_slow_one_ends_no_term() {
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn every_profile_that_can_trim_gets_a_cut() {
+async fn many_partitions_share_their_reads_and_take_turns_with_their_trims() {
+    const PARTITIONS: usize = 200;
+    let world = start(PARTITIONS as u32, LEVEL, Profile::default()).await;
+    wait_for_cut(&world).await;
+    world.write_once();
+    sleep(2 * SECOND).await;
+    let fetches = Arc::new(AtomicUsize::new(0));
+    let counted = fetches.clone();
+    world.west.interceptors().add(move |_: &Caller, _: &FetchRequest| {
+        counted.fetch_add(1, Ordering::Relaxed);
+        Fault::Pass
+    });
+    let trimmed = Arc::new(AtomicUsize::new(0));
+    let counted = trimmed.clone();
+    world.west.interceptors().add(move |_: &Caller, request: &DeleteRecordsRequest| {
+        counted.fetch_add(request.topics[0].partitions.len(), Ordering::Relaxed);
+        Fault::Pass
+    });
+    world.write_once();
+    sleep(3 * SECOND).await;
+    world.assert_exact();
+    assert!(fetches.load(Ordering::Relaxed) < PARTITIONS / 8, "{fetches:?} fetches");
+    assert!(trimmed.load(Ordering::Relaxed) < PARTITIONS / 2, "{trimmed:?} partitions were trimmed");
+    world.until("all trims", 20 * SECOND, || trimmed.load(Ordering::Relaxed) == PARTITIONS).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn every_profile_lands_on_a_cut() {
     for name in Profile::NAMES {
-        if ["msk-serverless", "warpstream", "event-hubs"].contains(&name) {
-            continue;
-        }
         println!("{name}");
         let world = start(1, LEVEL, Profile::named(name).expect("a profile")).await;
         wait_for_cut(&world).await;
-        world.write_once();
+        for _ in 0..2 {
+            world.write_once();
+            sleep(6 * SECOND).await;
+        }
         world.wait_until_exact(10 * SECOND).await;
+        land(&world).await;
     }
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_destination_that_cannot_trim_is_mirrored_without_a_cut() {
-    let world = start(1, LEVEL, Profile::named("msk-serverless").expect("a profile")).await;
-    sleep(60 * SECOND).await;
+async fn without_trims_old_staged_records_expire_and_are_neither_counted_nor_read_again() {
+    let world = start(1, LEVEL, Profile::default().without(&[ApiKey::DeleteRecords])).await;
+    wait_for_cut(&world).await;
+    let mut configs = link(&world).configs.clone();
+    configs.insert("failover.staging.max.bytes".into(), (1 << 20).to_string());
+    set_configs(&world, configs);
+    let staging = link(&world).mirrors[TOPIC].cut.staging_topic.clone().expect("a held mirror");
+    world.west.with(|state| {
+        assert_eq!(state.topic(&staging).expect("a topic").configs.get("retention.ms"), "86400000");
+    });
+    let producer = world.produce_to(vec![0], 0, 400);
+    sleep(10 * SECOND).await;
+    begin_term(&world);
+    sleep(3 * SECOND).await;
+    producer.abort();
+    world.wait_until_exact(3 * SECOND).await;
+    assert_eq!(link(&world).mirrors[TOPIC].cut.staging_topic, Some(staging));
+    world.west.interceptors().add(|_: &Caller, request: &FetchRequest| {
+        let mut partitions = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let reads_old_records = partitions.any(|partition| partition.fetch_offset < 100);
+        if reads_old_records { Fault::Drop } else { Fault::Pass }
+    });
+    land(&world).await;
+}
+
+/// The mirror cannot read its staging topic until the abort is known only from a seal.
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_abort_outlasts_every_change_before_its_records_are_mirrored() {
+    for change in ["term", "owner", "failover", "consistency"] {
+        println!("{change}");
+        let world = start(1, LEVEL, Profile::default()).await;
+        wait_for_cut(&world).await;
+        world.write_once();
+        sleep(SECOND).await;
+        let stall = world.west.interceptors().add(|_: &Caller, _: &FetchRequest| Fault::Delay(8 * SECOND));
+        world.write_once();
+        open_transaction(&world, 7);
+        world.write_once();
+        sleep(2 * SECOND).await;
+        abort(&world, 7);
+        world.write_once();
+        sleep(2 * SECOND).await;
+        assert_eq!(link(&world).mirrors[TOPIC].cut_outcomes[&0].aborted.len(), 1);
+        assert_eq!(world.mirror_end(0), 10);
+        world.west.interceptors().remove(stall);
+        match change {
+            "term" => begin_term(&world),
+            "owner" => world.reassign(0, 1),
+            "failover" => land(&world).await,
+            _ => set_configs(&world, BTreeMap::new()),
+        }
+        world.until("the mirror has caught up", 60 * SECOND, || world.mirror_end(0) >= 42).await;
+        assert_eq!(mirrored(&world), Vec::from_iter((0..20).chain(21..31).chain(32..42)));
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_cut_waits_for_open_transactions_whose_ranges_do_not_fit_into_a_seal() {
+    let world = start(1, LEVEL, Profile::default()).await;
+    wait_for_cut(&world).await;
+    let term = link(&world).cuts.term;
+    for sequence in 0..33_000 {
+        write_in_transaction(&world, 7, sequence);
+        write_in_transaction(&world, 8, sequence);
+    }
     world.write_once();
-    world.wait_until_exact(10 * SECOND).await;
-    let defect = world.consensus.catalog().cut_defect(&link(&world));
-    assert!(defect.as_ref().is_some_and(|why| why.contains("DeleteRecords")), "{defect:?}");
+    world.until("the wait is reported", 30 * SECOND, || link(&world).cuts.transaction_wait().is_some()).await;
+    abort(&world, 7);
+    let sealed_end = || link(&world).mirrors[TOPIC].sealed_partition(0).map(|sealed| sealed.end);
+    world.until("a newer cut", 5 * SECOND, || sealed_end() == Some(66_010)).await;
+    assert_eq!(link(&world).cuts.term, term);
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
@@ -168,8 +296,7 @@ async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_
     abort(&world, 8);
     world.write_once();
     sleep(3 * SECOND).await;
-    world.consensus.apply(Action::LandOnCut { link: mirror().link }).expect("accepted");
-    world.until("the landing", 100 * SECOND, || !link(&world).is_landing()).await;
+    land(&world).await;
     assert_eq!(mirrored(&world), Vec::from_iter(3..13), "{:#?}", link(&world));
 }
 
