@@ -136,6 +136,9 @@ impl StagedFeed {
                     // The credit covers the response and the chunks that are copied out of it.
                     let reserved = self.credit.reserve(2 * reader.fetch_bytes(staging_end)).await;
                     let chunks = reader.read(term, offset, staging_end, &outcomes).await.map_err(retry)?;
+                    if chunks.is_empty() {
+                        return Err(retry(reader.missing(offset)));
+                    }
                     let frame = reserved.fit(chunks.iter().map(|(chunk, _)| chunk.records.len() + 1).sum());
                     self.forward_all(&mut reader, chunks, end, &frame).await?;
                 }

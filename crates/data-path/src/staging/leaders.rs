@@ -67,6 +67,14 @@ impl Leaders {
         }
     }
 
+    /// Forgets all other partitions.
+    pub fn keep_only(&mut self, at: &TopicPartition) {
+        self.partitions.retain(|known, _| known == at);
+        for topic in self.metadata.topics.values_mut().flatten() {
+            topic.partitions.retain(|index, _| *index == at.partition);
+        }
+    }
+
     pub fn leader(&self, at: &TopicPartition) -> i32 {
         self.partitions[at].0
     }

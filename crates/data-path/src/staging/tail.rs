@@ -57,12 +57,15 @@ pub async fn difference(
     let mut reader = Reader::open(clusters.staging(), topic_partition(staging_topic, index)).await?;
     let mut next = last_records.as_ref().map_or(log.end - 1, |last| last.header.last_offset());
     while next < log.end {
-        let chunks = reader.read(term, next, sealed.staging_end, &outcomes).await;
-        // The last chunk of an idle partition expires if the destination refuses an unlimited retention.
-        if chunks.is_err() && reader.has_expired(sealed.staging_end).await? {
-            return Ok(None);
+        let chunks = reader.read(term, next, sealed.staging_end, &outcomes).await?;
+        if chunks.is_empty() {
+            // With a limited retention, the last chunk of an idle partition expires. Only a later term's can follow it.
+            let log_start = reader.log_start().await?;
+            let has_expired =
+                log_start >= sealed.staging_end || (log_start > 0 && sealed.terms.contains_key(&log.end));
+            return if has_expired { Ok(None) } else { Err(reader.missing(next)) };
         }
-        for (chunk, staged) in chunks? {
+        for (chunk, staged) in chunks {
             for (batch, role) in roles(&chunk.records, chunk.aborted) {
                 let offset = batch.header.base_offset.max(next).max(chunk.offsets.start);
                 if offset >= batch.header.next_offset().min(log.end) {
