@@ -23,6 +23,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use parking_lot::Mutex;
 use settings::filters::Filters;
+use settings::link_keys::STAGING_MAX_BYTES;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::context::{Context, Progress};
@@ -162,9 +163,9 @@ impl Term<'_> {
             for (at, held) in &self.held {
                 self.planner.lock().on_mirrored(at, ends[&held.mirror]);
             }
-            self.writer
-                .trim(self.held.values().map(|held| (held.staging.clone(), ends[&held.mirror])).collect())
-                .await?;
+            let mirrored =
+                self.held.values().map(|held| (held.staging.clone(), ends[&held.mirror])).collect();
+            self.writer.trim(mirrored, STAGING_MAX_BYTES.number(&link.configs)).await?;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Appends the chunks of one term to the staging topics, and trims those that the mirrors have. It never retries a
 //! write, because the next term stages the same offsets again.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,10 @@ use crate::throttle::pacer::Pacer;
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A chunk counts as at least this large, so that the limit of the staged bytes also bounds the memory of the marks.
 const CHUNK_BYTES_MIN: usize = 1024;
+/// Every replica of a trimmed partition rewrites a file, so a trim takes only the largest partitions of each broker.
+const TRIMS_PER_BROKER_MAX: usize = 20;
+/// A trim takes all partitions once the staged bytes reach their limit divided by this number.
+const TRIM_ALL_DIVISOR: i64 = 16;
 
 /// No record below `staging_offset` is needed once the mirror has passed `source_offset`.
 struct Mark {
@@ -207,11 +212,17 @@ impl Writer {
     }
 
     /// Deletes what lies below these source offsets. The term must have sealed them, and the mirrors must have them.
-    pub async fn trim(&self, mirrored: Ends) -> Result<(), String> {
-        let mut by_leader: BTreeMap<i32, Vec<_>> = BTreeMap::new();
+    pub async fn trim(&self, mirrored: Ends, staged_bytes_max: i64) -> Result<(), String> {
+        let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i64)>> = BTreeMap::new();
         for (at, mirrored) in mirrored {
             if let Some(start) = self.logs.lock()[&at].due_start(mirrored) {
                 by_leader.entry(self.leaders.leader(&at)).or_default().push((at, start));
+            }
+        }
+        if self.staged_bytes() < staged_bytes_max / TRIM_ALL_DIVISOR {
+            for starts in by_leader.values_mut() {
+                starts.sort_by_cached_key(|(at, _)| Reverse(self.logs.lock()[at].bytes));
+                starts.truncate(TRIMS_PER_BROKER_MAX);
             }
         }
         self.is_trimming.store(true, Ordering::Relaxed);
