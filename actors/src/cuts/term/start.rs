@@ -108,7 +108,9 @@ pub(super) async fn start<'a>(
     positions.extend(source.sweep(|at| &*at.topic == CONSUMER_OFFSETS).await?);
     let groups = OffsetSettings::of(&link.configs).map(|settings| settings.filters).unwrap_or_default();
     let baseline = baseline(context, &source, &groups, &held).await?;
-    let (mut staged_from, mut terms) = (Ends::new(), BTreeMap::new());
+    let mut staged_from = Ends::new();
+    let mut sealed_ends = Ends::new();
+    let mut terms = BTreeMap::new();
     for (at, partition) in &held {
         let mirrored = ends[&partition.mirror];
         let position = partition.sealed().map_or(mirrored, SealedPartition::limit);
@@ -118,6 +120,8 @@ pub(super) async fn start<'a>(
         terms.insert(at.clone(), served.split_off(&first_needed));
         positions.insert(at.clone(), position);
         staged_from.insert(partition.staging.clone(), position);
+        sealed_ends
+            .insert(partition.staging.clone(), partition.sealed().map_or(0, |sealed| sealed.staging_end));
     }
     let mut uncovered = link.cuts.uncovered.clone();
     uncovered.groups.retain(|group| !groups.includes(group));
@@ -125,9 +129,15 @@ pub(super) async fn start<'a>(
         let last = source.topic(topic).and_then(|found| found.partitions.keys().next_back());
         last.is_none_or(|&partition| !held.contains_key(&TopicPartition { topic: topic.clone(), partition }))
     });
-    let writer =
-        Writer::open(number, context.pipeline.clone(), destination, context.producer.clone(), staged_from)
-            .await?;
+    let writer = Writer::open(
+        number,
+        context.pipeline.clone(),
+        destination,
+        context.producer.clone(),
+        staged_from,
+        sealed_ends,
+    )
+    .await?;
     let mut planner = Planner::new(positions, baseline, uncovered);
     for (at, partition) in &held {
         if let Some(outcomes) = partition.topic.cut_outcomes.get(&(at.partition as u32)) {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use catalog::cuts::STAGING_PREFIX;
 use catalog::{Link, MirrorTopic};
 use kafka::api::topics::{self, TopicAdminError};
+use kafka::api::versions::{self, ApiKey};
 use kafka::api::{create_topics, offsets};
 use kafka::{Client, ErrorCode};
 use settings::link_keys::STAGING_MAX_BYTES;
@@ -16,22 +17,32 @@ use crate::config::topic::left_out::{Reasons, is_about_configs};
 use crate::staging::chunk::BATCH_BYTES_MAX;
 use crate::staging::leaders::{Leaders, refusal};
 
-/// Only trims delete staged records. A broker frees whole segments, so those are small.
-const CONFIGS: [(&str, &str); 7] = [
-    ("cleanup.policy", "delete"),
-    ("compression.type", "producer"),
-    ("max.message.bytes", "1048588"),
-    ("retention.bytes", "-1"),
-    ("retention.ms", "-1"),
-    ("segment.bytes", "16777216"),
-    ("unclean.leader.election.enable", "false"),
-];
-
 /// The shortest retention that can replace an unlimited one. The last cut must outlast the decision to fail over.
 const RETENTION_MIN_MS: i64 = 86_400_000;
 
 /// A topic counts as missing after this time, because a broker may not know it yet.
 const MISSING_AFTER: Duration = Duration::from_secs(10);
+
+/// Returns true if the destination offers DeleteRecords.
+pub async fn can_trim(client: &Client) -> Result<bool, String> {
+    let connection = client.any_broker().await.map_err(|error| format!("the destination: {error}"))?;
+    Ok(versions::check(&versions::offered(&connection), ApiKey::DeleteRecords).is_ok())
+}
+
+/// Retention deletes staged records only where no trim can. A broker frees whole segments, so those are small.
+fn wanted_configs(can_trim: bool) -> BTreeMap<String, String> {
+    let retention_ms = if can_trim { "-1".to_owned() } else { RETENTION_MIN_MS.to_string() };
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("compression.type", "producer"),
+        ("max.message.bytes", "1048588"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", retention_ms.as_str()),
+        ("segment.bytes", "16777216"),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+}
 
 /// Returns the start of the names that the link's current term may use.
 pub fn prefix(link: &Link) -> String {
@@ -55,12 +66,9 @@ pub async fn create(
     let layout = mirror.facts.destination;
     let min_in_sync = layout
         .and_then(|layout| layout.min_in_sync)
-        .map(|count| ("min.insync.replicas".into(), count.to_string()));
-    let configs: BTreeMap<String, String> = CONFIGS
-        .iter()
-        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
-        .chain(min_in_sync)
-        .collect();
+        .map(|count| ("min.insync.replicas".to_owned(), count.to_string()));
+    let mut configs = wanted_configs(can_trim(client).await?);
+    configs.extend(min_in_sync);
     let partitions = mirror.partitions.len() as i32;
     let replicas = layout.map(|layout| layout.replicas as i16);
     let request = |left_out: BTreeSet<String>, validate_only: bool| {
@@ -77,7 +85,7 @@ pub async fn create(
         let (refused, validated) =
             search::least_refused(candidates, code, message, |left_out| request(left_out, true)).await?;
         if let Some(message) =
-            unfit_default(&refused, &validated.configs, STAGING_MAX_BYTES.number(&link.configs))
+            unfit_default(&configs, &refused, &validated.configs, STAGING_MAX_BYTES.number(&link.configs))
         {
             return Err(TopicAdminError::Refused { code, message });
         }
@@ -99,22 +107,23 @@ pub async fn create(
 
 /// Describes a refused config whose default could delete or reject staged records.
 fn unfit_default(
+    configs: &BTreeMap<String, String>,
     refused: &Reasons,
     defaults: &BTreeMap<String, String>,
     staged_bytes_max: i64,
 ) -> Option<String> {
-    CONFIGS.into_iter().find_map(|(key, wanted)| {
+    configs.iter().find_map(|(key, wanted)| {
         let reason = refused.get(key)?;
         let default = defaults.get(key).map(String::as_str);
         let number = default.and_then(|value| value.parse::<i64>().ok());
-        let is_fit = match key {
+        let is_fit = match key.as_str() {
             "cleanup.policy" => false,
             "max.message.bytes" => number >= Some(BATCH_BYTES_MAX as i64),
             "retention.bytes" => number >= Some(staged_bytes_max),
             "retention.ms" => number >= Some(RETENTION_MIN_MS),
             _ => true,
         };
-        if is_fit || default == Some(wanted) {
+        if is_fit || default == Some(wanted.as_str()) {
             return None;
         }
         let default = default.unwrap_or("unknown without DESCRIBE_CONFIGS");
@@ -125,13 +134,15 @@ fn unfit_default(
     })
 }
 
-/// Checks that a new topic can be trimmed and read.
+/// Checks that a new topic can be read, and trimmed if the destination offers that.
 pub async fn check_usable(client: &Client, name: &str) -> Result<(), String> {
+    let can_trim = can_trim(client).await?;
     let trim_nothing = || async {
         let topic = partition_leaders::topic(client, name).await?;
         let trim =
             |connection, index, _| async move { offsets::delete_records(&connection, name, index, 0).await };
-        partition_leaders::query_each(client, name, topic.partitions.first_key_value(), trim).await
+        let first = if can_trim { topic.partitions.first_key_value() } else { None };
+        partition_leaders::query_each(client, name, first, trim).await
     };
     partition_leaders::retry_on(&NOT_KNOWN_YET, MISSING_AFTER, trim_nothing).await.map_err(|error| {
         match error.code() {
@@ -193,7 +204,11 @@ mod tests {
         ] {
             let refused = [(key.to_owned(), Reason::NotSetAtCreation)].into();
             let defaults = BTreeMap::from_iter(default.map(|value| (key.to_owned(), value.to_owned())));
-            assert_eq!(unfit_default(&refused, &defaults, 1_000).is_none(), is_fit, "{key}={default:?}");
+            assert_eq!(
+                unfit_default(&wanted_configs(true), &refused, &defaults, 1_000).is_none(),
+                is_fit,
+                "{key}={default:?}"
+            );
         }
     }
 }

@@ -20,6 +20,7 @@ use crate::clusters::log_offsets::OffsetKind;
 use crate::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
 use crate::pipeline::Pipeline;
 use crate::staging::leaders::{Ends, Leaders, refusal};
+use crate::staging::topics::can_trim;
 use crate::support::concurrency::try_join_ordered;
 use crate::throttle::pacer::Pacer;
 
@@ -74,20 +75,26 @@ pub struct Writer {
     producer: Client,
     logs: Mutex<BTreeMap<TopicPartition, StagedLog>>,
     pacers: BTreeMap<i32, Mutex<Pacer>>,
+    can_trim: bool,
     is_trimming: AtomicBool,
 }
 
 impl Writer {
-    /// `positions` has the first source offset that the term stages in each staging partition.
+    /// `positions` has the first source offset that the term stages in each staging partition, and `sealed_ends` the
+    /// staging offset at which the last cut ends.
     pub async fn open(
         term: u64,
         pipeline: Arc<Pipeline>,
         leaders: Leaders,
         producer: Client,
         positions: Ends,
+        sealed_ends: Ends,
     ) -> Result<Self, String> {
         let is_staged = |at: &TopicPartition| positions.contains_key(at);
-        let starts = leaders.list(OffsetKind::LogStart, is_staged).await?;
+        let can_trim = can_trim(pipeline.clusters().destination()).await?;
+        // Records that only wait for their retention do not count against the limit.
+        let starts =
+            if can_trim { leaders.list(OffsetKind::LogStart, is_staged).await? } else { sealed_ends };
         let ends = leaders.sweep(is_staged).await?;
         let mut logs = BTreeMap::new();
         let mut pacers = BTreeMap::new();
@@ -109,6 +116,7 @@ impl Writer {
             producer,
             logs: Mutex::new(logs),
             pacers,
+            can_trim,
             is_trimming: AtomicBool::new(false),
         })
     }
@@ -239,6 +247,12 @@ impl Writer {
 
     /// Only a refusal is an error. The next trim repeats a request that got no response.
     async fn trim_at_leader(&self, starts: Vec<(TopicPartition, i64)>) -> Result<(), String> {
+        if !self.can_trim {
+            for (at, start) in starts {
+                self.logs.lock().entry(at).and_modify(|log| log.raise_start(start));
+            }
+            return Ok(());
+        }
         let connection = self.leaders.connect(&starts[0].0).await?;
         let results = match offsets::delete_records_of(&connection, &starts, None).await {
             Ok(results) => results,
