@@ -7,6 +7,9 @@ use catalog::cuts::Uncovered;
 
 use super::offsets::Commit;
 
+/// A range takes less memory than the planner's other entries.
+const RANGES_PER_ENTRY: usize = 4;
+
 /// Transactions are numbered in the order in which their PrepareCommit was read.
 pub type TransactionId = u64;
 
@@ -23,7 +26,10 @@ pub struct Part {
 impl Part {
     /// Returns the part's share of the planner's size limit.
     pub fn entries(&self) -> usize {
-        1 + self.ranges.len() + self.commits.len() + self.uncovered.topics.len() + self.uncovered.groups.len()
+        1 + self.ranges.len() / RANGES_PER_ENTRY
+            + self.commits.len()
+            + self.uncovered.topics.len()
+            + self.uncovered.groups.len()
     }
 
     pub fn start(&self) -> i64 {

@@ -44,10 +44,13 @@ impl Log {
 
     /// Returns the end of the cut, and the ranges below it that are left out.
     pub fn cut(&self) -> (i64, Vec<Range<i64>>) {
-        let mut left_out: Vec<_> = self.pending_parts().flat_map(|part| part.ranges.clone()).collect();
+        let limit = self.pending_parts().map(Part::start).min();
+        let end = limit.map_or(self.position, |limit| limit.max(self.included_end));
+        let below_end = self
+            .pending_parts()
+            .flat_map(|part| part.ranges.iter().take_while(move |range| range.start < end));
+        let mut left_out: Vec<_> = below_end.cloned().collect();
         left_out.sort_by_key(|range| range.start);
-        let end = left_out.first().map_or(self.position, |first| first.start.max(self.included_end));
-        left_out.retain(|range| range.start < end);
         (end, left_out)
     }
 }

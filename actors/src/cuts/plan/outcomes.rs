@@ -56,6 +56,15 @@ impl Planner {
         }
     }
 
+    /// Describes the first open transaction of the partition in which open ones have the most ranges.
+    pub fn most_scattered_open_transaction(&self) -> Option<String> {
+        let open = self.logs.iter().filter_map(|(at, log)| {
+            let ranges: usize = log.open.values().map(|part| part.ranges.len()).sum();
+            Some((ranges, at, log.first_undecided()?))
+        });
+        open.max().map(|(_, at, offset)| describe_open(at, offset))
+    }
+
     /// Describes an open transaction whose records a committed one has consumed with `read_uncommitted`.
     pub(super) fn consumed_open_transaction(&self) -> Option<String> {
         let parts = self.logs.values().flat_map(Log::owned_parts);

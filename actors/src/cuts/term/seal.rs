@@ -26,7 +26,8 @@ pub(super) struct LastSeal {
 }
 
 impl Term<'_> {
-    /// Returns the step that seals the planner's cut, unless `previous` is recent and equal. It then updates `previous`.
+    /// Returns the step that seals the planner's cut, and updates `previous`. There is no step if `previous` is recent and
+    /// equal, or while open transactions leave out more ranges than a seal can hold.
     pub(super) fn seal(
         &self,
         round: u64,
@@ -37,10 +38,12 @@ impl Term<'_> {
         let mut topics = BTreeMap::<&Arc<str>, SealedTopic>::new();
         let mut outcomes = BTreeMap::<Arc<str>, TopicOutcomes>::new();
         let mut bytes = 0;
+        let mut left_out_bytes = 0;
         for (at, held) in &self.held {
             let (end, left_out) = planner.cut(at);
             let found = planner.outcomes(at);
-            bytes += (left_out.len() + found.aborted.len()) * ENTRY_BYTES;
+            bytes += found.aborted.len() * ENTRY_BYTES;
+            left_out_bytes += left_out.len() * ENTRY_BYTES;
             let of_topic = outcomes.entry(held.mirror.topic.clone()).or_default();
             if found != Outcomes::default() {
                 of_topic.insert(at.partition as u32, Arc::new(found));
@@ -60,7 +63,13 @@ impl Term<'_> {
                 topics.entry(&held.mirror.topic).or_default().offsets.entry(group.clone()).or_default();
             offsets.insert(partition.partition as u32, committed);
         }
-        if bytes > BYTES_MAX {
+        if bytes + left_out_bytes > BYTES_MAX {
+            if bytes <= BYTES_MAX
+                && let Some(open) = planner.most_scattered_open_transaction()
+            {
+                self.context.progress.lock().wait_for_transaction(open);
+                return Ok(None);
+            }
             return Err(format!(
                 "the cut's group offsets and ranges exceed {BYTES_MAX} bytes; use separate links for applications that share no topic"
             ));
