@@ -3,6 +3,7 @@
 mod transactions;
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -141,14 +142,23 @@ impl Client {
     }
 
     pub fn produce(&mut self, topic: &str, partition: i32, records: &[Record]) -> Result<()> {
-        let batch = batch::write(records, BatchIdentity::NONE);
-        let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch));
-        self.send(topic, data, None)
+        self.produce_to_each(topic, partition..partition + 1, records)
     }
 
-    fn send(&mut self, topic: &str, data: PartitionProduceData, id: Option<TransactionalId>) -> Result<()> {
+    /// Writes the same batch to each of the partitions, in one request.
+    pub fn produce_to_each(&mut self, topic: &str, partitions: Range<i32>, records: &[Record]) -> Result<()> {
         let data =
-            TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(vec![data]);
+            PartitionProduceData::default().with_records(Some(batch::write(records, BatchIdentity::NONE)));
+        self.send(topic, partitions.map(|index| data.clone().with_index(index)).collect(), None)
+    }
+
+    fn send(
+        &mut self,
+        topic: &str,
+        data: Vec<PartitionProduceData>,
+        id: Option<TransactionalId>,
+    ) -> Result<()> {
+        let data = TopicProduceData::default().with_name(TopicName(text(topic))).with_partition_data(data);
         let request = ProduceRequest::default()
             .with_transactional_id(id)
             .with_acks(-1)

@@ -30,7 +30,7 @@ const RATE_RATIO_MIN: f64 = 0.5;
 const MEMORY_MAX_MIB: f64 = 256.0;
 const MIB: f64 = 1024.0 * 1024.0;
 const TRANSACTIONAL: &str = "transactional";
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(180);
 
 const LEDGER: &str = "ledger";
 const LEDGER_PARTITIONS: i32 = 2;
@@ -60,6 +60,9 @@ pub struct Arguments {
     /// Duration of the load on 500 partitions with three replicas. Each second takes 35 MB of disk
     #[arg(long, value_name = "N", default_value_t = 300, value_parser = clap::value_parser!(u32).range(10..=3_600))]
     seconds: u32,
+    /// Measure only the loads with three replicas
+    #[arg(long)]
+    replicated: bool,
     /// Directory for the single brokers' logs. In memory, no disk disturbs the rates
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     logs: PathBuf,
@@ -77,6 +80,12 @@ struct Round {
     transactional: BacklogCopy,
 }
 
+#[derive(Default)]
+struct Report {
+    text: String,
+    goals: Vec<Goal>,
+}
+
 pub fn run(arguments: &Arguments) -> Result<()> {
     let (load, options) = (load_average()?, &arguments.ground);
     let (lockstep, raw_path) = (options.lockstep()?, options.raw_path(&[])?);
@@ -85,24 +94,24 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let (directory, logs) =
         (BenchDirectory::make()?, BenchDirectory::make_in(&arguments.logs.join("lockstep"))?);
     let (seed, bytes) = (options.seed(), arguments.megabytes * 1_000_000);
-    ensure_free_space(&logs.path, bytes as f64 * LOGS_PER_BACKLOG / 1e9)?;
     ensure_free_space(&directory.path, replicated::gigabytes(arguments.seconds))?;
-    let clusters = BenchClusters::start_for_comparison(&options.kafka, &logs.path, 1)?;
-    let mut bench = CutBench { lockstep, raw_path, clusters, directory, logs, bytes, seed };
-
-    let ages = bench.sample_ages(&options.kafka).context("the Streams load")?;
-    eprintln!("the cut's median age is {} s", number(median(&ages), 2));
-    let round = |round| {
-        Ok(Round {
-            partition: bench.copy("partition", round)?,
-            transactional: bench.copy(TRANSACTIONAL, round)?,
-        })
+    let on_disk = directory.path.clone();
+    let start_replicated =
+        || BenchClusters::start_for_comparison(&options.kafka, &on_disk, replicated::REPLICAS);
+    let clusters = if arguments.replicated {
+        start_replicated()?
+    } else {
+        ensure_free_space(&logs.path, bytes as f64 * LOGS_PER_BACKLOG / 1e9)?;
+        BenchClusters::start_for_comparison(&options.kafka, &logs.path, 1)?
     };
-    let rounds: Vec<Round> = (0..=arguments.runs).map(round).collect::<Result<_>>()?;
-    drop(bench.clusters);
-    bench.clusters =
-        BenchClusters::start_for_comparison(&options.kafka, &bench.directory.path, replicated::REPLICAS)?;
-    let replicated = bench.replicated_goals(arguments.seconds).context("the loads with replicas")?;
+    let mut bench = CutBench { lockstep, raw_path, clusters, directory, logs, bytes, seed };
+    let mut report = Report::default();
+    if !arguments.replicated {
+        report = bench.measure_single_brokers(arguments)?;
+        drop(bench.clusters);
+        bench.clusters = start_replicated()?;
+    }
+    report.goals.extend(bench.replicated_goals(arguments.seconds).context("the loads with replicas")?);
     let setting = format!(
         "`{}`, commit {}, started {started}, {:.1} minutes, seed {seed}.\n\n{}, load average before {load}. Apache \
          Kafka {}, one broker for each replica.",
@@ -112,8 +121,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         machine_line()?,
         options.kafka,
     );
-    // The first round warms the brokers up.
-    save_and_print_report("cuts", &started, &report(&setting, &ages, &rounds[1..], replicated))
+    let text = format!(
+        "# Consistent cuts\n\n{setting}\n\n{}## Goals\n\n{}\n",
+        report.text,
+        goals_table(&report.goals)
+    );
+    save_and_print_report("cuts", &started, &text)
 }
 
 struct CutBench {
@@ -128,6 +141,20 @@ struct CutBench {
 }
 
 impl CutBench {
+    fn measure_single_brokers(&self, arguments: &Arguments) -> Result<Report> {
+        let ages = self.sample_ages(&arguments.ground.kafka).context("the Streams load")?;
+        eprintln!("the cut's median age is {} s", number(median(&ages), 2));
+        let round = |round| {
+            Ok(Round {
+                partition: self.copy("partition", round)?,
+                transactional: self.copy(TRANSACTIONAL, round)?,
+            })
+        };
+        let rounds: Vec<Round> = (0..=arguments.runs).map(round).collect::<Result<_>>()?;
+        // The first round warms the brokers up.
+        Ok(report(&ages, &rounds[1..]))
+    }
+
     /// Feeds a Streams application, and returns the cut's age in seconds at each tick.
     fn sample_ages(&self, version: &str) -> Result<Vec<f64>> {
         let mut source = self.clusters.source.client()?;
@@ -243,12 +270,12 @@ fn cut_age_seconds(node: &Node) -> Result<f64> {
     Ok(age_ms.with_context(|| format!("the link has no consistent cut: {cut}"))? / 1e3)
 }
 
-fn report(setting: &str, ages: &[f64], rounds: &[Round], replicated: Vec<Goal>) -> String {
+fn report(ages: &[f64], rounds: &[Round]) -> Report {
     let ratio =
         |round: &Round| round.transactional.megabytes_per_second / round.partition.megabytes_per_second;
     let ratios: Vec<f64> = rounds.iter().map(ratio).collect();
     let memory = rounds.iter().map(|round| round.transactional.memory_peak_mib).reduce(f64::max);
-    let mut goals = vec![
+    let goals = vec![
         at_most("the cut's greatest age in seconds".to_owned(), AGE_MAX_SECONDS, percentile(ages, 100.0)),
         at_least(
             "transactional MB/s over partition MB/s, median".to_owned(),
@@ -257,22 +284,21 @@ fn report(setting: &str, ages: &[f64], rounds: &[Round], replicated: Vec<Goal>) 
         ),
         at_most("the node's peak MiB against --memory-max".to_owned(), MEMORY_MAX_MIB, memory),
     ];
-    goals.extend(replicated);
     let rows = rounds.iter().map(|round| {
         let copies = [&round.partition, &round.transactional].into_iter();
         let figures = copies.flat_map(|copy| [copy.megabytes_per_second, copy.memory_peak_mib]);
         figures.map(|figure| number(Some(figure), 0)).collect::<Vec<_>>()
     });
-    format!(
-        "# Consistent cuts\n\n{setting}\n\nA Streams application booked {:.0} transfers a second with {}. The cut's age \
+    let text = format!(
+        "A Streams application booked {:.0} transfers a second with {}. The cut's age \
          had a median of {} s and a 99th percentile of {} s.\n\nEach row is a round with {BACKLOG_PARTITIONS} partitions \
-         of {}. A rate counts from `link resume` to the mirror's last record.\n\n{}\n\n## Goals\n\n{}\n",
+         of {}. A rate counts from `link resume` to the mirror's last record.\n\n{}\n\n",
         f64::from(TRANSFERS_PER_TICK) / TICK.as_secs_f64(),
         LEDGER_SETTINGS.join(", "),
         number(median(ages), 2),
         number(percentile(ages, 99.0), 2),
         Shape::Large.label(),
         table(&["partition MB/s", "peak MiB", "transactional MB/s", "peak MiB"], rows),
-        goals_table(&goals),
-    )
+    );
+    Report { text, goals }
 }

@@ -51,7 +51,7 @@ impl Client {
             ensure!(result.partition_error_code == 0, "add {topic}: error {}", result.partition_error_code);
         }
         let batch = batch::write_with(batch::TRANSACTIONAL, records, identity);
-        self.send(topic, PartitionProduceData::default().with_records(Some(batch)), Some(id.clone()))?;
+        self.send(topic, vec![PartitionProduceData::default().with_records(Some(batch))], Some(id.clone()))?;
         Ok(EndTxnRequest::default()
             .with_transactional_id(id)
             .with_producer_id(ProducerId(identity.producer_id))

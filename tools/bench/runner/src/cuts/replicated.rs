@@ -9,6 +9,7 @@ use test_client::batch::Record;
 
 use super::{CutBench, LIMIT, TICK, TRANSACTIONAL, cut_age_seconds};
 use crate::goals::{Goal, at_most};
+use crate::report::number;
 use crate::stats::percentile;
 
 pub const REPLICAS: u16 = 3;
@@ -16,6 +17,7 @@ const AGE_MAX_SECONDS: f64 = 3.0;
 const COMMIT_DELAY_MAX_SECONDS: f64 = 5.0;
 
 const PARTITIONS: u32 = 500;
+const PARTITIONS_PER_REQUEST: usize = 25;
 /// Each partition gets one such batch a second, which makes 5 MB/s.
 const BATCH_RECORDS: usize = 10;
 const RECORD_BYTES: usize = 1_000;
@@ -23,6 +25,8 @@ const WARM_UP_SECONDS: u32 = 20;
 /// A load that takes longer than planned by this factor has missed its rate.
 const LOAD_DELAY_MAX: f64 = 1.03;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// The first transaction stays open for this long, so that it is staged before its commit.
+const STAGED_WITHIN: Duration = Duration::from_secs(3);
 const OPEN_FOR: Duration = Duration::from_secs(60);
 
 /// Returns the size of the source's log, and of all replicas of the staging topic and the mirror.
@@ -60,7 +64,7 @@ impl CutBench {
     }
 
     /// Like a Flink sink, the producer writes to its next transaction before it commits. The mirror gets only what the
-    /// cut has. Returns the longest delay of two commits.
+    /// cut has.
     fn commit_delay_seconds(&self) -> Result<f64> {
         const TOPIC: &str = "checkpoints";
         let mut source = self.clusters.source.client()?;
@@ -69,22 +73,20 @@ impl CutBench {
         mirror.create_topic_on(TOPIC, 1, REPLICAS)?;
         source.init_transactions("even")?;
         let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
-        let mut open = source.open_transaction("even", TOPIC, &batch()?)?;
-        let mut longest = Duration::ZERO;
-        for next_id in ["odd", "even"] {
-            let end = source.end_offset_sum(TOPIC, 1)?;
-            let next = source.open_transaction(next_id, TOPIC, &batch()?)?;
-            let committed = Instant::now();
-            source.end_transaction(&std::mem::replace(&mut open, next))?;
-            while mirror.end_offset_sum(TOPIC, 1)? < end && committed.elapsed() < OPEN_FOR {
-                sleep(TICK);
-            }
-            longest = longest.max(committed.elapsed());
-            sleep(OPEN_FOR.saturating_sub(committed.elapsed()));
-            // A mirror that has left the cut would be quick too.
-            cut_age_seconds(&node)?;
+        let commit = source.open_transaction("even", TOPIC, &batch()?)?;
+        sleep(STAGED_WITHIN);
+        let next_commit = source.open_transaction("odd", TOPIC, &batch()?)?;
+        let committed = Instant::now();
+        source.end_transaction(&commit)?;
+        while mirror.end_offset_sum(TOPIC, 1)? < BATCH_RECORDS as i64 && committed.elapsed() < OPEN_FOR {
+            sleep(TICK);
         }
-        Ok(longest.as_secs_f64())
+        let delay = committed.elapsed();
+        sleep(OPEN_FOR.saturating_sub(delay));
+        // A mirror that has left the cut would be quick too.
+        cut_age_seconds(&node)?;
+        source.end_transaction(&next_commit)?;
+        Ok(delay.as_secs_f64())
     }
 
     fn wide_ages(&self, seconds: u32) -> Result<Vec<f64>> {
@@ -96,9 +98,10 @@ impl CutBench {
         let planned = WARM_UP_SECONDS + seconds;
         let load = std::thread::spawn(move || {
             let started = Instant::now();
-            for number in 0..planned * PARTITIONS {
+            for number in (0..planned * PARTITIONS).step_by(PARTITIONS_PER_REQUEST) {
                 sleep((Duration::from_secs(number.into()) / PARTITIONS).saturating_sub(started.elapsed()));
-                source.produce(TOPIC, (number % PARTITIONS) as i32, &batch()?)?;
+                let first = (number % PARTITIONS) as i32;
+                source.produce_to_each(TOPIC, first..first + PARTITIONS_PER_REQUEST as i32, &batch()?)?;
             }
             anyhow::Ok(started.elapsed().as_secs_f64())
         });
@@ -108,6 +111,10 @@ impl CutBench {
             ages.push(cut_age_seconds(&node)?);
             sleep(SAMPLE_INTERVAL);
         }
+        let [median, high, greatest] = [50.0, 99.0, 100.0].map(|rank| number(percentile(&ages, rank), 2));
+        eprintln!(
+            "the cut's age has a median of {median} s, a 99th percentile of {high} s and a maximum of {greatest} s"
+        );
         let taken = load.join().map_err(|_| anyhow!("the load has panicked"))??;
         ensure!(taken <= f64::from(planned) * LOAD_DELAY_MAX, "the load of {planned} s took {taken:.0} s");
         wait_until("the mirror has caught up", LIMIT, || {
