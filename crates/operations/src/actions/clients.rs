@@ -43,10 +43,13 @@ pub async fn before_stop(
     }
     let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available)
         || running.iter().all(|mirror| snapshot.unreadable_sources.contains(&link.key(&mirror.name)));
-    let comparison = match is_down {
-        true => not_compared("the source cannot be read"),
+    let (comparison, failover_warning) = match is_down {
+        true => (not_compared("the source cannot be read"), None),
         false => compare(api, catalog, link, &running, stop_forecast::time_limit(kind)).await,
     };
+    if kind == StopKind::FailOver {
+        warnings.extend(failover_warning);
+    }
     warnings.extend(view::warnings(&comparison));
     warnings.extend(unchecked_return(link, &running, &comparison));
     Some(comparison)
@@ -75,16 +78,17 @@ fn unchecked_return(link: &Link, mirrors: &[&MirrorTopic], comparison: &ClientCo
     })
 }
 
+/// Also returns [`after_move::Prediction::failover_warning`].
 pub fn compare<'a>(
     api: &'a Api,
     catalog: &'a Catalog,
     link: &'a Link,
     mirrors: &'a [&'a MirrorTopic],
     limit: Duration,
-) -> BoxFuture<'a, ClientComparison> {
+) -> BoxFuture<'a, (ClientComparison, Option<String>)> {
     Box::pin(async move {
         let Ok((source, destination)) = client_configs(catalog, link) else {
-            return not_compared("a cluster's configs are invalid");
+            return (not_compared("a cluster's configs are invalid"), None);
         };
         let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
         let destination =
@@ -95,9 +99,9 @@ pub fn compare<'a>(
         let clusters = Clusters { link, source: &source, destination: &destination, tools, may_list };
         let access = async {
             AclSettings::of(&link.configs)?;
-            let changes =
-                after_move::changes(api.preflight.dial(), &source, &destination, catalog, link, mirrors);
-            Some(within(limit, changes).await.map(|changes| differences::access(&changes, tools)))
+            let prediction =
+                after_move::predict(api.preflight.dial(), &source, &destination, catalog, link, mirrors);
+            Some(within(limit, prediction).await)
         };
         let (logins, quotas, access) = tokio::join!(
             biased;
@@ -105,7 +109,10 @@ pub fn compare<'a>(
             within(limit, Box::pin(clusters.quotas())),
             access
         );
-        combine([(USERS, logins), (QUOTAS, quotas)].into_iter().chain(access.map(|found| (ACCESS, found))))
+        let failover_warning = access.iter().flatten().find_map(|found| found.failover_warning.clone());
+        let access =
+            access.map(|found| (ACCESS, found.map(|found| differences::access(&found.changes, tools))));
+        (combine([(USERS, logins), (QUOTAS, quotas)].into_iter().chain(access)), failover_warning)
     })
 }
 

@@ -158,7 +158,7 @@ async fn ask_clusters(
         let running: Vec<_> = scope.running().collect();
         facts.clients = match reaches_both {
             _ if running.is_empty() => None,
-            true => Some(clients::compare(api, catalog, link, &running, QUESTIONS_TIMEOUT).await),
+            true => Some(clients::compare(api, catalog, link, &running, QUESTIONS_TIMEOUT).await.0),
             false => Some(clients::not_compared("this node cannot use both clusters")),
         };
     };

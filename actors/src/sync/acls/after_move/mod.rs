@@ -29,18 +29,26 @@ use super::read::{AclLists, acls_from_destination, is_former_source, reverse_lin
 use super::settings::AclSettings;
 use super::{record, recovery_topics, staging, write_block};
 
-/// Returns at most [`CHANGES_MAX`] changes.
-///
+/// The number of pending ACLs that a warning names.
+const PENDING_NAMED_MAX: usize = 10;
+
+pub struct Prediction {
+    /// At most [`CHANGES_MAX`] changes. They assume that another round precedes the stop.
+    pub changes: Vec<AccessChange>,
+    /// Names what a failover would miss without that round.
+    pub failover_warning: Option<String>,
+}
+
 /// # Errors
 /// Returns the reason why the access cannot be compared.
-pub fn changes<'a>(
+pub fn predict<'a>(
     dial: Arc<dyn Dial>,
     source: &'a Client,
     destination: &'a Client,
     catalog: &'a Catalog,
     link: &'a Link,
     mirrors: &'a [&'a MirrorTopic],
-) -> BoxFuture<'a, Result<Vec<AccessChange>, String>> {
+) -> BoxFuture<'a, Result<Prediction, String>> {
     Box::pin(async move {
         let settings = AclSettings::configured(&link.configs);
         let planned =
@@ -75,7 +83,27 @@ pub fn changes<'a>(
             own_principals: &lists.own_principals,
             exported: &exported,
         };
-        Ok(planned_move.changes())
+        Ok(Prediction { changes: planned_move.changes(), failover_warning: describe_pending(&plan) })
+    })
+}
+
+fn describe_pending(plan: &AclPlan) -> Option<String> {
+    let denies = plan.creations(Permission::Deny);
+    let blocked = plan.blocked(&denies);
+    let withheld =
+        plan.record.iter().filter(|(acl, state)| grants_write(acl) && **state == Some(AclState::Withheld));
+    let created =
+        plan.create.iter().filter(|acl| !blocked.contains_key(*acl)).chain(withheld.map(|(acl, _)| acl));
+    let revoked = plan.gone.iter().filter(|acl| plan.delete.contains(*acl) || grants_write(acl));
+    let mut pending: Vec<String> = created.map(|acl| format!("{acl} is new")).collect();
+    pending.extend(revoked.map(|acl| format!("{acl} is deleted")));
+    let count = pending.len();
+    pending.truncate(PENDING_NAMED_MAX);
+    (count > 0).then(|| {
+        format!(
+            "the ACL sync has not followed {count} of the source's changes yet, and a failover does not wait for it: {}",
+            pending.join("; ")
+        )
     })
 }
 

@@ -81,3 +81,15 @@ fn a_stop_adds_a_withheld_grant_unless_its_deny_is_missing() {
     let missing_denies = acls(&["DENY User:a WRITE TOPIC LITERAL origins *"]);
     assert_eq!(after(AclPlan { missing_denies, ..AclPlan::default() }), acls(&[WRITE]));
 }
+
+#[test]
+fn the_changes_of_the_next_round_are_named_for_a_failover() {
+    let grant = |what: &str| crate::sync::acls::fixture::acl(&format!("ALLOW User:a {what} *"));
+    let mut plan = super::AclPlan::default();
+    assert_eq!(super::describe_pending(&plan), None);
+    plan.create.insert(grant("READ TOPIC LITERAL new"));
+    plan.record.insert(grant("WRITE TOPIC LITERAL new"), Some(super::AclState::Withheld));
+    plan.gone.insert(grant("WRITE TOPIC LITERAL old"));
+    let warning = super::describe_pending(&plan).expect("a warning");
+    assert!(warning.contains("followed 3 of") && warning.ends_with("'old' from * is deleted"), "{warning}");
+}
