@@ -10,6 +10,7 @@ mod check;
 mod clients;
 mod drills;
 mod judge;
+mod late_changes;
 mod ledger;
 mod life;
 mod lost_fleet;
