@@ -174,12 +174,15 @@ async fn an_idle_fleet_reads_the_claims_once_a_minute() {
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = requests.clone();
     world.west.interceptors().add(move |caller: &Caller, request: &ListOffsetsRequest| {
-        counted.fetch_add(usize::from(reads_claims(caller, request)), Ordering::Relaxed);
+        // The throttle polls the high watermarks of all topics, and only a reading asks for the log start.
+        const EARLIEST: i64 = -2;
+        let is_reading =
+            reads_claims(caller, request) && request.topics[0].partitions[0].timestamp == EARLIEST;
+        counted.fetch_add(usize::from(is_reading), Ordering::Relaxed);
         Fault::Pass
     });
     sleep(120 * SECOND).await;
-    let requests = requests.load(Ordering::Relaxed);
-    assert!((2..=6).contains(&requests), "two readings took {requests} requests");
+    assert_eq!(requests.load(Ordering::Relaxed), 2);
     store::take_over(&other_fleet(&world), &mirror().link, now_ms(&world)).await.expect("taken");
     world.until("the fleet notices", 31 * SECOND, || is_taken(&world)).await;
 }
