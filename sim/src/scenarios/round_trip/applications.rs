@@ -183,7 +183,7 @@ impl<'a> Applications<'a> {
     }
 }
 
-fn cluster(stage: &Stage, side: Side) -> &SimCluster {
+pub(super) fn cluster(stage: &Stage, side: Side) -> &SimCluster {
     match side {
         Side::Source => &stage.consumers.source,
         Side::Destination => &stage.consumers.destination,

@@ -23,7 +23,7 @@ impl Script<'_> {
             self.stop_and_revert().await.context("revert")?;
             self.protect(&format!("after-{drill}")).await.context("protect")?;
         }
-        Ok(())
+        Box::pin(self.block_for_failback()).await.context("block for a failback")
     }
 
     async fn stop_and_revert(&mut self) -> Result<()> {

@@ -2,10 +2,12 @@
 //! reserved range of seeds, so they change no other seed.
 //!
 //! - `script` holds the steps and their faults, and `drill` those of the runs that revert each stop instead.
+//! - `blocked_failback` ends each run of drills.
 //! - `waves` moves the same applications in waves instead, with seeds of its own.
 //! - `applications` writes records, commits offsets and changes ACLs, and checks that a cluster holds them.
 
 pub mod applications;
+mod blocked_failback;
 mod drill;
 pub mod script;
 pub mod waves;

@@ -26,7 +26,7 @@ use crate::workload::promotions::random_trigger;
 pub(super) const HOME: Side = Side::Source;
 pub(super) const AWAY: Side = Side::Destination;
 /// The API path of the reverse link, below its version.
-const BACK: &str = "clusters/north/links/north-south-back";
+pub(super) const BACK: &str = "clusters/north/links/north-south-back";
 /// This topic takes writes while the nodes cannot reach it, so it must be restored.
 pub(super) const DIVERGING: &str = "orders";
 
