@@ -11,7 +11,7 @@ use actors::lifecycle::preflight::failback::whole_link::{
 };
 use actors::lifecycle::preflight::{PreflightError, SET_MAX};
 use api_model::{FailBackLink, LinkOperationRow, TopicDeletion, TopicOutcome, text};
-use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink};
+use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
 use catalog::{Action, Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::registry_topic;
 use futures_util::future::BoxFuture;
@@ -79,7 +79,14 @@ pub fn start<'a>(
         if body.block_writes && !validate_only && plan.refusal().is_none() {
             super::block::set_read_only(api, &mut back).await?;
         }
-        let topics = planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
+        let mut topics: BTreeMap<_, _> =
+            planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
+        if plan.precedes_block {
+            // This request is only validated. The catalog wants a method for each mirror, and a busy one has none yet.
+            for name in link.mirrors.keys() {
+                topics.entry(name.clone()).or_insert(TopicFailback::Reverse);
+            }
+        }
         let request = if body.prepare {
             plan.warnings.push(PREPARED_RESTORE.to_owned());
             OperationRequest::PreparedFailback { back, topics }
@@ -365,7 +372,9 @@ impl Draft<'_> {
             {
                 (
                     TopicOutcome::Pending,
-                    format!("the topic is checked again once its writers are blocked ({error})"),
+                    format!(
+                        "its records are counted behind the write block, so the failback may delete more ({error})"
+                    ),
                 )
             }
             _ => (TopicOutcome::Failed, error.to_string()),
