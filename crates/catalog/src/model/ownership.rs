@@ -46,7 +46,7 @@ impl Link {
         let Self { name, destination, .. } = self;
         Err(format!(
             "another fleet has recovered link '{name}', so this fleet changes nothing for it; use the other fleet, \
-             and run 'lockstep link delete {name} --destination {destination}' in this one, which leaves both \
+             and run 'lockstep link delete {name} --cluster {destination}' in this one, which leaves both \
              clusters as they are"
         ))
     }
