@@ -111,7 +111,7 @@ pub struct ObservedMirror {
     pub healthy_ends: Vec<Option<i64>>,
     /// The partitions whose lag comes from an open source transaction. An older node sends none.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub awaiting_transactions: BTreeSet<u32>,
+    pub behind_transactions: BTreeSet<u32>,
     /// The work of the partitions that have run on this node. An older node sends none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyWork>,

@@ -27,7 +27,7 @@ pub(super) fn rate(subject: &str, wait_ms: i64, cause: &str) -> Option<Finding> 
 /// The greatest lags among a mirror's partitions.
 #[derive(Default)]
 struct Lags {
-    awaiting_ms: i64,
+    waiting_ms: i64,
     others_ms: i64,
 }
 
@@ -41,8 +41,8 @@ fn lags(Facts { link, snapshot, .. }: Facts<'_>, mirror: &MirrorTopic) -> Lags {
         for (index, ms) in healthy.chain(report.partitions.iter().map(|row| (row.partition, row.lag_ms))) {
             let owner = mirror.partitions.get(index as usize).and_then(|known| known.assignment.as_ref());
             if owner.is_some_and(|owner| owner.node == *node) {
-                let awaits = report.awaiting_transactions.contains(&index);
-                let greatest = if awaits { &mut lags.awaiting_ms } else { &mut lags.others_ms };
+                let awaits = report.behind_transactions.contains(&index);
+                let greatest = if awaits { &mut lags.waiting_ms } else { &mut lags.others_ms };
                 *greatest = ms.unwrap_or(0).max(*greatest);
             }
         }
@@ -53,11 +53,11 @@ fn lags(Facts { link, snapshot, .. }: Facts<'_>, mirror: &MirrorTopic) -> Lags {
 /// Returns true if every partition that is behind waits for a transaction.
 pub(super) fn explain_lag(facts: Facts<'_>, mirror: &MirrorTopic) -> bool {
     let lags = lags(facts, mirror);
-    lags.awaiting_ms >= BEHIND_FROM_MS && lags.others_ms < BEHIND_FROM_MS
+    lags.waiting_ms >= BEHIND_FROM_MS && lags.others_ms < BEHIND_FROM_MS
 }
 
 pub(super) fn of_mirror(facts: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {
-    let own = rate("the mirror", lags(facts, mirror).awaiting_ms, "a source transaction is open")?;
+    let own = rate("the mirror", lags(facts, mirror).waiting_ms, "a source transaction is open")?;
     // One risk is enough if the whole cut has waited as long.
     super::cut::old(facts, mirror).is_none_or(|of_cut| of_cut.kind != own.kind).then_some(own)
 }

@@ -22,7 +22,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
     let mirror = |key: &MirrorKey| {
         let views = registry.partitions(key);
         let copy = views.iter().filter_map(|view| view.progress.copy).reduce(CopyWork::plus);
-        let awaiting_transactions =
+        let behind_transactions =
             views.iter().filter(|view| view.progress.awaits_transaction).map(|view| view.partition).collect();
         let (healthy, others): (Vec<_>, Vec<_>) = views.into_iter().partition(|view| {
             request.brief
@@ -35,7 +35,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
             healthy: healthy.iter().map(|view| view.partition).collect(),
             healthy_lags: healthy.iter().filter_map(|view| Some((view.lag?, view.lag_ms))).collect(),
             healthy_ends: healthy.iter().map(|view| view.mirror_end_offset).collect(),
-            awaiting_transactions,
+            behind_transactions,
             copy,
             waiting_for: registry.shown_wait(key),
             configs_left_out: registry

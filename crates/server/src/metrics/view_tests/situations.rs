@@ -192,7 +192,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             world.observed.group_states.get_or_insert_default().age_ms = Some(0);
             world.report.healthy_lags =
                 vec![(7, Some(if kind == TransactionOpen { 180_000 } else { 900_000 }))];
-            world.report.awaiting_transactions = [0].into();
+            world.report.behind_transactions = [0].into();
         }
         SyncWithoutFilters => world.set(Link::OFFSET_SYNC_KEY, "true"),
         OffsetsOld => {

@@ -154,7 +154,7 @@ fn ordered_offsets_that_wait_for_a_transaction_are_rated_by_the_wait_and_keep_th
         Case::new(&["a"], &[(Link::OFFSET_SYNC_KEY, "true"), (Link::CONSISTENCY_KEY, "ordered"), filters]);
     for (wait_ms, level) in WAITS {
         case.view["group_states"] = json!({"age_ms": wait_ms, "transaction_wait_ms": wait_ms});
-        case.report = json!({"healthy": [0], "healthy_lags": [[7, wait_ms]], "awaiting_transactions": [0]});
+        case.report = json!({"healthy": [0], "healthy_lags": [[7, wait_ms]], "behind_transactions": [0]});
         let found = case.check(level, if level == AtRisk { "DEGRADED" } else { "OK" }, Some(7));
         assert_eq!([found.loss.ms, found.offsets_age_ms], [Some(wait_ms); 2]);
     }
