@@ -75,6 +75,12 @@ fn set_configs(world: &TestFleet, configs: BTreeMap<String, String>) {
     world.consensus.apply(action).expect("accepted");
 }
 
+fn limit_staging_to_1_mib(world: &TestFleet) {
+    let mut configs = link(world).configs.clone();
+    configs.insert("failover.staging.max.bytes".into(), "1048576".into());
+    set_configs(world, configs);
+}
+
 fn begin_term(world: &TestFleet) {
     let action =
         Action::AdvanceCuts { link: mirror().link, term: link(world).cuts.term, step: CutStep::Begin };
@@ -197,9 +203,7 @@ async fn every_profile_lands_on_a_cut() {
 async fn without_trims_old_staged_records_expire_and_are_neither_counted_nor_read_again() {
     let world = start(1, LEVEL, Profile::default().without(&[ApiKey::DeleteRecords])).await;
     wait_for_cut(&world).await;
-    let mut configs = link(&world).configs.clone();
-    configs.insert("failover.staging.max.bytes".into(), (1 << 20).to_string());
-    set_configs(&world, configs);
+    limit_staging_to_1_mib(&world);
     let staging = link(&world).mirrors[TOPIC].cut.staging_topic.clone().expect("a held mirror");
     world.west.with(|state| {
         assert_eq!(state.topic(&staging).expect("a topic").configs.get("retention.ms"), "86400000");
@@ -298,6 +302,42 @@ async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_
     sleep(3 * SECOND).await;
     land(&world).await;
     assert_eq!(mirrored(&world), Vec::from_iter(3..13), "{:#?}", link(&world));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_hanging_transaction_does_not_fill_the_staging_topics() {
+    let world = start(1, LEVEL, Profile::default()).await;
+    limit_staging_to_1_mib(&world);
+    wait_for_cut(&world).await;
+    let term = link(&world).cuts.term;
+    open_transaction(&world, 7);
+    let producer = world.produce_to(vec![0], 0, 400);
+    sleep(8 * SECOND).await;
+    producer.abort();
+    sleep(30 * SECOND).await;
+    let cuts = link(&world).cuts.clone();
+    assert!(cuts.term == term && cuts.transaction_wait().is_some(), "{cuts:?}");
+    land(&world).await;
+    assert_eq!(mirrored(&world).first(), Some(&1));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_idle_partition_lands_after_its_last_chunk_has_expired() {
+    for has_later_chunk in [false, true] {
+        let world = start(1, LEVEL, Profile::default().without(&[ApiKey::DeleteRecords])).await;
+        wait_for_cut(&world).await;
+        world.write_once();
+        world.wait_until_exact(10 * SECOND).await;
+        let staging = link(&world).mirrors[TOPIC].cut.staging_topic.clone().expect("a held mirror");
+        world.west.with(|state| state.partition_mut(&staging, 0).expect("a partition").log.raise_start(1));
+        begin_term(&world);
+        sleep(3 * SECOND).await;
+        if has_later_chunk {
+            open_transaction(&world, 7);
+            sleep(3 * SECOND).await;
+        }
+        land(&world).await;
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

@@ -12,11 +12,13 @@ use kafka_protocol::messages as m;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
+use test_client::batch::{BatchIdentity, Record, TRANSACTIONAL, write_with};
 use tokio::time::{Instant, sleep};
 
 use super::cost::Cost;
 use super::link::{FIRST_COMMIT, LinkFleet, Shape, allows_writes, committed, new_link, topic};
 use crate::SECOND;
+use crate::world::node;
 
 const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 const UNKNOWN_MEMBER_ID: i16 = 25;
@@ -95,6 +97,29 @@ async fn rounds_take_less_than_half_of_the_idle_budget() {
     assert!(idle.requests() <= off.requests() + 500);
     assert!(idle.rows() <= off.rows() + 100 * TOPICS);
     assert_eq!(off.requests_of(ApiKey::OffsetFetch), 0);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_ordered_link_reports_that_its_offsets_wait_for_a_transaction() {
+    let world = LinkFleet::protected(Shape { nodes: 1, ..Shape::of(4) }).await;
+    configure(&world, catalog::Link::CONSISTENCY_KEY, catalog::Link::ORDERED);
+    sleep(10 * SECOND).await;
+    world.east.with(|state| {
+        let now_ms = state.now_ms();
+        let identity = BatchIdentity { producer_id: 7, producer_epoch: 0, base_sequence: 0 };
+        let batch = write_with(TRANSACTIONAL, &[Record::new(now_ms, "open")], identity);
+        let rules = state.topic(&topic(1)).expect("a topic").configs.rules();
+        let log = &mut state.partition_mut(&topic(1), 0).expect("a partition").log;
+        log.append(&batch, &rules, 0, now_ms).expect("appended");
+    });
+    world.commit(&world.east, GROUP, &topic(0), LAST_COMMIT);
+    sleep(100 * SECOND).await;
+    assert_eq!(committed(&world.west, GROUP, &topic(0)), Some(FIRST_COMMIT));
+    let engine = world.consensus.engine(node(1));
+    let states = engine.status_registry().group_states(&world.link().id);
+    assert!(states.transaction_wait_ms >= Some(90_000) && states.age_ms >= Some(90_000), "{states:?}");
+    let views = engine.status_registry().partitions(&world.link().key(&topic(1).into()));
+    assert!(views[0].progress.awaits_transaction && views[0].lag_ms >= Some(90_000), "{views:?}");
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
