@@ -123,6 +123,7 @@ fn setting_a_key_to_its_shown_default_changes_nothing() {
             "ssl.endpoint.identification.algorithm" => &["none"],
             "sasl.oauthbearer.assertion.algorithm" => &["ES256"],
             _ if name.ends_with(".seconds") => &["2"],
+            "schema.sync.release" => &["topic"],
             _ => &other_values,
         };
         let mut legal = candidates.iter().filter(|value| check_value(key, value).is_ok());
