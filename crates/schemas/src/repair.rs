@@ -8,6 +8,8 @@ use crate::registry::{CONTEXT_START, WHOLE_CONTEXT, split_context};
 use crate::version::Version;
 use crate::{KEPT_IDS_SUBJECT, Result};
 
+const NOT_DELETED: &str = "the destination has not deleted it";
+
 /// What the destination's list of all versions shows about one of them.
 #[derive(Default)]
 struct Uses {
@@ -111,11 +113,16 @@ impl Importer {
         // With several contexts, the kept subject does not serve a consumer that names its own subject.
         if self.destination.contexts().await?.is_some_and(|names| names.iter().any(|name| name != ".")) {
             self.append_deleted(old, Some(old.version)).await?;
+            // If the deletion fails, each recheck would append one more version.
+            self.unrepairable.lock().insert(place.clone(), NOT_DELETED.to_owned());
         }
         // That import may have erased the version already.
         optional(self.destination.erase(old).await, Error::is_absence)?;
-        let remains = self.destination.version(&old.subject, old.version).await?.is_some();
-        Ok(remains.then(|| "the destination has not deleted it".to_owned()))
+        if self.destination.version(&old.subject, old.version).await?.is_some() {
+            return Ok(Some(NOT_DELETED.to_owned()));
+        }
+        self.unrepairable.lock().remove(&place);
+        Ok(None)
     }
 
     async fn obstacle(&self, old: &Version) -> Result<Option<String>> {
