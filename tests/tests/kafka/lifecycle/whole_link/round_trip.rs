@@ -279,6 +279,10 @@ impl Journey {
         let topics = self.expected.topics();
         let load = Load::start(&self.fixture.west, ORDERS)?;
         let command = ["link", "promote", BACK.name, "--reverse", "--block-writes"];
+        // A slow node leaves the lag of its partitions unknown, and Lockstep then refuses the block.
+        wait_until("the promotion can start", LIMIT, || {
+            self.fixture.cli(&[&command[..], &["--dry-run"]].concat())
+        })?;
         let mut forgotten = None;
         let row = self.operate(BACK, &command, |journey| {
             let Self { fixture, expected } = journey;
