@@ -39,7 +39,7 @@ pub fn start<'a>(
             .may_propose(&Action::RequestOperation { link: link.id.clone(), request: request([].into()) })?;
         let mut skipped = skipping::parse(catalog, &body.skip_topics)?;
         let selected = select(link, &body.topics)?.skipping(&skipped)?;
-        let mut migrated = link.clone();
+        let mut migrated = catalog::Link::clone(link);
         migrated
             .mirrors
             .retain(|name, mirror| link.has_migrated(mirror) && !selected.mirrors.contains_key(name));
