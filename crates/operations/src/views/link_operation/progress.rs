@@ -295,13 +295,14 @@ fn after_wave(link: &Link, summary: &OperationSummary, source: &str) -> [String;
              finished, and run: lockstep link sync-offsets {name} --cluster {destination} --late GROUP"
         ),
     };
-    let mut rest = format!(
-        "The link goes on for its other topics. To move all that are left and end it, run: lockstep link promote \
-         {name} --cluster {destination}"
+    let command = if summary.back_link.is_some() {
+        format!("lockstep link promote {name} --cluster {destination} --reverse")
+    } else {
+        format!("lockstep link promote {name} --cluster {destination}")
+    };
+    let rest = format!(
+        "The link goes on for its other topics. To move all that are left and end it, run: {command}"
     );
-    if summary.back_link.is_some() {
-        rest.push_str(" --reverse");
-    }
     [restart, afterwards, rest]
 }
 
