@@ -149,6 +149,10 @@ impl AuditedNode {
         let (_, event) =
             self.change(&reset, json!({"consumer_group_id": "a\nb"}), &["GROUP_OFFSETS_RESET"]).await;
         assert_eq!(event["cause_message"], "consumer group 'a\\nb'");
+        let late = format!("POST {CLUSTERS}/west/links/east-west/consumer-offsets:sync-late");
+        let (_, event) =
+            self.change(&late, json!({"consumer_group_id": "a"}), &["GROUP_OFFSETS_RESET"]).await;
+        assert_eq!(event["cause_message"], "consumer group 'a', forward on promoted topics");
     }
 
     async fn operate_on_spare_link(&mut self) {
