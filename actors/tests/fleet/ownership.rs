@@ -255,12 +255,13 @@ async fn an_operator_commits_no_offset_through_a_fleet_that_has_not_noticed_the_
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_failover_that_waits_for_leaderless_claims_names_a_way_out_that_works() {
-    let world = TestFleet::start(1, 1).await;
-    world.east.with(|state| state.configure_topic(TOPIC, "compression.type", "lz4")).expect("valid");
+    let world = TestFleet::start(2, 2).await;
     enable_record(&world).await;
     let topic = store::topic_name(&mirror().link);
     world.west.with(|state| state.partition_mut(&topic, 1).expect("the claims").leader = None);
     sleep(2 * OWNERSHIP).await;
+    // Without this node's acknowledgement, the failover has to write a fence.
+    world.consensus.cut_off(node(2));
     let failover = Action::RequestOperation { link: mirror().link, request: OperationRequest::FailOver };
     world.consensus.apply(failover).expect("accepted");
     sleep(10 * SECOND).await;
@@ -274,7 +275,7 @@ async fn a_failover_that_waits_for_leaderless_claims_names_a_way_out_that_works(
         .apply(Action::AlterLinkConfigs { link: id, expected: configs, configs: [].into() })
         .expect("accepted");
     let status = || world.consensus.catalog().mirror(&mirror()).map(|mirror| mirror.status);
-    world.until("the failover", 10 * SECOND, || status() == Some(MirrorStatus::Stopped)).await;
+    world.until("the failover", 40 * SECOND, || status() == Some(MirrorStatus::Stopped)).await;
     let tasks = format!("{:?}", registry.tasks(&mirror().link));
     assert!(!tasks.contains("another fleet"), "{tasks}");
 }
