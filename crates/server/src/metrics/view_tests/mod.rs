@@ -105,6 +105,7 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
         SourceUnavailable
             | ClusterUnusable
             | LinkTaken
+            | OutdatedAcls
             | RecoveryRecordNotWritten
             | AutoCreatePaused
             | SyncWithoutFilters
