@@ -164,9 +164,9 @@ mod tests {
             config.split("test(").skip(1).map(|rest| rest.split(')').next().unwrap()).collect();
         assert!(names.len() > 20);
         for name in names {
-            let (module, test) = name.trim_start_matches("::").split_once("::").unwrap();
+            let (modules, test) = name.trim_start_matches("::").rsplit_once("::").unwrap();
             let exists = sources.iter().any(|path| {
-                path.with_extension("").iter().any(|part| part == module)
+                modules.split("::").all(|module| path.with_extension("").iter().any(|part| part == module))
                     && path.iter().any(|part| part == "tests")
                     && fs::read_to_string(workspace_root().join(path))
                         .unwrap()

@@ -40,6 +40,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("/link_deletion", &["link delete"]),
     ("/links.rs", &["link describe"]),
     ("/failback", &["link failback"]),
+    ("/failback/revert", &["link revert"]),
     ("/promotion", &["link promote"]),
     ("views/link_operation/plan", &["link promote"]),
     ("codes/src/problems/", &["link failover", "link promote", "mirror failover", "mirror promote"]),
