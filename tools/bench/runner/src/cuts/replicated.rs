@@ -93,7 +93,7 @@ impl CutBench {
         const TOPIC: &str = "wide";
         let mut source = self.clusters.source.client()?;
         source.create_topic(TOPIC, PARTITIONS as i32)?;
-        source.await_leaders(TOPIC, PARTITIONS as i32)?;
+        wait_until("the source has its logs", LIMIT, || source.await_leaders(TOPIC, PARTITIONS as i32))?;
         let node = self.start_link(TOPIC, TRANSACTIONAL, &[TOPIC.to_owned()])?;
         let planned = WARM_UP_SECONDS + seconds;
         let load = std::thread::spawn(move || {
