@@ -165,15 +165,12 @@ impl AuditedNode {
         let (_, event) = self.change(&route("failover"), Value::Null, &requested).await;
         assert_eq!(event["cause_message"], "failover");
         let link = self.keyed.node.catalog().link_on("west", "spare").unwrap().id.clone();
-        let step = catalog::link_operation::OperationStep::End { unmirrored: None };
-        self.keyed
-            .node
-            .api
-            .consensus
-            .submit(Action::AdvanceOperation { link, number: 2, step })
-            .await
-            .unwrap();
-        self.change(&route("failback"), json!({}), &requested).await;
+        for (number, next) in [(2, "revert"), (3, "failback")] {
+            let step = catalog::link_operation::OperationStep::End { unmirrored: None };
+            let end = Action::AdvanceOperation { link: link.clone(), number, step };
+            self.keyed.node.api.consensus.submit(end).await.unwrap();
+            self.change(&route(next), json!({}), &requested).await;
+        }
     }
 
     /// Needs the running mirrors `orders`, `started` and `paused`, and the reverse link.
