@@ -89,7 +89,7 @@ fn describe(binary: &Path, scratch: &Path) -> Result<Value> {
 fn compare(older: &Path, newer: &Path) -> Result<(bool, String)> {
     let mut command = Command::new(oasdiff()?);
     command.args(["breaking", "--allow-external-refs=false", "--fail-on=WARN", "--format=singleline"]);
-    command.arg("--flatten-allof");
+    // With `--flatten-allof`, oasdiff would miss changes inside a nested `allOf`.
     command.arg("--severity-levels").arg(workspace_root().join(RELEASED).join("severities.txt"));
     let accepted = older.with_extension("accepted");
     if accepted.is_file() {
