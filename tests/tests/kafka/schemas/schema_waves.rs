@@ -90,15 +90,14 @@ fn a_revert_fences_the_subjects_again_and_keeps_the_ids_of_the_drill() {
         fixture.turn_on()?;
         fixture.wait_copied()?;
 
-        for (stop, subject) in [
-            ("link promote east-west --topics orders", "orders-value"),
-            ("link failover east-west", "bills-value"),
-        ] {
+        for (stop, scope, subject) in
+            [("promote", " --topics orders", "orders-value"), ("failover", "", "bills-value")]
+        {
             scenario.note(stop);
-            fixture.run(&format!("{stop} --yes --wait"))?;
+            fixture.run(&format!("link {stop} east-west{scope} --yes --wait"))?;
             let field = subject.replace("-value", "_drill");
             let drill = wait_until("the subject is writable", LIMIT, || west.register(subject, &field))?;
-            fixture.run("link revert east-west --discard --yes --wait")?;
+            fixture.run(&format!("link revert east-west{scope} --discard --yes --wait"))?;
             west.wait_subject_fenced(subject)?;
             let versions = format!("/subjects/{subject}/versions");
             wait_until("the drill's version is withdrawn", LIMIT, || {
