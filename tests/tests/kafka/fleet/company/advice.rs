@@ -111,7 +111,14 @@ impl Company {
         let filled = |topic: &Name| cure.replace("LINK", self.link()).replace("TOPIC", topic);
         for command in BTreeSet::from_iter(topics.iter().map(filled)) {
             eprintln!("    the operator follows {}: {advice}", text(&risk["code"]));
-            self.run(&format!("{command} --yes"))?;
+            // The command exits with 1 while it keeps another copy, which has its own risk and advice.
+            if let Err(error) = self.run(&format!("{command} --yes")) {
+                let is_kept =
+                    |topic: &Name| error.to_string().contains(&format!("'{topic}' is not replaced"));
+                if topics.iter().any(is_kept) || !self.ledger.recreated.iter().any(is_kept) {
+                    return Err(error);
+                }
+            }
         }
         for topic in topics {
             self.ledger.recreated.remove(topic);
