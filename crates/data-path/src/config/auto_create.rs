@@ -242,6 +242,22 @@ mod tests {
     }
 
     #[test]
+    fn a_transactional_link_keeps_a_topic_whose_mirror_was_deleted() {
+        let mut other = fixture::link(&[]);
+        other.id = catalog::LinkId("other".into());
+        other.configs.insert(AUTO_CREATE_FILTERS.name.into(), EVERY_TOPIC.into());
+        other.configs.insert(Link::AUTO_CREATE_KEY.into(), "true".into());
+        other.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
+        let mut catalog = Catalog::default();
+        catalog.deleted_mirrors.insert(other.id.clone(), Arc::new(["orders".into()].into()));
+        catalog.links.insert(other.id.clone(), Arc::new(other));
+        let found = source(&[("orders", false)]);
+        let plan = select_topics(&catalog, &fixture::link(&[]), &named(EVERY_TOPIC), &found);
+        assert!(plan.topics.is_empty(), "{plan:?}");
+        assert!(plan.remarks["orders"].contains("is transactional"), "{plan:?}");
+    }
+
+    #[test]
     fn not_even_its_name_selects_a_staging_or_recovery_topic() {
         let link = fixture::link(&[]);
         for name in ["__lockstep-staging-1", "__lockstep-recovery-1"] {

@@ -212,6 +212,14 @@ fn a_plan_says_what_would_happen() {
 }
 
 #[test]
+fn a_failover_does_not_advise_a_resume() {
+    for code in ["PAUSED", "AUTO_CREATE_PAUSED"] {
+        let shown = crate::protection::for_failover(assessed(Loss::NONE, &[(code, None)]));
+        assert!(shown.risks[0].fix.starts_with("A failover works during a pause"), "{code}");
+    }
+}
+
+#[test]
 fn an_expanded_pattern_leaves_its_topics_writable() {
     for (topic_count, expected) in [(2, "are writable on"), (0, "are no longer mirrors on")] {
         let mut protection = assessed(Loss::NONE, &[("ACCESS_NOT_COPIED", None)]);

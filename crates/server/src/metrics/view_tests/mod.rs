@@ -99,7 +99,11 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
     assert_eq!(risk.severity, row.severity);
     assert_eq!(risk.routine, row.is_routine);
     let topic = if risk.topic_count == 1 { risk.topics[0].as_str() } else { "TOPIC" };
-    assert_eq!(risk.fix, row.fix.replace("LINK", "dr").replace(" TOPIC ", &format!(" {topic} ")));
+    let mut fix = row.fix.replace("LINK", "dr").replace(" TOPIC ", &format!(" {topic} "));
+    if row.kind == Stopped {
+        fix.push_str(" If production has stayed at the source, run 'lockstep link revert dr' instead.");
+    }
+    assert_eq!(risk.fix, fix);
     let is_of_link = matches!(
         row.kind,
         SourceUnavailable
