@@ -64,7 +64,8 @@ pub fn describe_owner(other: &Link, mirror: &MirrorTopic) -> String {
 }
 
 /// Returns the links that get a new topic before this one, with their filters. A cut needs all topics of its
-/// applications, so they must not go to the link that happens to see them first.
+/// applications, so they must not go to the link that happens to see them first. That holds after the deletion
+/// of a mirror too, which is the first step of its repair.
 fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, Filters)> {
     if link.is_transactional() {
         return Vec::new();
@@ -138,9 +139,7 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
             plan.reserved.push(topic.clone());
         } else if !is_named
             && !topic.starts_with(RESERVED)
-            && let Some((other, _)) = preferred.iter().find(|(other, filters)| {
-                filters.includes(topic) && !catalog.skips_topic(other, topic, topic_id)
-            })
+            && let Some((other, _)) = preferred.iter().find(|(_, filters)| filters.includes(topic))
         {
             let remark =
                 format!("belongs to link '{}', which is transactional and selects it too", other.name);
