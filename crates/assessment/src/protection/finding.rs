@@ -118,7 +118,13 @@ impl Finding {
                 link.name
             );
         }
-        let fix = self.row().fix.replace("LINK", &link.name);
+        let mut fix = self.row().fix.replace("LINK", &link.name);
+        if self.kind == ProblemKind::Stopped {
+            let name = &link.name;
+            fix.push_str(&format!(
+                " If production has stayed at the source, run 'lockstep link revert {name}' instead."
+            ));
+        }
         // With a prefix, a new mirror and its source topic have different names.
         let is_ambiguous = matches!(self.kind, ProblemKind::MirrorDeleted | ProblemKind::PossibleSuccessor)
             && !link.prefix().is_empty();

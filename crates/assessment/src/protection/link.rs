@@ -83,7 +83,9 @@ pub fn standby_for<'a>(catalog: &'a Catalog, link: &Link) -> Option<&'a Link> {
         return None;
     }
     let back = latest.and_then(|operation| operation.back.as_ref());
-    let mut opposite = catalog.links.values().map(|other| &**other).filter(|other| other.is_reverse_of(link));
+    // Several links can run in the other direction, so the operation's own reverse link comes first.
+    let candidates = back.and_then(|id| catalog.links.get(id)).into_iter().chain(catalog.links.values());
+    let mut opposite = candidates.map(|other| &**other).filter(|other| other.is_reverse_of(link));
     opposite.find(|other| {
         let mut running = other.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped);
         running.any(|mirror| back == Some(&other.id) || mirror.former_source.is_some())
