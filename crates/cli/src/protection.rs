@@ -61,6 +61,12 @@ pub fn for_failover(mut protection: Protection) -> Protection {
     for risk in &mut protection.risks {
         if risk.code() == ProblemKind::SourceUnavailable.code() {
             "A failover does not need the source.".clone_into(&mut risk.fix);
+        } else if [ProblemKind::Paused, ProblemKind::AutoCreatePaused]
+            .map(ProblemKind::code)
+            .contains(&risk.code())
+        {
+            "A failover works during a pause, but lacks what the source has received meanwhile."
+                .clone_into(&mut risk.fix);
         }
     }
     protection

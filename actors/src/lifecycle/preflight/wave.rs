@@ -80,10 +80,12 @@ async fn read_grants(
     let connection = source.any_broker().await.map_err(|error| error.to_string())?;
     let query = AclQuery { resource_type: Some(ResourceType::Topic), ..AclQuery::default() };
     let described = acls::describe_matching(&connection, &query).await.map_err(|error| error.to_string())?;
+    let mut own = settings.own_principals.clone();
+    own.extend(source.principal().await.map_err(|error| error.to_string())?);
     for acl in &described.acls {
         let spans =
             matching(&split.wave, acl).next().is_some() && matching(&split.staying, acl).next().is_some();
-        if spans && settings.filters.includes(acl) && !settings.own_principals.contains(&*acl.principal) {
+        if spans && settings.filters.includes(acl) && !own.contains(&*acl.principal) {
             found.push(acl.to_string());
         }
     }

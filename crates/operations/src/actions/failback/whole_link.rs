@@ -336,7 +336,10 @@ impl Draft<'_> {
                 ),
             }
         }
-        self.plan.warnings.extend(planner.access_warning(&topics).await);
+        // Read-only mirrors get their own warning if they cannot be closed.
+        if !self.plan.closes_source && !back.is_read_only() {
+            self.plan.warnings.extend(planner.access_warning(&topics).await);
+        }
         for set in topics.chunks(SET_MAX) {
             let plans = planner.new_mirrors(set).await;
             for (topic, planned) in set.iter().zip(plans) {
