@@ -379,3 +379,36 @@ async fn a_revert_copies_a_topic_again_only_if_the_cut_has_left_a_gap() {
     assert_eq!(mirrored(&world), Vec::from_iter((0..10).chain(11..21)));
     assert_eq!(world.consensus.catalog().cut_defect(&link(&world)), None);
 }
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_revert_counts_the_records_behind_a_transaction_that_is_open_at_the_source() {
+    let world = start(1, LEVEL, Profile::default()).await;
+    wait_for_cut(&world).await;
+    world.write_once();
+    sleep(5 * SECOND).await;
+    open_transaction(&world, 7);
+    world.write_once();
+    sleep(5 * SECOND).await;
+    revert::fail_over(&world).await;
+    let plans = revert::plan(&world).await;
+    assert_eq!(plans[0].overlaps[0].mirrored, 0..11, "{plans:?}");
+    revert::start(&world, &plans, false);
+    sleep(10 * SECOND).await;
+    abort(&world, 7);
+    revert::until_done(&world).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_revert_deletes_no_topic_that_has_an_open_transaction() {
+    let world = start(1, LEVEL, Profile::default()).await;
+    wait_for_cut(&world).await;
+    world.write_once();
+    sleep(5 * SECOND).await;
+    revert::fail_over(&world).await;
+    let now_ms = world.west.with(|state| state.now_ms());
+    let identity = BatchIdentity { producer_id: 777_777, producer_epoch: 0, base_sequence: 0 };
+    append(&world.west, 0, &write_with(TRANSACTIONAL, &[Record::new(now_ms, "open")], identity), now_ms);
+    sleep(SECOND).await;
+    let refusal = revert::try_plan(&world).await.remove(0).expect_err("refused");
+    assert!(refusal.contains("a transaction is open from offset"), "{refusal}");
+}

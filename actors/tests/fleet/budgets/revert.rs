@@ -24,12 +24,16 @@ async fn protected(topics: usize) -> LinkFleet {
 }
 
 pub async fn plan(world: &TestFleet) -> Vec<FailbackPlan> {
+    try_plan(world).await.into_iter().map(|plan| plan.expect("a plan")).collect()
+}
+
+pub async fn try_plan(world: &TestFleet) -> Vec<Result<FailbackPlan, String>> {
     let catalog = world.consensus.catalog();
     let link = catalog.links[&mirror().link].clone();
     let planner = FailbackPlanner::new(world.dial(), &catalog, &link, &link).expect("valid");
     let stopped: Vec<&MirrorTopic> =
         link.mirrors.values().map(Arc::as_ref).filter(|mirror| mirror.is_fenced()).collect();
-    planner.choose(&stopped).await.into_iter().map(|plan| plan.expect("a plan")).collect()
+    planner.choose(&stopped).await.into_iter().map(|plan| plan.map_err(|error| error.to_string())).collect()
 }
 
 fn request(plans: &[FailbackPlan]) -> OperationRequest {
