@@ -140,6 +140,17 @@ impl ComparedPartition<'_> {
         epochs.last_start_offsets(offsets).await.map_err(|error| describe(error.to_string()))
     }
 
+    pub async fn last_stable_offset(&self) -> Result<i64, String> {
+        let Self { name, client, topic, at } = self;
+        let describe = |why: String| format!("{}[{}] at the {name}: {why}", at.topic, at.partition);
+        let leader = topic.partitions.get(&at.partition).and_then(|p| Some((p.leader?, p.leader_epoch)));
+        let (leader, leader_epoch) = leader.ok_or_else(|| describe("it has no partition leader".into()))?;
+        let connection = client.control(leader).await.map_err(|error| describe(error.to_string()))?;
+        let stable =
+            kafka::api::offsets::last_stable_offset(&connection, &at.topic, at.partition, leader_epoch).await;
+        stable.map_err(|error| describe(error.to_string()))
+    }
+
     pub async fn first_record(&self, offsets: Range<i64>) -> Result<Option<CommittedRecord>, String> {
         let mut log =
             CommittedRecordReader::new(self.name, self.client, self.topic, self.at.clone(), offsets)

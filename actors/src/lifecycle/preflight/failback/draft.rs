@@ -103,6 +103,25 @@ impl<'a> Draft<'a> {
             && stopped.stop.as_ref().is_some_and(|stop| stop.difference(&self.ends).is_none())
     }
 
+    /// Refuses to delete a topic with an open transaction. A coordinator addresses its marker by the topic's name, so
+    /// the marker would land in the new mirror.
+    pub fn check_transactions(&self, cluster: String) -> Result<(), PreflightError> {
+        for (partition, (stable, end)) in self.last_stable_offsets.iter().zip(&self.ends).enumerate() {
+            if stable < end {
+                return Err(PreflightError::NotQuiet {
+                    topic: self.route.stopped.source_topic.to_string(),
+                    cluster,
+                    message: format!(
+                        "a transaction is open from offset {stable} of partition {partition}, and its marker would \
+                         fail the new mirror; stop its producer, and try again after its transaction.timeout.ms. If \
+                         it stays open, use kafka-transactions.sh find-hanging and abort"
+                    ),
+                });
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the new source's configs without a running mirror's temporary values.
     pub fn new_values(&self) -> Values {
         let values = topic::values(&self.new.configs);

@@ -57,13 +57,25 @@ async fn overlap(
         };
         new.start_offset.max(stopped.start_offset(index))..end.min(new.high_watermark)
     });
-    let shared = mirrored.start.max(log.start_offset)..mirrored.end.min(log.end_offset);
+    let mut shared = mirrored.start.max(log.start_offset)..mirrored.end.min(log.end_offset);
     let side = |name, client, topic, at| ComparedPartition {
         name,
         client,
         topic,
         at: topic_partition(at, index as u32),
     };
+    if topic.route.is_revert() && !shared.is_empty() && !stopped.left_out(index).is_empty() {
+        // A cut can pass a transaction that is still open. The source does not show what is committed behind it, so
+        // the destination's records there count as lost.
+        let source = side("source", &set.clients.source, &topic.new.topic, &stopped.name);
+        let stable = Box::pin(source.last_stable_offset()).await?;
+        let own = side("destination", &set.clients.destination, &topic.old.topic, &stopped.source_topic);
+        let hidden = Box::pin(own.first_record(stable.max(shared.start)..shared.end)).await?;
+        if let Some(record) = hidden {
+            shared.end = record.offset;
+            mirrored.end = record.offset;
+        }
+    }
     if set.compare_logs && !shared.is_empty() {
         let pair = PartitionPair {
             former: side("former source", &set.clients.destination, &topic.old.topic, &stopped.source_topic),

@@ -246,6 +246,7 @@ impl FailbackSet<'_> {
         if !topic.is_restore() {
             return Ok(());
         }
+        topic.check_transactions(self.old_cluster())?;
         let is_compacted = topic::is_compacted(&topic.new_values());
         let compared = overlaps::read(self, topic, is_compacted, comparisons);
         let (overlaps, groups) = tokio::join!(biased; compared, Box::pin(self.clients.groups(self.link)));
