@@ -21,8 +21,8 @@ async fn the_cost_of_a_promotion_does_not_grow_with_its_topics() {
         assert!(world.write(&texts(&topics), &open(), 0).await.values().all(Result::is_ok));
         assert_eq!(world.destination.acls(), world.source.acls());
         assert_eq!(world.source.request_count(1, ApiKey::DescribeAcls), 2);
-        // No round has run, so two of these requests ask for the authorizer's rules.
-        assert_eq!(world.destination.request_count(1, ApiKey::DescribeAcls), 3);
+        // No round has run, so two of these requests ask for the authorizer's rules. One reads the grants back.
+        assert_eq!(world.destination.request_count(1, ApiKey::DescribeAcls), 4);
         assert_eq!(world.destination.request_count(1, ApiKey::CreateAcls), 1);
         assert_eq!(world.catalog.applied().index - index, 3);
     }
