@@ -38,7 +38,7 @@ use self::script::{Generator, Past, Role, Step, parse_numbers};
 use self::shop::Shop;
 use self::site::Site;
 
-/// A script with this many moves takes about three minutes.
+/// A script has this many moves before its drills, waves and recoveries.
 const MOVES: usize = 3;
 /// An alarm that stays for this time counts as lasting. It allows for several seeds on two cores.
 pub const LIMIT: Duration = Duration::from_secs(150);
