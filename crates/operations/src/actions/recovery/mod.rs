@@ -18,7 +18,7 @@ use catalog::events::LinkName;
 use catalog::ownership::LinkOwnership;
 use catalog::{Action, Catalog, Cluster, Link};
 use data_path::clusters::recovery_store;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, TryFutureExt};
 
 use self::records::{Found, Records};
 use crate::api::{Api, find_cluster};
@@ -88,7 +88,11 @@ pub fn recover<'a>(
         }
         tracing::warn!(link = %found.record.link().name, key = api.caller.name.as_deref(), "taking the link over");
         // The task outlives a client that disconnects, because the former fleet gives the link up in any case.
-        let task = tokio::spawn(take_over(api.clone(), destination.clone(), records, found));
+        let name = found.record.link().name.clone();
+        let takeover = take_over(api.clone(), destination.clone(), records, found);
+        let task = tokio::spawn(takeover.inspect_err(move |error| {
+            tracing::error!(link = %name, error = ?error.message, "the recovery has failed; repeat it");
+        }));
         let result = task.await.unwrap_or_else(|_| Err(ApiError::conflict("the recovery was interrupted")));
         let latest = result.map_err(|mut error| {
             error.message.push_str("; the former fleet may have stopped mirroring, so repeat the recovery");
