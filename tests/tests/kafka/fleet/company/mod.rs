@@ -38,8 +38,6 @@ use self::script::{Generator, Past, Role, Step, parse_numbers};
 use self::shop::Shop;
 use self::site::Site;
 
-/// A script has this many moves before its drills, waves and recoveries.
-const MOVES: usize = 3;
 /// An alarm that stays for this time counts as lasting. It allows for several seeds on two cores.
 pub const LIMIT: Duration = Duration::from_secs(150);
 /// A request is repeated after this time.
@@ -49,20 +47,17 @@ const FIRST_NODE: &str = "node-1";
 
 #[test]
 fn one_move_keeps_what_clients_see() {
-    Scenario::share("company", |scenario| play(scenario, 1));
+    Scenario::share("company", |scenario| play(scenario, |generator| generator.script(1)));
 }
 
 #[test]
 fn several_moves_keep_what_clients_see() {
-    Scenario::share("company", |scenario| play(scenario, MOVES));
+    Scenario::share("company", |scenario| play(scenario, Generator::whole_script));
 }
 
-fn play(scenario: &Scenario, moves: usize) -> Result<()> {
+fn play(scenario: &Scenario, script: fn(&mut Generator) -> Vec<Step>) -> Result<()> {
     let mut generator = Generator::new(scenario.seed());
-    let mut steps = generator.script(moves);
-    if moves == MOVES {
-        steps.extend(generator.rare_days());
-    }
+    let steps = script(&mut generator);
     play_steps(scenario, generator.past, &steps)
 }
 

@@ -11,6 +11,9 @@ use tests::support::scenario::OLDEST_AND_NEWEST;
 
 use super::names::{CHANGING_GRANTS, CHANGING_TOPICS, CONFIGS, GROUPS, LASTING_TOPICS, NEW_USERS, Name};
 
+/// A whole script has this many moves and rare days together. Each takes about a minute.
+const DAYS: usize = 3;
+
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Authorizer {
     Closed,
@@ -124,6 +127,8 @@ pub struct Generator {
     pub past: Past,
     /// The changing topics that exist if every step applies.
     existing: BTreeSet<Name>,
+    /// The number of moves in the whole script.
+    moves: usize,
 }
 
 impl Generator {
@@ -144,7 +149,19 @@ impl Generator {
             topics: CHANGING_TOPICS.choose_multiple(&mut rng, 3).copied().collect(),
             grants: CHANGING_GRANTS.choose_multiple(&mut rng, 3).copied().collect(),
         };
-        Self { rng, existing: past.topics.iter().copied().collect(), past }
+        let moves = match seed % 5 {
+            0 => DAYS,
+            4 => DAYS - 2,
+            _ => DAYS - 1,
+        };
+        Self { rng, existing: past.topics.iter().copied().collect(), past, moves }
+    }
+
+    /// Returns the seed's moves, followed by its rare days.
+    pub fn whole_script(&mut self) -> Vec<Step> {
+        let mut steps = self.script(self.moves);
+        steps.extend(self.rare_days(DAYS - self.moves));
+        steps
     }
 
     /// Returns a script in which the clients move this many times. A shorter script is the start of a longer one.
@@ -170,15 +187,15 @@ impl Generator {
         steps
     }
 
-    /// Returns two of a drill, a wave and the loss of the fleet. They follow the moves of a long script.
-    pub fn rare_days(&mut self) -> Vec<Step> {
+    /// Returns this many of a drill, a wave and the loss of the fleet.
+    fn rare_days(&mut self, count: usize) -> Vec<Step> {
         let rng = &mut self.rng;
         let days = [
             Step::Drill { exports: rng.random() },
             Step::Wave { prefix: pick(rng, &["pay.", "stock"]), returns: rng.random() },
             Step::LoseFleet { with_source: rng.random_bool(0.7) },
         ];
-        let chosen: Vec<Step> = days.choose_multiple(rng, 2).copied().collect();
+        let chosen: Vec<Step> = days.choose_multiple(rng, count).copied().collect();
         let mut steps = Vec::new();
         for day in chosen {
             steps.push(Step::ReadOnly(self.rng.random_bool(0.7)));
@@ -325,7 +342,7 @@ fn early_seeds_reach_the_known_faults() {
     for (fault, west, wanted) in faults {
         let replay = (1..300).find_map(|seed| {
             let mut generator = Generator::new(seed);
-            let mut steps = (1..).zip(generator.script(super::MOVES));
+            let mut steps = (1..).zip(generator.whole_script());
             let numbers =
                 wanted.iter().map(|wanted| Some(steps.find(|(_, step)| wanted(step))?.0.to_string()));
             let numbers = numbers.collect::<Option<Vec<_>>>()?.join(",");
