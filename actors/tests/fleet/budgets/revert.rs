@@ -10,7 +10,7 @@ use actors::lifecycle::preflight::failback::whole_link::{
 use broker::{ApiKey, Caller, Cluster, Fault};
 use catalog::link_operation::{OperationRequest, TopicFailback, TopicState};
 use catalog::{Action, Link, MirrorStatus, MirrorTopic};
-use kafka_protocol::messages::DeleteAclsRequest;
+use kafka_protocol::messages::{DeleteAclsRequest, OffsetFetchRequest};
 use tokio::time::{Instant, sleep};
 
 use super::link::{LinkFleet, RECORDS, Shape, allows_writes, committed, new_link, topic};
@@ -249,4 +249,29 @@ async fn a_prefixed_link_reverts_only_its_own_topics_and_groups_whatever_its_int
     world.wait_until("the offsets are synced", is_synced).await;
     assert_eq!([names[0], names[1], "topic-0"].map(|name| end(&world.west, name)), [Some(RECORDS); 3]);
     assert_eq!(committed(&world.west, "group-0", "topic-0"), Some(7));
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_kept_offset_is_reported_while_its_group_is_lower_at_the_source() {
+    let world = protected(4).await;
+    world.operate(OperationRequest::FailOver).await;
+    world.commit(&world.west, "drill", &topic(0), RECORDS);
+    revert(&world, plan(&world).await).await;
+    until_protected(&world).await;
+    let is_reported = || {
+        let states = world.consensus.engine(node(1)).status_registry().group_states(&world.link().id);
+        serde_json::to_value(states).expect("valid")["skipping"][0] == "drill"
+    };
+    sleep(15 * SECOND).await;
+    assert!(!is_reported());
+    world.commit(&world.east, "drill", &topic(0), 2);
+    sleep(15 * SECOND).await;
+    assert!(is_reported(), "{:?}", world.link().mirrors[&*topic(0)].risks);
+
+    let fault = world.east.interceptors().add(|_: &Caller, _: &OffsetFetchRequest| Fault::Drop);
+    sleep(60 * SECOND).await;
+    assert!(is_reported(), "a failed read ends no warning");
+    world.east.interceptors().remove(fault);
+    world.commit(&world.east, "drill", &topic(0), RECORDS);
+    world.wait_until("the warning has ended", || !is_reported()).await;
 }

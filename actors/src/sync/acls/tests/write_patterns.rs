@@ -168,3 +168,25 @@ async fn a_pattern_is_expanded_if_the_list_of_all_acls_is_too_large() {
     assert!(expansion(&outcome.risks).expect("a risk").contains("list.response.max.bytes"));
     assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_pattern_that_two_links_stops_leave_to_each_other_is_a_risk_until_it_arrives() {
+    let mut world = synced(&[], &[PREFIX]).await;
+    world.destination.add_topics(&["organs"]);
+    let mut other = Link {
+        id: LinkId("other".into()),
+        destination_cluster_id: "west".into(),
+        ..fixture::link(&[("origins", vec![])])
+    };
+    world.change(|catalog| drop(catalog.links.insert(other.id.clone(), Arc::new(other.clone()))));
+    assert_eq!(stop(&world, "orders", StopKind::FailOver).await, None);
+    other.mirrors.values_mut().for_each(|mirror| Arc::make_mut(mirror).status = MirrorStatus::Stopped);
+    world.change(|catalog| drop(catalog.links.insert(other.id.clone(), Arc::new(other.clone()))));
+    world.round().await;
+    assert!(world.mirrors(&["orders"])[0].risks.contains_key(&RiskKind::AccessNotCopied));
+
+    world.source.add_topics(&["organs"]);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    world.round().await;
+    assert!(!world.mirrors(&["orders"])[0].risks.contains_key(&RiskKind::AccessNotCopied));
+}

@@ -149,6 +149,15 @@ fn a_selected_topic_without_a_mirror_makes_the_loss_of_the_whole_link_unknown() 
 }
 
 #[test]
+fn a_group_that_would_skip_records_lowers_the_protection() {
+    let mut case = Case::new(&["a"], &AUTO_CREATE);
+    case.view["group_states"] = json!({"skipping": ["drill"]});
+    let risk = case.check(Partial, "OK", Some(0)).risks.remove(0);
+    assert_eq!(risk.code, "GROUP_OFFSET_OBSOLETE");
+    assert_eq!(risk.groups, ["drill"]);
+}
+
+#[test]
 fn a_finished_wave_is_no_alarm() {
     for (kind, is_wave, level) in [
         (StopKind::Promote, true, Protected),
