@@ -1,6 +1,6 @@
 //! Caches the state of groups between rounds. Losing the cache is harmless and only causes extra requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use kafka::Metadata;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::obsolete::ObsoleteOffsets;
 use super::ordered::OrderedOffsets;
-use super::plan::{KeptOffset, Targets};
+use super::plan::{Author, KeptOffset, Positions, Targets};
 use super::removal::Removals;
 use super::scan::{GroupScan, Topics};
 
@@ -40,6 +40,8 @@ pub struct GroupCache {
     pub failed_topics: Topics,
     /// The number of the source's positions at the last search for obsolete ones.
     pub position_count: usize,
+    /// The groups in which another client's offset is above the source's.
+    pub skipping: BTreeSet<String>,
     full_round_at: Option<Instant>,
 }
 
@@ -93,6 +95,19 @@ impl GroupCache {
         is_full
     }
 
+    /// A group that could not be read keeps its state, because a failover needs the warning when the source is lost.
+    pub fn update_skipping(&mut self, at_source: &Positions, is_source_read: bool) {
+        let before = std::mem::take(&mut self.skipping);
+        for (group, known) in &self.groups {
+            // An offset of unknown author is a recorded risk of its mirror.
+            let is_ahead =
+                known.kept.iter().any(|kept| kept.author != Author::Unknown && !kept.is_metadata_only);
+            if is_ahead && (at_source.contains_key(group) || (!is_source_read && before.contains(group))) {
+                self.skipping.insert(group.clone());
+            }
+        }
+    }
+
     pub fn retain(&mut self, is_known: impl Fn(&str) -> bool) {
         self.groups.retain(|group, _| is_known(group));
         self.coordinators.retain(|group, _| is_known(group));
@@ -136,7 +151,6 @@ mod tests {
     use kafka::api::fetch::TopicPartition;
     use kafka::api::groups::GroupOffset;
 
-    use super::super::plan::Author;
     use super::*;
 
     fn targets(offset: i64) -> Targets {

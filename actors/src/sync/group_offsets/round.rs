@@ -55,6 +55,7 @@ pub async fn round(
             found.report.add_general_error(error);
             cache.invalidate();
         }
+        found.states.skipping.clone_from(&cache.skipping);
         blocker =
             promotion_blocker(&found.report, context.applied.catalog.supports(Feature::UnfinishedStops));
     }
@@ -131,6 +132,7 @@ impl Round<'_> {
         }
         topic_errors.add(Box::pin(self.sync_due(&reading, cache, found)).await);
         cache.failed_topics = topic_errors.errors.keys().flatten().cloned().collect();
+        cache.update_skipping(positions, is_source_read);
         let groups = cache.groups.iter().filter(|(group, _)| positions.contains_key(*group));
         found.add_groups(groups, &self.mirrors_without(topic_errors));
         if is_source_read {

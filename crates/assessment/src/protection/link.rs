@@ -48,6 +48,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
     if link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped) {
         found.extend(unsynced_offsets(link));
         found.extend(tasks::share_groups(facts));
+        found.extend(tasks::skipping_groups(facts));
     }
     found.extend(link.held_mirrors().find_map(|mirror| super::cut::old(facts, mirror)));
     found.extend(super::applications::growing(facts));

@@ -184,3 +184,12 @@ pub(super) fn share_groups(Facts { link, snapshot, .. }: Facts<'_>) -> Option<Fi
     let problem = reported.find(|problem| problem.kind == ShareGroupsNotSynced)?;
     Some(Finding::new(problem.kind, &problem.detail))
 }
+
+/// Returns the synced groups that another client's commit keeps ahead of the source.
+pub(super) fn skipping_groups(Facts { link, snapshot, .. }: Facts<'_>) -> Option<Finding> {
+    let groups = &snapshot.links.get(&link.id)?.group_states.as_ref()?.skipping;
+    let detail = "commits at the destination are ahead of the source, so these groups would skip records after a \
+         failover; if a group has moved already, exclude it from the sync instead of resetting it";
+    (!groups.is_empty())
+        .then(|| Finding { groups: groups.iter().collect(), ..Finding::new(GroupOffsetObsolete, detail) })
+}

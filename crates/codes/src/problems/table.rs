@@ -216,7 +216,7 @@ table! {
         "If the group runs in both clusters, exclude it or set consumer.offset.sync.policy=keep-destination, and \
          rewind it. To accept the move, run 'lockstep link sync-offsets LINK --reset GROUP'.";
     GroupOffsetObsolete(Warning, Incomplete) in GroupOffsetObsolete:
-        "The destination has a synced offset that the source no longer has, or one of unknown author that is \
+        "The destination has a synced offset that the source no longer has, or a synced group's offset that is \
          ahead of the source. It is only a notice if the whole group is gone.",
         "A group that should start again continues from it.",
         "Run 'lockstep link sync-offsets LINK --reset GROUP'. After a stop, delete the offsets with \

@@ -16,6 +16,9 @@ pub struct GroupStates {
     pub ahead: BTreeSet<String>,
     /// True if `ahead` may be incomplete.
     pub has_more_ahead: bool,
+    /// The groups in which another client's offset was above the source's at the last successful read.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub skipping: BTreeSet<String>,
     /// The groups with a position that the policy keeps behind the source.
     pub behind: BTreeSet<String>,
     /// The groups with a recently synced position that the source no longer has.
@@ -40,6 +43,7 @@ impl GroupStates {
     pub fn merge(&mut self, other: Self) {
         self.ahead.extend(other.ahead);
         self.has_more_ahead |= other.has_more_ahead;
+        self.skipping.extend(other.skipping);
         self.behind.extend(other.behind);
         self.obsolete.extend(other.obsolete);
         self.age_ms = self.age_ms.max(other.age_ms);
@@ -56,6 +60,7 @@ impl GroupStates {
         Self {
             has_more_ahead: self.has_more_ahead || self.ahead.len() > GROUPS_MAX,
             ahead: first(self.ahead),
+            skipping: first(self.skipping),
             behind: first(self.behind),
             obsolete: first(self.obsolete),
             ..self
