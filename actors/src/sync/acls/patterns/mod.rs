@@ -27,7 +27,7 @@ pub(crate) use self::arrival::ReadyMirrors;
 pub use self::arrival::forecast;
 pub(super) use self::arrival::{Arrival, Wanted, create_at_stop, failover_remarks};
 pub(super) use self::plan::risk;
-use self::plan::{Obstacles, closed_mirrors};
+use self::plan::{Obstacle, Obstacles, closed_mirrors};
 pub(super) use self::withdrawal::withdraw_for_all_links;
 pub use self::withdrawal::{kept_grants_warning, withdraw_before_mirroring};
 use super::attempt::{Attempt, Failure, within};
@@ -86,7 +86,7 @@ fn of_stopped_topics(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
     patterns
 }
 
-/// Creates those of the patterns that have no obstacle, and updates the risks that their stops have recorded.
+/// Creates those of the patterns that have no obstacle, and updates the risks of their stopped mirrors.
 async fn create_after_stop(
     context: &LinkContext,
     attempt: Attempt<'_>,
@@ -102,13 +102,21 @@ async fn create_after_stop(
     let obstacles =
         arrival::create(context, attempt, catalog, link, &wanted, &Topics::new()).await?.obstacles;
     let mut changes = Vec::new();
+    let mut unreported = obstacles.clone();
     for mirror in link.mirrors.values().filter(|mirror| mirror.risks.contains_key(&RiskKind::AccessNotCopied))
     {
         if wanted.patterns.iter().any(|acl| acl.covers(&mirror.name)) {
             let ended = || RiskChange::of_mirror(mirror, RiskKind::AccessNotCopied, None);
             changes.push(risk(&obstacles, mirror).unwrap_or_else(ended));
+            unreported.retain(|acl, _| !acl.covers(&mirror.name));
         }
     }
+    // An unfinished stop reports the grants that it still owes.
+    if catalog.unfinished_stops(&link.id).next().is_some() {
+        unreported.retain(|_, obstacle| !matches!(obstacle, Obstacle::StoppedTopic(_)));
+    }
+    // Simultaneous stops leave a shared pattern to each other, so neither records its obstacle.
+    changes.extend(link.mirrors.values().filter_map(|mirror| risk(&unreported, mirror)));
     // No later attempt sees a pattern that has arrived, so the changes must not be lost.
     context.catalog.submit_all(context.catalog.risk_commands(&link.id, changes)).await;
     Ok(obstacles)
