@@ -2,10 +2,11 @@
 
 use anyhow::{Result, ensure};
 use tests::lockstep::link_fixture::{LINK, WEST};
+use tests::lockstep::node::Node;
 use tests::support::scenario::Scenario;
 use tests::wait_until;
 
-use super::fixture::{Fixture, ID_MARGIN, LIMIT};
+use super::fixture::{Fixture, ID_MARGIN, LIMIT, run};
 
 fn check_status(fixture: &Fixture, topic: &str, status: &str) -> Result<()> {
     let row = fixture.node.mirror_json(WEST, LINK, topic)?;
@@ -133,5 +134,34 @@ fn a_failover_waits_for_neither_registry_and_the_destination_is_released_when_it
         ensure!(west.versions("")? == copied, "the release changed a subject");
         ensure!(Some(west.register("orders-value", "local")?) > reserved);
         fixture.run("link delete east-west --yes").map(drop)
+    });
+}
+
+#[test]
+fn the_failover_of_a_recovered_link_releases_the_destination() {
+    Scenario::share("schema-recovery", |scenario| {
+        let mut fixture = Fixture::mirroring(scenario, &["orders"])?;
+        let last = fixture.east.register("orders-value", "last")?;
+        fixture.wait_copied()?;
+        let copied = fixture.west.versions("")?;
+        fixture.run("link update east-west --config recovery.record.enable=true")?;
+        let new = Node::bootstrap("new", scenario.directory())?;
+        run(&new, &format!("cluster create west --bootstrap-server {}", fixture.clusters.west.bootstrap))?;
+        new.cli(&["cluster", "update", WEST, &fixture.west.flag()])?;
+        wait_until("the link has a record", LIMIT, || {
+            run(&new, "link recover east-west --destination west --dry-run")
+        })?;
+        fixture.node.kill9()?;
+        fixture.east.disconnect();
+
+        fixture.node = new;
+        fixture.run("link recover east-west --destination west --yes")?;
+        fixture.west.check_fenced("")?;
+        fixture.run("link failover east-west --yes --wait")?;
+        fixture.link().wait_state("RELEASED")?;
+        ensure!(fixture.west.versions("")? == copied, "the release changed a subject");
+        let local = fixture.west.register("orders-value", "local")?;
+        ensure!(local > last + ID_MARGIN, "the new id is {local}, and the source's last id is {last}");
+        Ok(())
     });
 }
