@@ -152,6 +152,8 @@ fn has_same_content(new: &Path, existing: &Path) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
+    use api_model::TransactionOutcome;
+
     use super::*;
 
     #[test]
@@ -170,5 +172,26 @@ mod tests {
         }
         export("./t", "").expect_err("a path");
         assert_eq!(directory.path().read_dir().expect("a directory").count(), 6);
+    }
+
+    /// Users' scripts read these lines.
+    #[test]
+    fn an_exported_line_is_unchanged() {
+        let start = concat!(
+            r#"{"topic":"t","partition":1,"offset":2,"timestamp_ms":3,"key":null,"value":"dg==","#,
+            r#""headers":[{"key":"h","value":"dw=="}],"#,
+        );
+        for (outcome, end) in [
+            (None, r#""transactional":false}"#),
+            (Some(TransactionOutcome::Committed), r#""transactional":true,"transaction":"COMMITTED"}"#),
+            (Some(TransactionOutcome::Aborted), r#""transactional":true,"transaction":"ABORTED"}"#),
+            (Some(TransactionOutcome::Undecided), r#""transactional":true,"transaction":"UNDECIDED"}"#),
+        ] {
+            let line = format!("{start}{end}");
+            let record: RecordRow = serde_json::from_str(&line).expect("readable");
+            assert_eq!(record.transaction, outcome);
+            let written = serde_json::to_string(&ExportLine { topic: "t", record: &record });
+            assert_eq!(written.expect("valid"), line);
+        }
     }
 }

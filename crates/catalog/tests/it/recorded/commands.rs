@@ -14,15 +14,15 @@ use catalog::*;
 
 /// One encoded command of each kind, in the order of the variants.
 const RECORDED: &str = include_str!("commands.txt");
-/// The command level and the number of kinds of commit e6761b88 and of version 0.2.0. Each wrote that many lines of
-/// [`RECORDED`].
-const RELEASED_KINDS: [(u32, usize); 2] = [(18, 65), (19, 81)];
+/// The command level and the number of kinds of commit e6761b88 and of versions 0.2.0 and 0.3.0. Each wrote that
+/// many lines of [`RECORDED`].
+const RELEASED_KINDS: [(u32, usize); 3] = [(18, 65), (19, 81), (20, 98)];
 
-fn mirror() -> MirrorKey {
+pub fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }
 }
 
-fn seal() -> cuts::Seal {
+pub fn seal() -> cuts::Seal {
     let partition = cuts::SealedPartition {
         end: 9,
         left_out: vec![1..2, 3..4],

@@ -2,16 +2,44 @@
 //! hexadecimal. Never regenerate an existing line with a newer build.
 
 mod commands;
+mod commands_20;
 mod snapshots;
 mod values;
 mod values_16;
 mod values_17;
+mod values_18;
 
+use catalog::recovery::LinkRecord;
 use catalog::{CommandError, Outcome, codec};
 
 fn parse_hex(line: &str) -> Vec<u8> {
     let byte = |at| u8::from_str_radix(&line[at..at + 2], 16).expect("hexadecimal");
     (0..line.len()).step_by(2).map(byte).collect()
+}
+
+/// Reads the file at run time, so that a new line needs no build. Tests run in the crate's directory.
+fn read_lines(file: &str) -> Vec<Vec<u8>> {
+    let text = std::fs::read_to_string(format!("tests/it/recorded/{file}")).expect("a recorded file");
+    text.lines().map(parse_hex).collect()
+}
+
+/// A failure prints the lines that a release must append.
+#[test]
+fn every_value_has_a_recorded_line() {
+    let snapshots = snapshots::FORMATS.map(|format| codec::encode_catalog(&snapshots::value_of(format)));
+    let files: [(&str, Vec<Vec<u8>>); 3] = [
+        ("snapshots.txt", snapshots.collect()),
+        ("commands_20.txt", commands_20::actions().iter().map(codec::encode).collect()),
+        ("recovery.txt", vec![values_18::recovery_record().encode().expect("valid")]),
+    ];
+    let mut missing = Vec::new();
+    for (file, values) in files {
+        for bytes in values.iter().skip(read_lines(file).len()) {
+            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            missing.push(format!("append to {file}: {hex}"));
+        }
+    }
+    assert!(missing.is_empty(), "some values are not recorded:\n{}", missing.join("\n"));
 }
 
 #[test]
@@ -23,13 +51,20 @@ fn encoding_of_every_command_result_is_unchanged() {
     }
 }
 
-/// The `zstd` program compressed this record's snapshot. `snapshots` pins the layouts that a snapshot can have.
 #[test]
 fn a_recovery_record_of_version_1_stays_readable() {
-    let bytes = parse_hex(include_str!("recovery.txt").trim());
-    let record = catalog::recovery::LinkRecord::decode(&bytes).expect("readable");
-    let producer = catalog::ProducerIdentity { producer_id: 5, producer_epoch: 1 };
-    assert_eq!(record.link().mirrors["t"].producer, Some(producer));
-    assert_eq!(Vec::from_iter(record.acls().map(|acl| &*acl.principal)), ["User:a"]);
-    assert_eq!(record.encode().expect("valid")[..9], bytes[..9]);
+    let record = LinkRecord::decode(&read_lines("recovery.txt")[0]).expect("readable");
+    assert_eq!(record, values_18::recovery_record());
+}
+
+/// Compares the snapshots, because another version of zstd may compress them differently.
+#[test]
+fn a_recovery_record_is_written_as_the_release_wrote_it() {
+    fn snapshot(record: &[u8]) -> Vec<u8> {
+        let frame = record.strip_prefix(b"LSRR\x01").expect("version 1");
+        zstd::decode_all(frame).expect("a zstd frame")
+    }
+    let recorded = snapshot(&read_lines("recovery.txt")[0]);
+    assert_eq!(recorded[0], 18);
+    assert_eq!(snapshot(&values_18::recovery_record().encode().expect("valid")), recorded);
 }

@@ -1,6 +1,7 @@
 //! Checks the snapshots that the released commits wrote and read back: formats 4 to 15 by b033b91, format 16 by
-//! e6761b88, and format 17 by 45663d1b (0.2.0).
+//! e6761b88, format 17 by 45663d1b (0.2.0), and format 18 by 0.3.0.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use catalog::codec::{CATALOG_VERSION, CodecError, decode_catalog, encode_catalog};
@@ -9,16 +10,19 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::writers::Writers;
 use catalog::{Catalog, EarlyDeletion, KeylessRecords, MirrorTopic};
 
-use super::{parse_hex, values, values_16, values_17};
+use super::{read_lines, values, values_16, values_17, values_18};
+
+pub const FORMATS: RangeInclusive<u8> = 4..=18;
 
 fn recorded() -> Vec<Vec<u8>> {
-    let snapshots: Vec<_> = include_str!("snapshots.txt").lines().map(parse_hex).collect();
-    assert!(snapshots.iter().map(|bytes| bytes[0]).eq(4..CATALOG_VERSION), "one snapshot of each format");
+    let snapshots = read_lines("snapshots.txt");
+    assert!(snapshots.iter().map(|bytes| bytes[0]).eq(FORMATS), "one snapshot of each format");
     snapshots
 }
 
-fn value_of(format: u8) -> Catalog {
+pub fn value_of(format: u8) -> Catalog {
     match format {
+        18 => values_18::catalog(),
         17 => values_17::catalog(),
         16 => values_16::catalog(),
         _ => values::catalog(format),

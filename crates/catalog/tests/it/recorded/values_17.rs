@@ -50,7 +50,7 @@ pub fn catalog() -> Catalog {
 }
 
 /// Gives each value its own name, so that swapping two variants changes the bytes.
-fn numbered<T>(values: impl IntoIterator<Item = T>) -> impl Iterator<Item = (Arc<str>, T)> {
+pub fn numbered<T>(values: impl IntoIterator<Item = T>) -> impl Iterator<Item = (Arc<str>, T)> {
     values.into_iter().enumerate().map(|(index, value)| (format!("n{index}").into(), value))
 }
 

@@ -183,4 +183,27 @@ mod tests {
         assert_eq!(decode_claim(&encoded), Some(claim));
         assert_eq!(decode_claim(&encoded[..16]), None);
     }
+
+    /// A newer fleet recovers the link from these bytes. Its reader also relies on the size of a full fragment.
+    #[test]
+    fn the_encoding_of_a_fragment_is_unchanged() {
+        let fields: [&[u8]; 8] = [
+            &[2],
+            &[0, 0, 0, 0, 0, 0, 0, 3],
+            &[0, 0, 0, 0, 0, 0, 0, 4],
+            &[0, 0, 0, 0, 0, 0, 0, 7],
+            &[0, 0, 0, 9],
+            &[0xe3, 0x06, 0x92, 0x83],
+            &[0, 0, 0, 0],
+            b"123456789",
+        ];
+        let encoded: Vec<u8> = fields.concat();
+        let mut assembler = Assembler::default();
+        assembler.push(&encoded);
+        let bytes = Bytes::from_static(b"123456789");
+        assert_eq!(assembler.finish(), Ok(StoredRecord { bytes, written_at_ms: 7, generation: 3 }));
+        assert_eq!(written(3, 4, b"123456789"), [encoded]);
+        let large = vec![5; 524_289];
+        assert_eq!(written(3, 4, &large)[1][33..], [0_u8, 0, 0, 1, 5]);
+    }
 }

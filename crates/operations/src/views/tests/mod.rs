@@ -2,6 +2,7 @@
 
 mod health;
 mod protection;
+mod recorded;
 mod rows;
 mod tasks;
 
