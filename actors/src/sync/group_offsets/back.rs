@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::link_operation::OperationKind;
 use catalog::positions::Fingerprint;
 use catalog::risks::RiskKind;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
@@ -101,7 +102,7 @@ impl BackSync {
         let mut findings = Findings::default();
         let round = BackRound { context, link, settings };
         if !settings.syncs_back || mirrors.is_empty() {
-            round.observe_former_sources(mirrors, &mut findings).await;
+            round.observe_inherited(mirrors, &mut findings).await;
             findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &GroupsByTopic::new());
             return findings;
         }
@@ -123,11 +124,15 @@ struct BackRound<'a> {
 }
 
 impl BackRound<'_> {
-    /// Enters the positions that groups have left on reversed topics into the ledger. A round reads only those that the
-    /// source has too, so any other would later count as a new commit, and would stay ahead of the source.
-    async fn observe_former_sources(&self, mirrors: &[Arc<MirrorTopic>], findings: &mut Findings) {
+    /// Enters the positions from before a reversal, a revert or a recovery into the ledger. A round reads only those that
+    /// the source has too, so any other would later count as a new commit, and would stay ahead of the source.
+    async fn observe_inherited(&self, mirrors: &[Arc<MirrorTopic>], findings: &mut Findings) {
+        let latest = self.link.operations.latest.as_ref();
+        let has_lost_authors = self.link.ownership.generation > 0
+            || latest.is_some_and(|operation| operation.kind == OperationKind::Revert);
         let is_unread = |mirror: &&Arc<MirrorTopic>| {
-            mirror.former_source.is_some() && !self.context.locks.commit_ledger().is_watched(&mirror.name)
+            (has_lost_authors || mirror.former_source.is_some())
+                && !self.context.locks.commit_ledger().is_watched(&mirror.name)
         };
         let unread: Vec<_> = mirrors.iter().filter(is_unread).cloned().collect();
         if unread.is_empty() {

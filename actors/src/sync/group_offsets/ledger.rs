@@ -263,6 +263,13 @@ impl Ledger {
         }
     }
 
+    /// Records that a restore gives back a position from before the mirror, which is no client's new commit.
+    pub fn set_restored(&mut self, group: &str, at: &TopicPartition, position: &GroupOffset, now: Instant) {
+        if let Some(entry) = self.entry(group, at, now) {
+            entry.inherited = Inherited::Position(fingerprint(position));
+        }
+    }
+
     /// Records that the source has another client's commit too.
     pub fn set_synced_back(
         &mut self,

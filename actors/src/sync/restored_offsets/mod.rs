@@ -131,6 +131,7 @@ impl OffsetRestore {
                         continue;
                     }
                     Step::Commit if ends.get(&at).is_some_and(|end| *end >= position.offset) => {
+                        context.locks.commit_ledger().set_restored(group, &at, &position, started);
                         commits.entry(group.clone()).or_default().insert(at, position);
                         continue;
                     }

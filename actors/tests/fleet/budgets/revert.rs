@@ -9,6 +9,7 @@ use actors::lifecycle::preflight::failback::whole_link::{
 };
 use broker::{ApiKey, Caller, Cluster, Fault};
 use catalog::link_operation::{OperationRequest, TopicFailback, TopicState};
+use catalog::risks::RiskKind;
 use catalog::{Action, Link, MirrorStatus, MirrorTopic};
 use kafka_protocol::messages::{DeleteAclsRequest, OffsetFetchRequest};
 use tokio::time::{Instant, sleep};
@@ -120,6 +121,29 @@ async fn a_revert_copies_only_diverged_topics_and_undoes_a_tests_commits() {
         until_protected(&world).await;
         let local = || [0, 1].map(|number| committed(&world.west, "local", &topic(number)));
         world.wait_until("the local group is back", || local() == [Some(RECORDS), Some(3)]).await;
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn an_offset_that_a_revert_has_kept_is_a_risk_only_while_it_is_ahead() {
+    let world = protected(4).await;
+    world.operate(OperationRequest::FailOver).await;
+    let topics = [topic(0), topic(1)];
+    world.append(&world.west, &topics[0]);
+    topics.iter().for_each(|topic| world.commit(&world.west, "late", topic, 7));
+    revert(&world, plan(&world).await).await;
+    sleep(30 * SECOND).await;
+    for topic in &topics {
+        assert_eq!(committed(&world.west, "late", topic), Some(7));
+        world.commit(&world.east, "late", topic, 2);
+        let has_risk =
+            || world.link().mirrors[topic.as_str()].risks.contains_key(&RiskKind::GroupOffsetObsolete);
+        world.wait_until(&format!("the offset in {topic} is a risk"), has_risk).await;
+        world.commit(&world.east, "late", topic, 9);
+        sleep(30 * SECOND).await;
+        assert_eq!(committed(&world.west, "late", topic), Some(9));
+        assert!(!has_risk());
+        assert!(!world.link().mirrors[topic.as_str()].risks.contains_key(&RiskKind::GroupMovedForward));
     }
 }
 
@@ -252,12 +276,13 @@ async fn a_prefixed_link_reverts_only_its_own_topics_and_groups_whatever_its_int
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_kept_offset_is_reported_while_its_group_is_lower_at_the_source() {
+async fn a_commit_after_a_revert_is_reported_while_its_group_is_lower_at_the_source() {
     let world = protected(4).await;
     world.operate(OperationRequest::FailOver).await;
-    world.commit(&world.west, "drill", &topic(0), RECORDS);
     revert(&world, plan(&world).await).await;
     until_protected(&world).await;
+    sleep(15 * SECOND).await;
+    world.commit(&world.west, "drill", &topic(0), RECORDS);
     let is_reported = || {
         let states = world.consensus.engine(node(1)).status_registry().group_states(&world.link().id);
         serde_json::to_value(states).expect("valid")["skipping"][0] == "drill"
