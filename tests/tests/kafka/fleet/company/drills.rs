@@ -31,6 +31,14 @@ impl Company {
         let mut command = format!("link revert {} {flags} {}", self.link(), self.restore_flags(exports));
         let plan = self.wait_for_plan(&mut command)?;
         self.operate(&command)?;
+        let mut warnings = judge::messages(&plan);
+        warnings.retain(|warning| warning.contains("keeps the offsets of"));
+        for group in GROUPS {
+            let is_named = warnings.iter().any(|warning| warning.contains(&format!("'{group}'")));
+            if is_named && self.topics_of(group).is_empty() {
+                self.ledger.kept_groups.insert(group);
+            }
+        }
         self.forget_given_up(exports, &plan)?;
         self.check_is_open()
     }
@@ -73,6 +81,7 @@ impl Company {
         let rest = self.part_of_ledger(|topic| !topic.starts_with(prefix));
         poll(|| {
             let protection = self.protection()?;
+            self.follow_advice(&protection)?;
             let mut findings = judge::destination(&rest, &clients::view(self.standby())?, Occasion::Check);
             let errors = items(&protection["risks"]).filter(|risk| risk["severity"] == "ERROR");
             findings.extend(errors.map(|risk| format!("the wave has left the error {}", risk["code"])));
