@@ -61,6 +61,11 @@ impl Company {
 
     fn check_when(&mut self, is_protected: fn(&Value) -> bool) -> Result<()> {
         self.set_paused(false)?;
+        if !self.ledger.changed_grants.is_empty() {
+            // A plan that reads the source names a change at once, but only a round of the sync protects it.
+            self.node()?;
+            thread::sleep(RISK_DELAY);
+        }
         if let Some(shop) = &self.shop {
             self.ledger.add_report(shop.report());
         }
