@@ -22,8 +22,8 @@ pub const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const READY_POLL: Duration = Duration::from_millis(25);
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
-/// No CLI call of the tests waits for data.
-const CLI_LIMIT: Duration = Duration::from_secs(60);
+/// A failback with a write block may wait 90 s for open transactions, and plans before and after that.
+const CLI_LIMIT: Duration = Duration::from_secs(150);
 const CLI_POLL: Duration = Duration::from_millis(10);
 /// The metrics of 20,000 topics take tens of megabytes.
 const BODY_BYTES_MAX: u64 = 256 << 20;
