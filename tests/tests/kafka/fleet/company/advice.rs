@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
+use tests::kafka::client::delete_topic_without_waiting;
 
 use super::judge::messages;
 use super::names::{ADMIN_GRANT, LOCAL_GRANT, LOCKSTEP, Name, SHIPPING, acls_of};
 use super::operator::{items, text};
 use super::script::Authorizer;
+use super::site::repeat_request;
 use super::{Company, WEST};
 
 /// The commands that may cure a recreated topic.
@@ -70,7 +72,10 @@ impl Company {
             let is_in_use = self.ledger.topics.contains_key(topic);
             if is_in_use && message.contains("if the clients left it behind") {
                 eprintln!("    the operator follows: {message}");
-                self.standby().delete_topic(topic)?;
+                // A wait for the name to be free would delete the new mirror too.
+                repeat_request("the topic is deleted", "UnknownTopicOrPartition", || {
+                    delete_topic_without_waiting(&self.standby().bootstrap(), topic)
+                })?;
                 self.ledger.left_behind.remove(topic);
             } else if !is_in_use && message.contains("delete the topic that you do not need") {
                 eprintln!("    the operator follows: {message}");

@@ -18,8 +18,8 @@ use super::ledger::Partition;
 use super::names::*;
 use super::script::{Authorizer, Role};
 use super::shop::Shop;
-use super::site::Site;
-use super::{Company, LIMIT, WEST};
+use super::site::{Site, repeat_request};
+use super::{CALL_LIMIT, Company, LIMIT, WEST};
 
 /// A write puts this many records into each partition. Most share a key, so that compaction leaves gaps.
 pub const BATCH_RECORDS: i64 = 4;
@@ -128,7 +128,9 @@ impl Company {
         let mut config = self.active().user(CASHIER);
         config.set("transactional.id", "pay.writer");
         let writer = Writer::new(config)?;
-        writer.0.client().fetch_metadata(None, LIMIT).context("the cashier signs in")?;
+        wait_until("the cashier signs in", LIMIT, || {
+            Ok(writer.0.client().fetch_metadata(None, CALL_LIMIT)?)
+        })?;
         writer.0.init_transactions(LIMIT).context("the cashier starts")?;
         writer.0.begin_transaction()?;
         self.write_partitions(&writer, &transactional)?;
@@ -177,7 +179,9 @@ impl Company {
         let partitions = &mut self.ledger.topics.get_mut(topic).context(topic)?.partitions;
         partitions.push(Partition::default());
         let count = partitions.len();
-        add_partitions(&self.active().bootstrap(), topic, count)?;
+        repeat_request("the topic has grown", "InvalidPartitions", || {
+            add_partitions(&self.active().bootstrap(), topic, count)
+        })?;
         self.active().wait_partitions(topic, count.try_into()?)
     }
 
@@ -255,7 +259,9 @@ impl Company {
             position.unread = 0;
             position.is_confirmed = false;
         }
-        wait_until("the group is deleted", LIMIT, || groups::delete(&self.active().bootstrap(), group))
+        repeat_request("the group is deleted", "GroupIdNotFound", || {
+            groups::delete(&self.active().bootstrap(), group)
+        })
     }
 
     pub fn toggle_grant(&mut self, grant: Name) -> Result<()> {

@@ -18,6 +18,7 @@ use super::operator::{items, text};
 use super::script::{Outage, Role};
 
 const EXPORT: &str = "export";
+const REFUSALS: [&str; 2] = ["is refused, and changes nothing", "is refused, and nothing was changed"];
 
 impl Company {
     pub fn fail_over(&mut self, outage: Outage) -> Result<()> {
@@ -73,8 +74,7 @@ impl Company {
         if reverses || !blocks_writes {
             self.stop_shop()?;
         }
-        let plan = self.wait_for_plan(&mut command)?;
-        let result = self.operate(&command)?;
+        let (plan, result) = self.plan_and_operate(&mut command)?;
         self.stop_shop()?;
         let mut findings = self.access_findings(rights, &plan, Outage::None)?;
         findings.extend(self.move_clients(Occasion::Promotion)?);
@@ -91,8 +91,7 @@ impl Company {
         self.ledger.forget_superseded_copies();
         let mut command = format!("link failback {} {flags} {}", self.link(), self.restore_flags(exports));
         let rights = self.rights(self.active())?;
-        let plan = self.wait_for_plan(&mut command)?;
-        let result = self.operate(&command)?;
+        let (plan, result) = self.plan_and_operate(&mut command)?;
         self.is_stopped = false;
         self.forget_given_up(exports, &plan)?;
         let mut findings = self.vanished(&clients::view(self.active())?, &clients::view(self.standby())?);
@@ -130,7 +129,8 @@ impl Company {
         let outcome = poll(|| {
             let plan = self.ask(&format!("{command} --dry-run"))?;
             let omissions = plan["clients"]["not_checked"].to_string();
-            if omissions.contains("did not respond") {
+            let is_source_recovering = omissions.contains("the source cannot be read") && !self.is_paused;
+            if omissions.contains("did not respond") || is_source_recovering {
                 return Ok(Err(anyhow!("the plan is incomplete: {omissions}")));
             }
             if plan["operation"]["state"] == "PLANNED" {
@@ -153,6 +153,19 @@ impl Company {
             )))
         });
         outcome?.inspect_err(|_| self.print_diagnosis())
+    }
+
+    /// Returns an operation's plan and result. The clusters can change after a dry run, so one refusal leads to a new plan.
+    pub fn plan_and_operate(&mut self, command: &mut String) -> Result<(Value, Value)> {
+        let plan = self.wait_for_plan(command)?;
+        match self.operate(command) {
+            Err(error) if REFUSALS.iter().any(|words| error.to_string().contains(words)) => {
+                eprintln!("    {error}")
+            }
+            result => return Ok((plan, result?)),
+        }
+        let plan = self.wait_for_plan(command)?;
+        Ok((plan, self.operate(command)?))
     }
 
     /// Starts an operation, and returns its result. `--wait` could exceed the harness's limit for a command.

@@ -50,6 +50,22 @@ const SCRAM_SHA_256: i8 = 1;
 /// Kafka accepts no lower number.
 const SCRAM_ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("the number is positive");
 
+/// Repeats a request, because a controller fences a stalled broker for a moment. A failed attempt may have taken effect,
+/// so the error code `done` counts as the success of a later one.
+pub fn repeat_request(condition: &str, done: &str, request: impl Fn() -> Result<()>) -> Result<()> {
+    let mut attempts = 0;
+    let outcome = wait_until(condition, LIMIT, || {
+        attempts += 1;
+        match request() {
+            Err(error) if error.to_string().contains(done) => {
+                Ok(if attempts > 1 { Ok(()) } else { Err(error) })
+            }
+            result => result.map(Ok),
+        }
+    });
+    outcome?
+}
+
 pub struct Site {
     pub name: Name,
     pub kafka: KafkaCluster,
@@ -192,7 +208,9 @@ impl Site {
         } else {
             &[]
         };
-        create_topic(&self.bootstrap(), topic, partitions, configs)?;
+        repeat_request("the topic is created", "TopicAlreadyExists", || {
+            create_topic(&self.bootstrap(), topic, partitions, configs)
+        })?;
         self.wait_partitions(topic, partitions)
     }
 
