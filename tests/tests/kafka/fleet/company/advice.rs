@@ -76,6 +76,7 @@ impl Company {
                 repeat_request("the topic is deleted", "UnknownTopicOrPartition", || {
                     delete_topic_without_waiting(&self.standby().bootstrap(), topic)
                 })?;
+                self.ledger.single_copies.retain(|record| record.topic != topic);
                 self.ledger.left_behind.remove(topic);
             } else if !is_in_use && message.contains("delete the topic that you do not need") {
                 eprintln!("    the operator follows: {message}");
@@ -96,8 +97,8 @@ impl Company {
         Ok(())
     }
 
-    /// Returns the recreated topics that a risk or an outcome lists.
-    pub fn recreated_in(&self, row: &Value) -> Vec<Name> {
+    /// Returns the recreated topics that a risk lists.
+    fn recreated_in(&self, row: &Value) -> Vec<Name> {
         items(&row["topics"]).filter_map(|topic| self.ledger.recreated.get(text(topic)).copied()).collect()
     }
 

@@ -180,7 +180,8 @@ impl Ledger {
                 self.single_copies.extend(partition.continue_in(logs.get(index).unwrap_or(&Log::default())));
             }
             topic.partitions.resize_with(logs.len(), Partition::default);
-            if logs.is_empty() {
+            // An empty topic may be an earlier one, or a mirror that was never set up.
+            if logs.is_empty() || (!topic.is_confirmed && logs.iter().all(|log| log.end == 0)) {
                 self.left_behind.insert(name);
             }
             !logs.is_empty()

@@ -47,6 +47,10 @@ impl Company {
         let loss = result.pointer("/protection/loss/offsets").context("the result states no loss")?.as_u64();
         let mut findings = self.access_findings(rights, &plan, outage)?;
         findings.extend(self.move_clients(Occasion::Failover { loss })?);
+        // A grant that the failover has missed stays at the former source, as if it had been revoked afterwards.
+        self.ledger.revoked_grants.extend(&self.ledger.changed_grants);
+        // Only a write shows that the clients use the empty copy of an earlier topic.
+        self.empty_topics.retain(|topic| !self.ledger.left_behind.contains(topic));
         self.conclude(findings, &plan, &result)?;
         let former = self.site_mut(Role::Standby);
         match outage {
@@ -138,7 +142,13 @@ impl Company {
             }
             if self.is_stopped {
                 let conflicts = items(&plan["outcomes"]).filter(|group| group["outcome"] == "CONFLICT");
-                let topics: Vec<_> = conflicts.flat_map(|group| self.recreated_in(group)).collect();
+                let topics: Vec<_> = conflicts
+                    .flat_map(|group| items(&group["topics"]))
+                    .map(text)
+                    .filter(|topic| {
+                        self.ledger.recreated.contains(*topic) || self.ledger.left_behind.contains(*topic)
+                    })
+                    .collect();
                 let flag = "--skip-topics";
                 if !topics.is_empty() && plan.to_string().contains(flag) && !command.contains(flag) {
                     *command += &format!(" {flag} {}", topics.join(","));
