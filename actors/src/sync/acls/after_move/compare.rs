@@ -14,6 +14,7 @@ use kafka::authorizer::{Authorizer, Requester, Resource, Rules, concerns, overla
 use crate::sync::acls::access::derived::{is_part_of, is_placeholder};
 use crate::sync::acls::mirrors::grants_write;
 use crate::sync::acls::settings::AclSettings;
+use crate::sync::acls::{recovery_topics, staging};
 
 /// The limit bounds the size of a plan. Mere gains get the room that the other changes leave.
 pub const CHANGES_MAX: usize = 20_000;
@@ -81,7 +82,7 @@ impl Move<'_> {
         let translated_source = Authorizer::new(self.source.rules, &translated);
         let destination = Authorizer::new(self.destination.rules, self.destination.acls);
         let mut revoked = outdated(self.exported, &translated, self.destination.acls);
-        revoked.retain(|acl| acl.permission == Permission::Allow);
+        revoked.retain(|acl| !staging::is_guard(acl) && !recovery_topics::is_guard(acl));
         let of_mirrors = self.mirrors.iter().flat_map(|mirror| {
             let origin = Resource::literal(ResourceType::Topic, &mirror.source_topic);
             let copy = Resource::literal(ResourceType::Topic, &mirror.name);

@@ -57,6 +57,17 @@ fn a_grant_that_was_revoked_while_away_is_named_for_removal() {
 }
 
 #[test]
+fn a_denied_pattern_that_was_lifted_while_away_is_named_for_future_topics() {
+    let all = "ALLOW User:a READ TOPIC LITERAL * *";
+    let lifted = "DENY User:a READ TOPIC PREFIXED new *";
+    let guard = format!("DENY User:a READ TOPIC PREFIXED {} *", catalog::cuts::STAGING_PREFIX);
+    let at_home = [all, lifted, guard.as_str()];
+    let changes = compare("orders", &[all], &at_home, &at_home);
+    assert_eq!(kinds(&changes), [Kind::AccessLost]);
+    assert_eq!(changes[0].to_remove, acls(&[lifted]));
+}
+
+#[test]
 fn a_pattern_that_another_topic_still_needs_is_not_removed() {
     let changes = compare("orders", &["ALLOW User:a WRITE TOPIC LITERAL origins *"], &[PATTERN], &[PATTERN]);
     assert_eq!(kinds(&changes), [Kind::AccessReturns]);
