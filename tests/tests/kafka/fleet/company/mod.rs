@@ -33,7 +33,7 @@ use tests::support::scenario::{STEPS_VARIABLE, Scenario};
 
 use self::clients::Record;
 use self::ledger::Ledger;
-use self::names::{ARCHIVE, LASTING_TOPICS, Name, is_compacted};
+use self::names::{ARCHIVE, HEARTBEATS, LASTING_TOPICS, Name, is_compacted};
 use self::script::{Generator, Past, Role, Step, parse_numbers};
 use self::shop::Shop;
 use self::site::Site;
@@ -179,7 +179,10 @@ impl Company {
             Step::Create { topic, partitions, is_empty } => {
                 self.create_topic(topic, partitions)?;
                 if is_empty {
-                    self.empty_topics.insert(topic);
+                    // Only a record shows that this name is an application's, so the next work writes one.
+                    if topic != HEARTBEATS {
+                        self.empty_topics.insert(topic);
+                    }
                     return Ok(());
                 }
                 self.write(&[topic])

@@ -8,8 +8,9 @@ pub const ORDERS: Name = "shop.orders";
 pub const ARCHIVE: Name = "audit";
 pub const LASTING_TOPICS: [Name; 4] = [ORDERS, ARCHIVE, "pay.ledger", "stock-table"];
 /// The list is short, so that names are used again.
-pub const CHANGING_TOPICS: [Name; 5] =
-    ["jobs", "shop.refunds", "shop.carts-table", "pay.outbox", "heartbeats"];
+pub const CHANGING_TOPICS: [Name; 5] = ["jobs", "shop.refunds", "shop.carts-table", "pay.outbox", HEARTBEATS];
+/// MirrorMaker 2 has a topic of this name too.
+pub const HEARTBEATS: Name = "heartbeats";
 /// These topics never exist. The access to them shows whether a pattern has arrived.
 pub const FUTURE_TOPICS: [Name; 2] = ["shop.future", "pay.future"];
 /// Each cluster has its own topics of these names.
