@@ -48,13 +48,11 @@ impl World<'_> {
                 Effect::RestartLeader { read } => {
                     let which = self.fleet.leader_slot().unwrap_or_default();
                     self.fleet.slots[which as usize].node_host.read_at_next_start(read);
-                    let kind = FaultKind::Node {
-                        which,
-                        crash: Crash::Kill,
-                        changes: None,
-                        down_for: Duration::ZERO,
-                    };
-                    self.insert(ScheduledFault { at, kind });
+                    self.insert(ScheduledFault { at, kind: restart(which) });
+                }
+                Effect::Restart(node) => {
+                    let which = self.fleet.slot_of(node).context("the node to restart does not run")?;
+                    self.insert(ScheduledFault { at, kind: restart(which) });
                 }
                 Effect::StoppedInOrder => self.checker.observe(Observation::StoppedInOrder),
                 Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),
@@ -62,4 +60,8 @@ impl World<'_> {
         }
         Ok(())
     }
+}
+
+fn restart(which: u64) -> FaultKind {
+    FaultKind::Node { which, crash: Crash::Kill, changes: None, down_for: Duration::ZERO }
 }

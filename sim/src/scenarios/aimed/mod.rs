@@ -3,10 +3,12 @@
 //!
 //! - `writes` holds the cases about batches, markers and fillers.
 //! - `prepared` holds the case of logs that start above offset 0.
+//! - `stops` holds the cases in which a mirror is not ready for its stop.
 //! - `control` holds the cases about the fleet, the API, promotions and the syncs.
 
 mod control;
 mod prepared;
+mod stops;
 mod writes;
 
 use std::ops::Range;
@@ -35,10 +37,16 @@ pub enum Case {
     StaleSourceLeader,
     AclsBehind,
     OffsetReset,
+    SnapshotInHandover,
+    FailoverBehind,
+    PromotionBehind,
+    PromotionWithFillers,
+    ConsumersAhead,
+    UnguardedRefused,
     PreparedLogs,
 }
 
-const CASES: [Case; 11] = [
+const CASES: [Case; 17] = [
     Case::ResponseLost,
     Case::OldBatchBeforeFresh,
     Case::TakeoverInDoubt,
@@ -50,6 +58,12 @@ const CASES: [Case; 11] = [
     Case::StaleSourceLeader,
     Case::AclsBehind,
     Case::OffsetReset,
+    Case::SnapshotInHandover,
+    Case::FailoverBehind,
+    Case::PromotionBehind,
+    Case::PromotionWithFillers,
+    Case::ConsumersAhead,
+    Case::UnguardedRefused,
 ];
 
 /// Returns the options of a reserved seed, or `None` for any other seed.
@@ -68,17 +82,19 @@ impl Case {
     pub fn configure(self, options: &mut SimOptions) {
         options.nodes = 1;
         match self {
-            Self::ResponseLost => writes::configure_unguarded(options),
+            Self::ResponseLost | Self::UnguardedRefused => writes::configure_unguarded(options),
             Self::OldBatchBeforeFresh => writes::silence_producers(options),
             Self::TakeoverInDoubt | Self::HandoverInDoubt => writes::configure_new_owner(options),
             Self::SharedMarkersLate => writes::configure_shared_markers(options),
-            Self::FillersAgain => writes::configure_fillers(options),
+            Self::FillersAgain | Self::PromotionWithFillers => writes::configure_fillers(options),
             Self::CoordinatorLost => control::configure_lost_coordinator(options),
             Self::PreparedLogs => prepared::configure(options),
             Self::CommandInDoubt => {}
             Self::StaleSourceLeader => control::configure_stale_leader(options),
             Self::AclsBehind => control::configure_acls(options),
-            Self::OffsetReset => options.sync_groups(Vec::new()),
+            Self::OffsetReset | Self::ConsumersAhead => options.sync_groups(Vec::new()),
+            Self::SnapshotInHandover => control::configure_snapshots(options),
+            Self::FailoverBehind | Self::PromotionBehind => stops::configure_lag(options),
         }
     }
 
@@ -96,6 +112,12 @@ impl Case {
             Self::PreparedLogs => prepared::run(stage).await,
             Self::AclsBehind => control::list_some_acls(stage).await,
             Self::OffsetReset => control::reset_offset(stage).await,
+            Self::SnapshotInHandover => control::restart_during_handover(stage).await,
+            Self::FailoverBehind => stops::fail_over_with_lag(stage).await,
+            Self::PromotionBehind => stops::promote_with_lag(stage).await,
+            Self::PromotionWithFillers => stops::promote_with_fillers(stage).await,
+            Self::ConsumersAhead => control::commit_ahead(stage).await,
+            Self::UnguardedRefused => writes::refuse_unguarded(stage).await,
         }
     }
 }

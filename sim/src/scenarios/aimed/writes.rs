@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use broker::{Caller, Fault};
 use catalog::NodeId;
-use kafka_protocol::messages::{ProduceRequest, WriteTxnMarkersRequest};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse, WriteTxnMarkersRequest};
 use kafka_protocol::protocol::Request;
 use tokio::time::sleep;
 
@@ -30,6 +32,10 @@ const NEW_OWNER_BUSY: Duration = Duration::from_secs(45);
 const SHARING_PARTITIONS: i32 = 12;
 /// The script writes both of its gaps before the log cleaner runs.
 const CLEANING_INTERVAL: Duration = Duration::from_secs(60);
+/// An owner pipelines requests only after the broker has accepted enough bytes.
+const WARM_UP_BATCHES: usize = 20;
+/// Two more batches reach the owner in this time.
+const MUTE_TIME: Duration = Duration::from_secs(2);
 
 pub fn silence_producers(options: &mut SimOptions) {
     options.stops.quiet_from.insert(TOPIC.to_owned(), Duration::ZERO);
@@ -44,6 +50,31 @@ pub fn configure_unguarded(options: &mut SimOptions) {
 pub async fn lose_response(stage: &Stage) -> Result<()> {
     let mut source = Source::mirrored(stage).await?;
     source.hold_next_batch().await?.release()?;
+    source.write_batch();
+    Ok(())
+}
+
+/// The broker reads an unguarded batch late and refuses it, while the owner already has the next batch.
+pub async fn refuse_unguarded(stage: &Stage) -> Result<()> {
+    let mut source = Source::mirrored(stage).await?;
+    for _ in 0..WARM_UP_BATCHES {
+        source.write_batch();
+    }
+    source.wait_for_mirror().await?;
+    let mut requests = 0;
+    stage.destination.interceptors().add(move |_: &Caller, request: &ProduceRequest| {
+        requests += 1;
+        match requests {
+            // The response reports no throttle time, so the owner keeps sending.
+            1 => Fault::Throttle(MUTE_TIME, Box::new(|response: ProduceResponse| response)),
+            2 => request.reject(ResponseError::NotEnoughReplicas.code()),
+            _ => Fault::Pass,
+        }
+    });
+    source.write_batch();
+    source.wait_for_mirror().await?;
+    source.write_batch();
+    sleep(PAUSE).await;
     source.write_batch();
     Ok(())
 }
@@ -81,11 +112,10 @@ async fn change_owner_in_doubt(
     stage: &Stage,
     displace: impl AsyncFnOnce(NodeId) -> Result<()>,
 ) -> Result<()> {
-    let owner = || Some(stage.mirror(TOPIC)?.partitions.first()?.assignment.as_ref()?.node);
     let held = Source::mirrored(stage).await?.hold_next_batch().await?;
-    let former = owner().context("the partition has no owner")?;
+    let former = stage.owner(TOPIC).context("the partition has no owner")?;
     displace(former).await?;
-    wait_until("a new owner", NEW_OWNER_WITHIN, || owner() != Some(former)).await?;
+    wait_until("a new owner", NEW_OWNER_WITHIN, || stage.owner(TOPIC) != Some(former)).await?;
     release_before_retries(stage, held).await
 }
 
@@ -137,7 +167,7 @@ where
 }
 
 /// Writes to every partition of the source topic in the same instant.
-struct Source<'a> {
+pub struct Source<'a> {
     stage: &'a Stage,
     producers: Vec<Producer>,
     rng: SeededRng,
@@ -145,7 +175,7 @@ struct Source<'a> {
 
 impl<'a> Source<'a> {
     /// Returns once a first batch is mirrored.
-    async fn mirrored(stage: &'a Stage) -> Result<Self> {
+    pub async fn mirrored(stage: &'a Stage) -> Result<Self> {
         let options = &stage.producers.options;
         let topic = &options.topics[0];
         let producers = (0..topic.partitions).map(|index| stage.producers.producer(topic, index)).collect();
@@ -156,7 +186,7 @@ impl<'a> Source<'a> {
         Ok(source)
     }
 
-    fn write_batch(&mut self) {
+    pub fn write_batch(&mut self) {
         for producer in &mut self.producers {
             let records = producer.records();
             producer.preload(&self.stage.consumers.source, &records);
@@ -164,7 +194,7 @@ impl<'a> Source<'a> {
     }
 
     /// Writes an aborted transaction, and a batch after it.
-    fn write_gap(&mut self) {
+    pub fn write_gap(&mut self) {
         for producer in &mut self.producers {
             producer.preload_transaction(&self.stage.consumers.source, &mut self.rng, false);
         }
@@ -177,7 +207,7 @@ impl<'a> Source<'a> {
         trap.next().await
     }
 
-    async fn wait_for_mirror(&self) -> Result<()> {
+    pub async fn wait_for_mirror(&self) -> Result<()> {
         let has_caught_up = |index| {
             let end = self.stage.source.with(|state| Some(state.partition(TOPIC, index)?.log.end()));
             self.stage.read_partition(TOPIC, index, |found| found.log.end()) == end

@@ -46,6 +46,8 @@ pub enum Effect {
         crash: Crash,
         down_for: Duration,
     },
+    /// The node is killed and starts again at once.
+    Restart(NodeId),
     /// The Raft leader is killed and starts again at once, with a linearizable read. `read` fires after that read.
     RestartLeader {
         read: oneshot::Sender<()>,
@@ -127,15 +129,25 @@ pub fn batches(partition: &Partition) -> Vec<StoredBatch> {
 
 /// The script's side.
 impl Stage {
+    /// Returns the newest catalog.
+    pub fn applied(&self) -> Option<Arc<Applied>> {
+        self.state.lock().applied.clone()
+    }
+
     /// Returns the link from north to south from the newest catalog.
     pub fn link(&self) -> Option<Arc<Link>> {
-        let applied = self.state.lock().applied.clone()?;
+        let applied = self.applied()?;
         applied.catalog.links.get(&link(&applied.catalog, &SOURCE, &DESTINATION)?.id).cloned()
     }
 
     /// Returns the mirror of `topic` from the newest catalog.
     pub fn mirror(&self, topic: &str) -> Option<Arc<MirrorTopic>> {
         self.link()?.mirror_or_copy(&mirror_name(topic)).cloned()
+    }
+
+    /// Returns the owner of the first partition of the mirror of `topic`.
+    pub fn owner(&self, topic: &str) -> Option<NodeId> {
+        Some(self.mirror(topic)?.partitions.first()?.assignment.as_ref()?.node)
     }
 
     pub fn link_config(&self, key: &str) -> Option<String> {
