@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use harness::support::process::log_tail;
 
-use super::testbed::{RegionTestbed, SETTLE};
+use super::testbed::RegionTestbed;
 use super::workload::Workload;
 use super::{RegionBench, STEP_LIMIT};
 
@@ -14,6 +14,9 @@ const FEW_TOPICS: u32 = 10;
 /// This is the resolution of a cut-over's times.
 const ACL_POLL: Duration = Duration::from_millis(100);
 const CUT_OVER: [&str; 4] = ["link", "promote", "east-west", "--block-writes"];
+const RETURN: [&str; 5] = ["link", "promote", "east-west-back", "--block-writes", "--reverse"];
+const DRY_RUN_PAUSE: Duration = Duration::from_secs(5);
+const DRY_RUNS_LIMIT: Duration = Duration::from_secs(60);
 const WAIT: [&str; 2] = ["--yes", "--wait=10min"];
 /// Polls make the counts of two runs differ by some percent.
 const GROWTH_MAX: f64 = 1.1;
@@ -125,17 +128,29 @@ impl RegionBench<'_> {
         testbed.destination.append(&testbed.topics)?;
         add("failback (s)", operate(&["link", "failback", "east-west"])?);
         testbed.source.wait_for_copy_of(&testbed.destination, &testbed.topics)?;
-        sleep(SETTLE);
-        add(
-            "return of the clients (s)",
-            operate(&["link", "promote", "east-west-back", "--block-writes", "--reverse"])?,
-        );
+        // The number of dry runs varies, so their requests are left out.
+        let before_dry_runs = requests()?;
+        add("until a dry run of the return succeeds (s)", repeat_dry_run(testbed)?);
+        let dry_run_requests = requests()? - before_dry_runs;
+        add("return of the clients (s)", operate(&RETURN)?);
         testbed.source.append(&testbed.topics)?;
         testbed.destination.wait_for_copy_of(&testbed.source, &testbed.topics)?;
-        let operation_requests = requests()? - after_rest;
+        let operation_requests = requests()? - after_rest - dry_run_requests;
         add("requests from the failover on", operation_requests);
         add("peak memory of a node (MB)", testbed.peak_megabytes()?);
         add("Raft elections", testbed.raft_term()? - term);
         Ok(BrokerLoad { idle_requests_per_minute, operation_requests, connections })
     }
+}
+
+/// Lockstep refuses a write block while a partition's lag is unknown or above a minute, so an operator first repeats the
+/// dry run. Returns the seconds until it has succeeded.
+fn repeat_dry_run(testbed: &RegionTestbed) -> Result<f64> {
+    let begun = Instant::now();
+    while let Err(error) = testbed.time_cli(&[&RETURN[..], &["--dry-run"]].concat()) {
+        ensure!(begun.elapsed() < DRY_RUNS_LIMIT, "no dry run has succeeded: {error:#}");
+        eprintln!("{error:#}");
+        sleep(DRY_RUN_PAUSE);
+    }
+    Ok(begun.elapsed().as_secs_f64())
 }

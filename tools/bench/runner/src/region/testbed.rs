@@ -21,7 +21,7 @@ use crate::proc;
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
 const OPERATION: &str = "/lockstep/v1/clusters/west/links/east-west/operation";
 /// The time in which every sync has had a round with all mirrors.
-pub const SETTLE: Duration = Duration::from_secs(15);
+const SETTLE: Duration = Duration::from_secs(15);
 
 pub struct RegionTestbed {
     fleet: Fleet,
