@@ -29,8 +29,7 @@ impl Company {
     fn revert(&mut self, exports: bool, flags: &str) -> Result<()> {
         self.ledger.forget_superseded_copies();
         let mut command = format!("link revert {} {flags} {}", self.link(), self.restore_flags(exports));
-        let plan = self.wait_for_plan(&mut command)?;
-        self.operate(&command)?;
+        let (plan, _) = self.plan_and_operate(&mut command)?;
         let mut warnings = judge::messages(&plan);
         warnings.retain(|warning| warning.contains("keeps the offsets of"));
         for group in GROUPS {
@@ -60,8 +59,7 @@ impl Company {
             command += " --block-writes";
         }
         let mut before = self.rights(self.active())?;
-        let plan = self.wait_for_plan(&mut command)?;
-        let result = self.operate(&command)?;
+        let (plan, result) = self.plan_and_operate(&mut command)?;
         let wave = self.part_of_ledger(|topic| topic.starts_with(prefix));
         let mut after = self.rights(self.standby())?;
         for rights in [&mut before, &mut after] {
