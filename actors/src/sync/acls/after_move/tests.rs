@@ -60,7 +60,7 @@ fn a_grant_that_was_revoked_while_away_is_named_for_removal() {
 fn a_denied_pattern_that_was_lifted_while_away_is_named_for_future_topics() {
     let all = "ALLOW User:a READ TOPIC LITERAL * *";
     let lifted = "DENY User:a READ TOPIC PREFIXED new *";
-    let guard = format!("DENY User:a READ TOPIC PREFIXED {} *", catalog::cuts::STAGING_PREFIX);
+    let guard = format!("DENY User:a ALL TOPIC PREFIXED {} *", catalog::cuts::STAGING_PREFIX);
     let at_home = [all, lifted, guard.as_str()];
     let changes = compare("orders", &[all], &at_home, &at_home);
     assert_eq!(kinds(&changes), [Kind::AccessLost]);
