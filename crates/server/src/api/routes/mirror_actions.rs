@@ -111,7 +111,7 @@ pub async fn promote(
 /// Turns mirror topics into ordinary topics immediately, with the records that they have. The source need not
 /// be reachable.
 ///
-/// A failover cannot be undone.
+/// A failover cannot be cancelled.
 #[utoipa::path(
     post,
     path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:failover",
