@@ -210,13 +210,16 @@ fn exported(catalog: &Catalog, link: &Link, at_home: &BTreeSet<Acl>) -> BTreeSet
     let mut exported = BTreeSet::new();
     for outward in reverse_links(catalog, link) {
         let settings = AclSettings::configured(&outward.configs);
-        // A write pattern that is still withheld has arrived as literal copies.
-        let has_arrived = |acl: &Acl| {
-            grants_write(acl)
-                || record::state(catalog, &outward.id, &record::binding(acl)) != Some(AclState::Withheld)
-        };
+        let has_arrived =
+            |acl: &Acl| may_have_arrived(acl, record::state(catalog, &outward.id, &record::binding(acl)));
         exported
             .extend(at_home.iter().filter(|acl| settings.filters.includes(acl) && has_arrived(acl)).cloned());
     }
     exported
+}
+
+/// A write pattern that is still withheld has arrived as literal copies. A DENY is recorded as withheld again when an
+/// operator deletes its copy after the stop.
+fn may_have_arrived(acl: &Acl, state: Option<AclState>) -> bool {
+    state != Some(AclState::Withheld) || grants_write(acl) || acl.permission == Permission::Deny
 }
