@@ -27,7 +27,7 @@ use crate::traffic_class::TrafficClass;
 const PING_AFTER: Duration = Duration::from_secs(1);
 
 /// How long the peer may send nothing, not even a pong, before the connection is closed and its calls fail. A
-/// member already counts as lost after 2 s without contact (ADR 6).
+/// member without contact already counts as lost before that (ADR 6).
 pub(crate) const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long a connection may be unused before it is closed. Connections that carry heartbeats are never idle.

@@ -1,4 +1,4 @@
-//! Deletes kept copies. ADR 30 gives the reason for each check, and for their order.
+//! Deletes kept copies. ADR 30 explains why the intent is recorded first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

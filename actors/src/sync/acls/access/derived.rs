@@ -18,7 +18,7 @@ use crate::sync::acls::staging;
 
 /// The principal of a placeholder.
 const NOBODY: &str = "User:lockstep-nobody";
-/// A link records at most 20,000 ACLs, and the copies for single mirrors must leave room for the others.
+/// A link records a limited number of ACLs, and the copies for single mirrors must leave room for the others.
 const COPIES_MAX: usize = 5_000;
 
 /// Returns an ACL that applies to no user. Its only effect is that the resource has an ACL.
