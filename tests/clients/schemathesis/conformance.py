@@ -49,6 +49,9 @@ def check_exact(value, described, where):
     if isinstance(value, list):
         for element in value:
             check_exact(element, described["items"], where)
+    elif isinstance(value, dict) and isinstance(described.get("additionalProperties"), dict):
+        for name, entry in value.items():
+            check_exact(entry, described["additionalProperties"], f"{where}.{name}")
     elif isinstance(value, dict):
         properties, required = fields(described)
         for name, field in value.items():
