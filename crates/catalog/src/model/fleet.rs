@@ -39,7 +39,7 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 ///   sync, and the other features to which `feature.rs` gives this level
 /// - 20: the features to which `feature.rs` gives this level
 ///
-/// Version 0.2.0 has level 19. No release has level 20 yet, so new commands belong to it.
+/// Version 0.2.0 has level 19, and version 0.3.0 has level 20. The next new command needs level 21.
 pub const LEVEL: u32 = 20;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
