@@ -17,20 +17,29 @@ const TOPIC: &str = "events";
 const PARTITIONS: i32 = 4;
 const REPLICATION: i16 = 3;
 const SEED: u64 = 1;
+/// Records reach a large fetch at most this late, which is well within a consumer's default wait of 500 ms.
+const FETCH_POLL_PAUSE_MAX_MS: i64 = 200;
 /// The requests with which a benchmark fills and checks the cluster are not counted.
 const BENCHMARK_CLIENT: &str = "lockstep-bench";
 
 static REQUESTS: AtomicU64 = AtomicU64::new(0);
 
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), Box<dyn Error>> {
+    // A large request takes milliseconds, so sockets and timers are polled after every task.
+    tokio::runtime::Builder::new_multi_thread().enable_all().event_interval(1).build()?.block_on(serve())
+}
+
+async fn serve() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let first = std::env::args().nth(1).map(|port| port.parse::<u16>()).transpose()?;
     let brokers = std::env::args().nth(3).map_or(Ok(BROKERS), |count| count.parse())?;
     let ports: Vec<u16> = (0..brokers).map(|index| first.map_or(0, |first| first + index)).collect();
     let cluster_id = std::env::args().nth(2).unwrap_or_else(|| "in-memory".to_owned());
-    let settings =
-        |endpoints| Settings { auto_create_topics: true, ..Settings::new(&cluster_id, endpoints, SEED) };
+    let settings = |endpoints| Settings {
+        auto_create_topics: true,
+        fetch_poll_pause_max_ms: FETCH_POLL_PAUSE_MAX_MS,
+        ..Settings::new(&cluster_id, endpoints, SEED)
+    };
     let served =
         TcpCluster::listen(IpAddr::V4(Ipv4Addr::LOCALHOST), &ports, settings, system_clock()).await?;
     let configs = TopicConfigs::default();

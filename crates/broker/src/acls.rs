@@ -1,6 +1,8 @@
 //! ACL bindings and filters. ACLs can be described, created and deleted, but they are never enforced: every
 //! client is a super user.
 
+use std::ops::Bound;
+
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::protocol::StrBytes;
@@ -57,6 +59,26 @@ impl Acl {
         Ok(acl)
     }
 
+    /// Returns a range that contains every ACL that matches the filter. It is narrow if the filter names one resource.
+    pub(crate) fn candidates(filter: &DeleteAclsFilter) -> (Bound<Self>, Bound<Self>) {
+        let is_exact =
+            filter.resource_type_filter != ANY && [LITERAL, PREFIXED].contains(&filter.pattern_type_filter);
+        let Some(name) = filter.resource_name_filter.as_deref().filter(|_| is_exact) else {
+            return (Bound::Unbounded, Bound::Unbounded);
+        };
+        let first_of = |resource_name: String| Self {
+            resource_type: filter.resource_type_filter,
+            pattern_type: filter.pattern_type_filter,
+            resource_name,
+            principal: String::new(),
+            host: String::new(),
+            operation: i8::MIN,
+            permission: i8::MIN,
+        };
+        // Appending a zero byte gives the next name in sort order.
+        (Bound::Included(first_of(name.to_owned())), Bound::Excluded(first_of(format!("{name}\0"))))
+    }
+
     pub(crate) fn matches_filter(&self, filter: &DeleteAclsFilter) -> bool {
         let is = |wanted: i8, found: i8| wanted == ANY || wanted == found;
         let named =
@@ -76,6 +98,38 @@ impl Acl {
             MATCH if self.pattern_type == PREFIXED => name.starts_with(own),
             MATCH => [name, EVERY_NAME].contains(&own),
             _ => [ANY, self.pattern_type].contains(&pattern) && own == name,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    const TOPIC: i8 = 2;
+
+    #[test]
+    fn only_a_filter_for_one_resource_narrows_the_candidates() {
+        let acl = |name: &str| Acl {
+            resource_type: TOPIC,
+            pattern_type: LITERAL,
+            resource_name: name.to_owned(),
+            principal: "User:app".to_owned(),
+            host: "*".to_owned(),
+            operation: 3,
+            permission: 3,
+        };
+        let acls = BTreeSet::from(["*", "orders", "orders-2"].map(acl));
+        for (resource, pattern, count) in
+            [(TOPIC, LITERAL, 1), (TOPIC, PREFIXED, 0), (TOPIC, MATCH, 3), (ANY, LITERAL, 3)]
+        {
+            let filter = DeleteAclsFilter::default()
+                .with_resource_type_filter(resource)
+                .with_pattern_type_filter(pattern)
+                .with_resource_name_filter(Some(StrBytes::from_static_str("orders")));
+            assert_eq!(acls.range(Acl::candidates(&filter)).count(), count);
         }
     }
 }

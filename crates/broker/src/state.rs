@@ -51,6 +51,9 @@ pub struct Settings {
     /// `log.cleaner.backoff.ms`.
     pub compaction_check_ms: i64,
     pub log_start_save_ms: i64,
+    /// The longest pause between two polls of a waiting fetch. The pause grows with the fetch's partitions. With 0, every
+    /// change of the state polls every waiting fetch.
+    pub fetch_poll_pause_max_ms: i64,
     pub groups: GroupSettings,
 }
 
@@ -73,6 +76,7 @@ impl Settings {
             retention_check_ms: 300_000,
             compaction_check_ms: 15_000,
             log_start_save_ms: 60_000,
+            fetch_poll_pause_max_ms: 0,
             groups: GroupSettings::default(),
         }
     }

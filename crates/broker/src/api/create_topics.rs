@@ -126,8 +126,10 @@ fn check_name(state: &State, name: &str) -> Result<(), ApiError> {
     if !name.contains(['.', '_']) {
         return Ok(());
     }
-    let unified = |name: &str| name.replace('.', "_");
-    match state.topics().find(|(other, _)| unified(other) == unified(name)) {
+    let unified = |byte: u8| if byte == b'.' { b'_' } else { byte };
+    let collides =
+        |other: &str| other.len() == name.len() && other.bytes().map(unified).eq(name.bytes().map(unified));
+    match state.topics().find(|(other, _)| collides(other)) {
         None => Ok(()),
         Some((other, _)) => {
             let message = format!("Topic '{name}' collides with existing topic: {other}");

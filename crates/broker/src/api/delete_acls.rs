@@ -23,7 +23,7 @@ impl Handler for DeleteAcls {
             let Some(acls) = &mut state.acls else {
                 return result.with_error_code(Code::SecurityDisabled.code());
             };
-            let deleted = acls.extract_if(.., |acl| acl.matches_filter(filter));
+            let deleted = acls.extract_if(Acl::candidates(filter), |acl| acl.matches_filter(filter));
             result.with_matching_acls(deleted.map(to_matching_acl).collect())
         });
         Step::Done(DeleteAclsResponse::default().with_filter_results(results.collect()))

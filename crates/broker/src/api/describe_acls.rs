@@ -9,6 +9,7 @@ use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::{Handler, Step};
+use crate::acls::Acl;
 use crate::fault::Caller;
 use crate::state::State;
 
@@ -26,7 +27,7 @@ impl Handler for DescribeAcls {
         };
         let filter = as_filter(request);
         let mut resources: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for acl in acls.iter().filter(|acl| acl.matches_filter(&filter)) {
+        for acl in acls.range(Acl::candidates(&filter)).filter(|acl| acl.matches_filter(&filter)) {
             let access = AclDescription::default()
                 .with_principal(text(&acl.principal))
                 .with_host(text(&acl.host))

@@ -28,6 +28,8 @@ const RESPONSE_BYTES_MAX: i32 = 55 << 20;
 /// `remote.fetch.max.wait.ms` of the broker.
 const REMOTE_WAIT_MS: i32 = 500;
 const READ_COMMITTED: i8 = 1;
+/// If a poll takes a microsecond for each partition, this limits a waiting fetch to half a percent of a core.
+const PARTITIONS_PER_PAUSE_MS: usize = 5;
 
 pub(crate) struct Fetch;
 
@@ -73,8 +75,10 @@ impl Handler for Fetch {
         match reading.poll(state, expired) {
             Some(response) => Step::Done(response),
             None => {
+                let pause_ms = (reading.resolved.partitions.len() / PARTITIONS_PER_PAUSE_MS) as i64;
+                let pause_ms = pause_ms.min(state.settings.fetch_poll_pause_max_ms);
                 let poll = move |state: &mut State, expired: bool| reading.poll(state, expired);
-                Step::Wait(Wait { until_ms, poll: Box::new(poll) })
+                Step::Wait(Wait { until_ms, pause_ms, poll: Box::new(poll) })
             }
         }
     }
@@ -82,7 +86,7 @@ impl Handler for Fetch {
 
 impl PendingFetch {
     fn poll(&self, state: &mut State, expired: bool) -> Option<FetchResponse> {
-        if !expired && !self.expiring.is_empty() {
+        if !expired && (!self.expiring.is_empty() || self.waits_at_log_ends(state)) {
             return None;
         }
         let mut room = self.bytes_max;
@@ -109,6 +113,19 @@ impl PendingFetch {
             .sort_by_key(|(_, data): &(Key, PartitionData)| data.error_code != Code::UnknownTopicId.code());
         results.append(&mut missing);
         enough.then(|| self.build_response(state, results))
+    }
+
+    /// Returns true if the fetch needs records and has reached the end of every log. This check builds no results.
+    fn waits_at_log_ends(&self, state: &State) -> bool {
+        let is_at_end = |wanted: &RequestedPartition| {
+            self.find(state, wanted).is_ok_and(|found| {
+                wanted.offset == found.log.end()
+                    && wanted.offset >= found.log.start()
+                    && matches!(self.diverging(found, wanted), Ok(None))
+            })
+        };
+        let partitions = &self.resolved.partitions;
+        self.bytes_min > 0 && !partitions.is_empty() && partitions.iter().all(is_at_end)
     }
 
     fn read(

@@ -47,8 +47,8 @@ impl Handler for ListOffsets {
         let mut twice = BTreeSet::new();
         for topic in &request.topics {
             for partition in &topic.partitions {
-                let key = (topic.name.to_string(), partition.partition_index);
-                if !requested.insert(key.clone()) {
+                let key = (topic.name.as_str(), partition.partition_index);
+                if !requested.insert(key) {
                     twice.insert(key);
                 }
             }
@@ -58,10 +58,10 @@ impl Handler for ListOffsets {
             let once = topic
                 .partitions
                 .iter()
-                .filter(|partition| requested.remove(&(topic.name.to_string(), partition.partition_index)));
+                .filter(|partition| requested.remove(&(topic.name.as_str(), partition.partition_index)));
             let partitions = once.map(|partition| {
                 let index = partition.partition_index;
-                let found = if twice.contains(&(topic.name.to_string(), index)) {
+                let found = if twice.contains(&(topic.name.as_str(), index)) {
                     Err(Code::InvalidRequest)
                 } else {
                     look_up(state, caller, &request, &topic.name, partition)

@@ -52,6 +52,7 @@ use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::connection::ConnectionError;
@@ -83,6 +84,8 @@ pub(crate) enum Step<R> {
 /// A request that waits.
 pub(crate) struct Wait<R> {
     pub until_ms: i64,
+    /// The shortest time between two polls. It does not postpone the poll at the deadline.
+    pub pause_ms: i64,
     /// The callback that runs after each state change. At the deadline it receives `true` and must return a response.
     pub poll: Poll<R>,
 }
@@ -94,9 +97,9 @@ impl<R: 'static> Step<R> {
     fn map(self, mut change: impl FnMut(R) -> R + Send + 'static) -> Self {
         match self {
             Self::Done(response) => Self::Done(change(response)),
-            Self::Wait(Wait { until_ms, mut poll }) => {
+            Self::Wait(Wait { until_ms, pause_ms, mut poll }) => {
                 let poll = move |state: &mut State, expired: bool| poll(state, expired).map(&mut change);
-                Self::Wait(Wait { until_ms, poll: Box::new(poll) })
+                Self::Wait(Wait { until_ms, pause_ms, poll: Box::new(poll) })
             }
             Self::NoResponse | Self::Close => self,
         }
@@ -118,7 +121,7 @@ fn wait_for_reply<R: Clone + Send + 'static>(
         Ok(response) => Some(response),
         Err(TryRecvError::Closed) => Some(superseded.clone()),
     };
-    Step::Wait(Wait { until_ms: i64::MAX, poll: Box::new(poll) })
+    Step::Wait(Wait { until_ms: i64::MAX, pause_ms: 0, poll: Box::new(poll) })
 }
 
 /// The action that the connection takes after a request.
@@ -278,15 +281,26 @@ where
 }
 
 async fn wait_for<R>(cluster: &Cluster, mut wait: Wait<R>) -> R {
+    let duration = |milliseconds: i64| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
     let mut changes = cluster.changes();
+    // The handler has just polled the request.
+    let mut polled = Instant::now();
     loop {
+        if wait.pause_ms > 0 {
+            let until_deadline = duration(wait.until_ms - cluster.with(|state| state.now_ms));
+            let pause = duration(wait.pause_ms).saturating_sub(polled.elapsed()).min(until_deadline);
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+        }
         changes.mark_unchanged();
         let (now_ms, wake_ms) = cluster.with(|state| (state.now_ms, state.next_timer_ms(wait.until_ms)));
         let expired = now_ms >= wait.until_ms;
         if let Some(response) = cluster.with(|state| (wait.poll)(state, expired)) {
             return response;
         }
-        let pause = Duration::from_millis(u64::try_from(wake_ms - now_ms).unwrap_or(0).max(1));
+        polled = Instant::now();
+        let pause = duration((wake_ms - now_ms).max(1));
         tokio::select! {
             biased;
             _ = changes.changed() => {}

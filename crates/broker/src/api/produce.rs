@@ -310,7 +310,7 @@ fn wait_for_replication(
         }
         waiting.is_empty().then(|| response.clone())
     };
-    Step::Wait(Wait { until_ms, poll: Box::new(poll) })
+    Step::Wait(Wait { until_ms, pause_ms: 0, poll: Box::new(poll) })
 }
 
 fn settle(state: &State, broker: i32, waiting: &mut Vec<PendingAppend>, response: &mut ProduceResponse) {

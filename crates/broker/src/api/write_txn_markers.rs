@@ -75,7 +75,7 @@ impl Handler for WriteTxnMarkers {
         }
         let until_ms = state.now_ms + TIMEOUT_MS;
         let poll = move |state: &mut State, expired: bool| poll(state, broker, &mut rows, expired);
-        Step::Wait(Wait { until_ms, poll: Box::new(poll) })
+        Step::Wait(Wait { until_ms, pause_ms: 0, poll: Box::new(poll) })
     }
 }
 

@@ -12,7 +12,7 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -64,13 +64,15 @@ impl Default for GroupSettings {
 pub struct Groups {
     pub settings: GroupSettings,
     by_id: BTreeMap<String, Group>,
+    /// The groups that have been joined or reloaded. The others only hold offsets, and so have no timers.
+    timed: BTreeSet<String>,
     retention_due_ms: i64,
 }
 
 impl Groups {
     pub fn new(settings: GroupSettings, now_ms: i64) -> Self {
         let retention_due_ms = now_ms + settings.retention_check_ms;
-        Self { settings, by_id: BTreeMap::new(), retention_due_ms }
+        Self { settings, by_id: BTreeMap::new(), timed: BTreeSet::new(), retention_due_ms }
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Group)> {
@@ -83,7 +85,8 @@ impl Groups {
 
     /// Returns a copy of the groups with their offsets only.
     pub(crate) fn without_members(&self) -> Self {
-        let mut copy = Self { settings: self.settings.clone(), by_id: BTreeMap::new(), ..*self };
+        let mut copy =
+            Self { settings: self.settings.clone(), by_id: BTreeMap::new(), timed: BTreeSet::new(), ..*self };
         for (id, group) in &self.by_id {
             copy.get_or_create(id).offsets = group.offsets.clone();
         }
@@ -92,16 +95,18 @@ impl Groups {
 
     /// Returns the deadline of the next timer.
     pub fn next_due_ms(&self) -> i64 {
-        let due = self.by_id.values().filter_map(Group::next_due_ms);
+        let due = self.timed.iter().filter_map(|id| self.by_id.get(id)?.next_due_ms());
         due.fold(self.retention_due_ms, i64::min)
     }
 
     /// Fires the timers that are due by `now_ms`. Returns true if any timer fired.
     pub fn advance(&mut self, now_ms: i64) -> bool {
         let mut fired = false;
-        for group in self.by_id.values_mut() {
+        self.timed.retain(|id| {
+            let Some(group) = self.by_id.get_mut(id) else { return false };
             fired |= group.advance(now_ms);
-        }
+            true
+        });
         if now_ms >= self.retention_due_ms {
             self.retention_due_ms = now_ms + self.settings.retention_check_ms;
             let retention_ms = self.settings.offsets_retention_ms;
@@ -132,6 +137,7 @@ impl Groups {
             let _ = reply.send(refused_join(request.member_id.clone(), Code::UnknownMemberId));
             return;
         }
+        self.timed.insert(request.group_id.as_str().to_owned());
         self.get_or_create(&request.group_id).join(request, joiner, members_max, now_ms, reply);
     }
 
@@ -245,6 +251,7 @@ impl Groups {
     pub fn reload(&mut self, id: &str, now_ms: i64) {
         if let Some(group) = self.by_id.get_mut(id) {
             group.reload(now_ms);
+            self.timed.insert(id.to_owned());
         }
     }
 }

@@ -1,10 +1,12 @@
-//! Tests of incremental fetch sessions.
+//! Tests of incremental fetch sessions and waiting fetches.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
+
+use std::time::Duration;
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
-use crate::support::{TestCluster, topic_name};
+use crate::support::{TestBatch, TestCluster, topic_name};
 
 const UNSUPPORTED_VERSION: i16 = 35;
 
@@ -43,4 +45,28 @@ async fn old_fetch_version_in_a_newer_session_cannot_receive_a_diverging_epoch()
     assert_eq!(go_on(9, 2, vec![named("clicks")]).await, (UNSUPPORTED_VERSION, vec![refused]));
     // The session treats the result for `clicks` as sent, although it could not be encoded.
     assert_eq!(go_on(12, 3, vec![]).await, (0, vec![("orders".to_owned(), vec![0])]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_fetch_pauses_between_polls_only_within_the_setting_and_its_deadline() {
+    for (pause_max_ms, wait_ms, expected_ms) in [(0, 500, 10), (50, 500, 50), (200, 500, 100), (200, 30, 30)]
+    {
+        let world = TestCluster::with(1, |settings| settings.fetch_poll_pause_max_ms = pause_max_ms);
+        world.topic("orders", 500, 1);
+        let wanted = |index| FetchPartition::default().with_partition(index).with_partition_max_bytes(1_000);
+        let topic = FetchTopic::default()
+            .with_topic(topic_name("orders"))
+            .with_partitions((0..500).map(wanted).collect());
+        let request =
+            FetchRequest::default().with_max_wait_ms(wait_ms).with_min_bytes(1).with_topics(vec![topic]);
+        let (mut reader, mut writer) = (world.connect(1), world.connect(1));
+        let begun = tokio::time::Instant::now();
+        let write = async {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            writer.produce("orders", &TestBatch::plain(&["a"])).await;
+        };
+        let (response, ()) = tokio::join!(reader.call(12, &request), write);
+        assert_eq!(response.responses[0].partitions[0].high_watermark, 1);
+        assert!(begun.elapsed().as_millis().abs_diff(expected_ms) <= 1);
+    }
 }
