@@ -89,8 +89,22 @@ impl RegionCluster {
         call_at(self.bootstrap().split(',').next().unwrap_or_default(), version, request)
     }
 
-    fn call_each<R: Request>(&self, version: i16, request: &R) -> Result<Vec<R::Response>> {
-        self.bootstrap().split(',').map(|address| call_at(address, version, request)).collect()
+    /// Sends the request to all brokers at the same time.
+    fn call_each<R: Request + Sync>(&self, version: i16, request: &R) -> Result<Vec<R::Response>>
+    where
+        R::Response: Send,
+    {
+        let bootstrap = self.bootstrap();
+        std::thread::scope(|scope| {
+            let calls: Vec<_> = bootstrap
+                .split(',')
+                .map(|address| scope.spawn(move || call_at(address, version, request)))
+                .collect();
+            calls
+                .into_iter()
+                .map(|call| call.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+                .collect()
+        })
     }
 
     /// Creates topics, and waits until their leaders serve them.
