@@ -146,7 +146,8 @@ declare_keys! {
         /// The consumer groups to sync, by their id at the source. Without filters, no group is selected.
         OFFSET_GROUP_FILTERS = Key::new(Link::GROUP_FILTERS_KEY, ValueType::GroupFilters).live();
         /// The interval between two rounds of the offset sync. While a link of thousands of topics gains hundreds more,
-        /// a shorter interval grows to at most 5 s.
+        /// a shorter interval grows to at most 5 s. Unless the key is set, a link with more than 5,000 partitions has
+        /// a round every 1.5 to 4 s, and checks unchanged groups at the destination every 20 to 80 s instead of 10 s.
         OFFSET_SYNC_MS = Key::integer("consumer.offset.sync.ms", 1_000, ONE_SECOND_TO_ONE_DAY).live();
         /// `no-rewind` keeps a destination offset that is ahead of the source's, unless Lockstep committed it.
         /// `source` overwrites it with the source's offset. `keep-destination` is like `no-rewind`, and also keeps
@@ -177,7 +178,8 @@ declare_keys! {
         ACL_SYNC_ENABLE = Key::boolean(Link::ACL_SYNC_KEY, false).live();
         /// The ACLs to sync, by their resource names at the source. Without filters, no ACL is selected.
         ACL_FILTERS = Key::new("acl.filters", ValueType::AclFilters).live();
-        /// The interval between two rounds of the ACL sync.
+        /// The interval between two rounds of the ACL sync. Unless the key is set, a link with more than 5,000
+        /// partitions waits 10 to 40 s, depending on its size, after a round that found nothing to change.
         ACL_SYNC_MS = Key::integer("acl.sync.ms", 5_000, ONE_SECOND_TO_ONE_DAY).live();
         /// The destination ACLs that are deleted when the source does not have them. `owned` deletes only those
         /// that Lockstep wrote, `mirror` deletes all that match the filters, and `additive` deletes none.

@@ -44,6 +44,8 @@ pub struct AclSyncState {
     pending_removals: BTreeSet<Acl>,
     rejected: BTreeMap<Acl, (Instant, TaskError)>,
     patterns: PatternUpkeep,
+    /// True if the previous round compared the clusters, and found nothing to create or remove.
+    pub is_settled: bool,
 }
 
 impl AclSyncState {
@@ -59,6 +61,7 @@ impl AclSync {
         sync_state: &mut AclSyncState,
         found: &mut RoundReport,
     ) -> Result<(), TaskError> {
+        sync_state.is_settled = false;
         if settings.filters.is_empty() {
             let message = format!(
                 "no ACL filter is configured: set {} to, for example, {}",
@@ -107,6 +110,7 @@ impl AclSync {
             found.add_general_error(error);
         }
         let removals = plan.removals();
+        sync_state.is_settled = removals.is_empty() && plan.create.is_empty();
         self.confirm(&mut plan, &snapshot, settings, sync_state, found).await;
         let too_many = plan.guard_mass_deletion(settings.delete_max_percent);
         // If a removal was postponed, the record still has older entries, so its timestamp must not advance.

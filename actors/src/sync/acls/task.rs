@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Link, MirrorTopic};
 use data_path::status::problem::{Problem, Subject};
+use settings::link_keys::ACL_SYNC_MS;
 
 use super::access::findings::AccessFindings;
 use super::round::AclSyncState;
@@ -12,6 +13,7 @@ use super::settings::AclSettings;
 use super::stop_checks::StopChecks;
 use super::{AclSync, TASK, mirrors};
 use crate::sync::context::LinkContext;
+use crate::sync::pace;
 use crate::sync::round_report::RoundReport;
 use crate::sync::runner::{LinkTask, Schedule};
 
@@ -27,6 +29,32 @@ pub struct AclTask {
     state: AclSyncState,
     stop_checks: StopChecks,
     link_of_last_round: Option<Arc<Link>>,
+    /// The factor by which a settled link's pause grows. It is zero before the first round.
+    slowdown: u32,
+}
+
+impl AclTask {
+    /// A large link's round can outlast the interval, so the interval becomes a pause there.
+    fn usual_schedule(&self, link: &Link, interval: Duration) -> Schedule {
+        if self.slowdown <= 1 {
+            return Schedule::Every(interval);
+        }
+        let is_idle = self.state.is_settled
+            && self.link_of_last_round.as_ref().is_some_and(|before| !affects_acls(link, before));
+        Schedule::After(if is_idle { interval * self.slowdown } else { interval })
+    }
+}
+
+/// Returns true if the link has changed in a way that may call for other ACLs.
+fn affects_acls(now: &Link, before: &Link) -> bool {
+    let stage = |mirror: &Arc<MirrorTopic>| {
+        (mirror.status, mirror.producer.is_some(), mirror.is_pending_failback(), mirror.is_reverting)
+    };
+    now.configs != before.configs
+        || now
+            .mirrors
+            .changes_since(&before.mirrors)
+            .any(|change| change.before.map(stage) != change.after.map(stage))
 }
 
 impl LinkTask for AclTask {
@@ -43,11 +71,11 @@ impl LinkTask for AclTask {
             context.locks.authorizers.destination.last().is_some_and(|rules| rules.may_be_open());
         let is_urgent = may_be_open
             && self.link_of_last_round.as_ref().is_some_and(|before| mirrors::has_new_mirror(link, before));
-        Schedule::Every(if is_urgent || catalog.is_finishing_revert(link) {
-            NEW_MIRROR_INTERVAL
+        if is_urgent || catalog.is_finishing_revert(link) {
+            Schedule::Every(NEW_MIRROR_INTERVAL)
         } else {
-            settings.interval
-        })
+            self.usual_schedule(link, settings.interval)
+        }
     }
 
     async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
@@ -69,6 +97,30 @@ impl LinkTask for AclTask {
         } else {
             Box::pin(self.stop_checks.run(context, &mut found)).await;
         }
+        self.state.is_settled &= !found.errors.contains_key(&None);
+        self.slowdown =
+            self.link_of_last_round.as_ref().map_or(1, |link| pace::slowdown(link, ACL_SYNC_MS.name));
         found.into_problems(Subject::Acl)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use data_path::support::fixture;
+
+    use super::*;
+
+    #[test]
+    fn a_large_link_pauses_for_long_only_while_nothing_changes() {
+        let interval = Duration::from_secs(5);
+        let link = Arc::new(fixture::link(&[("orders", vec![])]));
+        let mut task = AclTask { link_of_last_round: Some(link.clone()), ..AclTask::default() };
+        assert_eq!(task.usual_schedule(&link, interval), Schedule::Every(interval));
+        task.slowdown = 8;
+        assert_eq!(task.usual_schedule(&link, interval), Schedule::After(interval));
+        task.state.is_settled = true;
+        assert_eq!(task.usual_schedule(&link, interval), Schedule::After(interval * 8));
+        let grown = fixture::link(&[("orders", vec![]), ("payments", vec![])]);
+        assert_eq!(task.usual_schedule(&grown, interval), Schedule::After(interval));
     }
 }

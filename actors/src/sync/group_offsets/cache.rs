@@ -42,7 +42,11 @@ pub struct GroupCache {
     pub position_count: usize,
     /// The groups in which another client's offset is above the source's.
     pub skipping: BTreeSet<String>,
+    /// The factor by which a large link's full rounds are rarer. Zero works like one.
+    pub slowdown: u32,
     full_round_at: Option<Instant>,
+    /// The time at which the source's brokers and the mirrors' ends were last forgotten.
+    refreshed_at: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -73,11 +77,15 @@ impl GroupCache {
 
     /// Forgets what is outdated, including the groups of the source topics `to_read`. Returns true for a full round.
     pub fn begin_round(&mut self, to_read: &Topics, now: Instant) -> bool {
-        let is_full = self.full_round_at.is_none_or(|at| now - at >= RECHECK_INTERVAL);
-        if is_full {
-            self.full_round_at = Some(now);
+        let is_full = self.full_round_at.is_none_or(|at| now - at >= RECHECK_INTERVAL * self.slowdown.max(1));
+        // Commits rely on these two, so they expire equally soon on a link of any size.
+        if is_full || self.refreshed_at.is_none_or(|at| now - at >= RECHECK_INTERVAL) {
+            self.refreshed_at = Some(now);
             self.source_brokers = None;
             self.ordered.forget_ends();
+        }
+        if is_full {
+            self.full_round_at = Some(now);
         } else if to_read.is_empty() {
             return false;
         }
@@ -175,6 +183,17 @@ mod tests {
         assert!(!group.needs_renewal(day + RENEW_INTERVAL / 2));
         group.expires_early = true;
         assert!(group.needs_renewal(day + SHORT_RENEW_INTERVAL));
+    }
+
+    #[test]
+    fn a_large_link_has_fewer_full_rounds_but_reads_its_brokers_as_often() {
+        let mut cache = GroupCache { slowdown: 8, ..GroupCache::default() };
+        let started = Instant::now();
+        assert!(cache.begin_round(&Topics::new(), started));
+        cache.source_brokers = Some(Metadata::default());
+        assert!(!cache.begin_round(&Topics::new(), started + RECHECK_INTERVAL));
+        assert!(cache.source_brokers.is_none());
+        assert!(cache.begin_round(&Topics::new(), started + RECHECK_INTERVAL * 8));
     }
 
     #[test]

@@ -129,9 +129,10 @@ impl OppositeWatch {
         &mut self,
         context: &OffsetSyncContext,
         link: (&Link, &OffsetSettings),
+        slowdown: u32,
         findings: &mut Findings,
     ) {
-        if self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) {
+        if self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL * slowdown) {
             let clients = (context.clusters.group_source(), context.clusters.group_destination());
             let mut found = compare(clients, &context.applied.catalog, link, &mut self.scan).await;
             self.checked_at = Some(Instant::now());

@@ -7,6 +7,7 @@ use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::status::registry::TaskError;
+use settings::link_keys::OFFSET_SYNC_MS;
 use tokio::time::Instant;
 
 use super::back::BackSync;
@@ -21,7 +22,7 @@ use super::unsynced::UnsyncedWatch;
 use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
 use crate::sync::runner::{self, LinkTask, Schedule};
-use crate::sync::{is_synced_by, link_task_owner};
+use crate::sync::{is_synced_by, link_task_owner, pace};
 
 /// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
 /// round, so a round must fall within its quiet period. It also applies to ordered offsets, which a later round releases.
@@ -29,6 +30,10 @@ const FREQUENT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Slow rounds start no closer together than this, unless the interval is shorter. That makes 80 rounds a minute.
 const HURRIED_PERIOD_MIN: Duration = Duration::from_millis(750);
+
+/// The longest period that a link gets for its size. Ordered offsets can wait for the next round, which then has 3 s
+/// left before the wait is reported.
+const LARGE_PERIOD_MAX: Duration = Duration::from_secs(4);
 
 /// A link is in a bulk set-up if this many mirrors become ready between two rounds.
 const BULK_MIRRORS_MIN: usize = 100;
@@ -91,7 +96,8 @@ impl LinkTask for OffsetSync {
         };
         match &self.state {
             Some(state) if state.has_rules(&settings, self.keeps_marks(catalog)) => {
-                let mut period = round_period(effective_interval(settings.interval, link), state.took);
+                let mut period = round_period(effective_interval(settings.interval, link), state.took)
+                    .max(large_link_period(state.cache.slowdown));
                 // The groups of reverted topics have no offset until a round has run.
                 if catalog.is_finishing_revert(link) {
                     period = period.min(HURRIED_PERIOD_MIN);
@@ -116,6 +122,7 @@ impl LinkTask for OffsetSync {
         let state = self.state.insert(state);
         let ready = link.mirrors.values().filter(|mirror| mirror.producer.is_some()).count();
         state.period_min = set_up_period(state.ready_mirrors.replace(ready), ready);
+        state.cache.slowdown = pace::slowdown(link, OFFSET_SYNC_MS.name);
         let begun = Instant::now();
         let RoundOutcome { found, blocker } = state.both_directions(link_context, &context, link).await;
         state.took = begun.elapsed();
@@ -193,7 +200,7 @@ impl State {
         }
         found.merge(sent_back);
         if !link.is_paused() && link_task_owner(&context.applied.catalog, link) == Some(link_context.node) {
-            self.opposite.run(context, (link, settings), &mut found).await;
+            self.opposite.run(context, (link, settings), self.cache.slowdown, &mut found).await;
         }
         RoundOutcome { found, blocker }
     }
@@ -216,6 +223,11 @@ fn set_up_period(before: Option<usize>, now: usize) -> Duration {
         }
         _ => Duration::ZERO,
     }
+}
+
+/// Returns the shortest period that the link's size allows.
+fn large_link_period(slowdown: u32) -> Duration {
+    if slowdown > 1 { (HURRIED_PERIOD_MIN * slowdown).min(LARGE_PERIOD_MAX) } else { Duration::ZERO }
 }
 
 fn effective_interval(wanted: Duration, link: &Link) -> Duration {
@@ -251,6 +263,11 @@ mod tests {
             .map(|before| set_up_period(before, 20_000).as_secs());
         assert_eq!(seconds, [0, 0, 0, 5]);
         assert!(set_up_period(Some(0), 1_500) <= HURRIED_PERIOD_MIN);
+    }
+
+    #[test]
+    fn the_period_of_a_large_link_is_bounded() {
+        assert_eq!([1, 2, 8].map(|slowdown| large_link_period(slowdown).as_millis()), [0, 1_500, 4_000]);
     }
 
     #[test]
