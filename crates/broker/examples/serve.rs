@@ -35,13 +35,11 @@ async fn serve() -> Result<(), Box<dyn Error>> {
     let brokers = std::env::args().nth(3).map_or(Ok(BROKERS), |count| count.parse())?;
     let ports: Vec<u16> = (0..brokers).map(|index| first.map_or(0, |first| first + index)).collect();
     let cluster_id = std::env::args().nth(2).unwrap_or_else(|| "in-memory".to_owned());
-    let settings = |endpoints| Settings {
-        auto_create_topics: true,
-        fetch_poll_pause_max_ms: FETCH_POLL_PAUSE_MAX_MS,
-        ..Settings::new(&cluster_id, endpoints, SEED)
-    };
+    let settings =
+        |endpoints| Settings { auto_create_topics: true, ..Settings::new(&cluster_id, endpoints, SEED) };
     let served =
         TcpCluster::listen(IpAddr::V4(Ipv4Addr::LOCALHOST), &ports, settings, system_clock()).await?;
+    served.cluster.with(|state| state.fetch_poll_pause_max_ms = FETCH_POLL_PAUSE_MAX_MS);
     let configs = TopicConfigs::default();
     served
         .cluster

@@ -51,9 +51,6 @@ pub struct Settings {
     /// `log.cleaner.backoff.ms`.
     pub compaction_check_ms: i64,
     pub log_start_save_ms: i64,
-    /// The longest pause between two polls of a waiting fetch. The pause grows with the fetch's partitions. With 0, every
-    /// change of the state polls every waiting fetch.
-    pub fetch_poll_pause_max_ms: i64,
     pub groups: GroupSettings,
 }
 
@@ -76,7 +73,6 @@ impl Settings {
             retention_check_ms: 300_000,
             compaction_check_ms: 15_000,
             log_start_save_ms: 60_000,
-            fetch_poll_pause_max_ms: 0,
             groups: GroupSettings::default(),
         }
     }
@@ -97,6 +93,9 @@ pub struct State {
     pub(crate) now_ms: i64,
     pub(crate) topics: BTreeMap<String, Topic>,
     topic_names: BTreeMap<Uuid, String>,
+    /// The longest pause between two polls of a waiting fetch. The pause grows with the fetch's partitions. With 0, every
+    /// change of the state polls every waiting fetch.
+    pub fetch_poll_pause_max_ms: i64,
     /// The offsets at which partitions will start when they are created.
     prepared: BTreeMap<(String, usize), i64>,
     pub(crate) sessions: BTreeMap<i32, Sessions>,
@@ -139,6 +138,7 @@ impl State {
             now_ms,
             topics: BTreeMap::new(),
             topic_names: BTreeMap::new(),
+            fetch_poll_pause_max_ms: 0,
             prepared: BTreeMap::new(),
             sessions: BTreeMap::new(),
             transactions: Transactions::default(),

@@ -76,7 +76,7 @@ impl Handler for Fetch {
             Some(response) => Step::Done(response),
             None => {
                 let pause_ms = (reading.resolved.partitions.len() / PARTITIONS_PER_PAUSE_MS) as i64;
-                let pause_ms = pause_ms.min(state.settings.fetch_poll_pause_max_ms);
+                let pause_ms = pause_ms.min(state.fetch_poll_pause_max_ms);
                 let poll = move |state: &mut State, expired: bool| reading.poll(state, expired);
                 Step::Wait(Wait { until_ms, pause_ms, poll: Box::new(poll) })
             }

@@ -51,7 +51,8 @@ async fn old_fetch_version_in_a_newer_session_cannot_receive_a_diverging_epoch()
 async fn large_fetch_pauses_between_polls_only_within_the_setting_and_its_deadline() {
     for (pause_max_ms, wait_ms, expected_ms) in [(0, 500, 10), (50, 500, 50), (200, 500, 100), (200, 30, 30)]
     {
-        let world = TestCluster::with(1, |settings| settings.fetch_poll_pause_max_ms = pause_max_ms);
+        let world = TestCluster::new(1);
+        world.cluster.with(|state| state.fetch_poll_pause_max_ms = pause_max_ms);
         world.topic("orders", 500, 1);
         let wanted = |index| FetchPartition::default().with_partition(index).with_partition_max_bytes(1_000);
         let topic = FetchTopic::default()
