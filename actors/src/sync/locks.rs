@@ -1,5 +1,6 @@
 //! The locks and signals through which a link's syncs, stops and partitions coordinate on this node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,15 @@ use crate::sync::group_offsets::ledger::Ledger;
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
 pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
+/// The maximum number of last batches of one broker that a large link compares concurrently. They fill one shared
+/// fetch, whose response has about 8 MiB at most.
+const TAIL_CHECKS_PER_BROKER: usize = 128;
 
 /// The state that the syncs of one link share with its stops and partitions. It outlives a sync's restart.
 pub struct SyncLocks {
     pub(crate) partitions: Arc<PartitionLocks>,
     adoption_checks: Semaphore,
+    tail_checks: Mutex<BTreeMap<i32, Arc<Semaphore>>>,
     group_sync_error: watch::Sender<Option<String>>,
     /// The last manager epoch whose takeover `commits_in_doubt_until` includes.
     taken_over: Mutex<u64>,
@@ -36,6 +41,7 @@ impl SyncLocks {
         Arc::new(Self {
             partitions: Arc::default(),
             adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
+            tail_checks: Mutex::default(),
             group_sync_error: watch::Sender::default(),
             taken_over: Mutex::default(),
             commit_ledger: Mutex::default(),
@@ -88,5 +94,24 @@ impl SyncLocks {
     /// Returns the semaphore that limits how many partitions are compared with their source for adoption.
     pub fn adoption_checks(&self) -> &Semaphore {
         &self.adoption_checks
+    }
+
+    /// Returns the semaphore that limits how many last batches of a destination broker a large link compares.
+    pub(crate) fn tail_checks(&self, broker: i32) -> Arc<Semaphore> {
+        let mut brokers = self.tail_checks.lock();
+        brokers.entry(broker).or_insert_with(|| Arc::new(Semaphore::new(TAIL_CHECKS_PER_BROKER))).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_broker_has_its_own_limit_of_tail_checks() {
+        let locks = SyncLocks::new();
+        let _permit = locks.tail_checks(1).try_acquire_owned().expect("a permit");
+        assert_eq!(locks.tail_checks(1).available_permits(), TAIL_CHECKS_PER_BROKER - 1);
+        assert_eq!(locks.tail_checks(2).available_permits(), TAIL_CHECKS_PER_BROKER);
     }
 }

@@ -151,6 +151,7 @@ pub(super) struct Readings {
     pub source_logs: BTreeMap<i32, LogEnds>,
     pub topic: TopicMetadata,
     pub logs: BTreeMap<i32, LogEnds>,
+    pub is_link_large: bool,
     pub is_registry_storage: bool,
     /// True if the topic that a restore or a second preparation deletes still exists.
     pub has_former_topic: bool,

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::adoption::ExistingTopicState;
-use catalog::{MirrorError, MirrorTopic};
+use catalog::{Link, MirrorError, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::tail_check;
 use data_path::clusters::partition_leaders::{self, listed, with_leaders};
@@ -24,6 +24,7 @@ use kafka::api::topics::{self, TopicAdminError};
 use kafka::client::confirm::topics::{Presence, Quorum, presence};
 use kafka::net::connection::all_open;
 use kafka::{Client, ErrorCode, Metadata, TopicMetadata};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::error::{SetupError, check_source_id};
 use super::new_topic::check_empty;
@@ -35,6 +36,13 @@ use crate::sync::wait::Wait;
 
 /// The number of partitions of one topic whose last batches are read concurrently.
 const TAILS_AT_ONCE: usize = 16;
+/// Up to this size, the client's 32 request permits for each of three brokers compare all last batches in about 100
+/// round trips. A larger link fills its shared fetches, and takes a request permit only to read a partition alone.
+const SMALL_LINK_PARTITIONS_MAX: usize = 5_000;
+
+fn is_large(link: &Link) -> bool {
+    link.mirrors.values().map(|mirror| mirror.partitions.len()).sum::<usize>() > SMALL_LINK_PARTITIONS_MAX
+}
 
 /// Returns the state that the topic had when the command was issued.
 fn recorded(mirror: &MirrorTopic) -> Option<&ExistingTopicState> {
@@ -56,6 +64,10 @@ pub(super) async fn read_content(context: &LinkContext, set_up: &mut SetUp) -> R
 pub(super) async fn find(context: &LinkContext, set: &mut [SetUp]) -> SetResult {
     let destination = destination_metadata(context, set).await?;
     let source = source_metadata(context, set).await?;
+    let is_link_large = context.applied_link().is_some_and(|link| is_large(&link));
+    for set_up in set.iter_mut() {
+        set_up.readings.is_link_large = is_link_large;
+    }
     let reversals = set.iter().filter(|set_up| matches!(Kind::of(&set_up.mirror), Kind::Reversal));
     let mut missing: Vec<&str> = reversals.map(|set_up| &*set_up.mirror.name).collect();
     missing.retain(|name| Presence::of(&destination, name) == Some(Presence::Absent));
@@ -221,11 +233,24 @@ pub(super) async fn compare_tails(context: &LinkContext, set_up: &SetUp) -> Resu
     for &partition in set_up.readings.logs.keys() {
         checks.push(async move {
             let leader = set_up.readings.topic.partitions[&partition].leader.unwrap_or(-1);
-            let _permit = context.clusters.destination().request_permit(leader).await;
+            let _permit = if set_up.readings.is_link_large {
+                context.locks.tail_checks(leader).acquire_owned().await.ok()
+            } else {
+                context.clusters.destination().request_permit(leader).await
+            };
             Box::pin(check_tail(&context.clusters, set_up, partition, leader)).await
         });
     }
     concurrency::try_join_ordered(TAILS_AT_ONCE, checks).await.map(drop)
+}
+
+/// Waits for a request permit, unless the link is small and the check already holds one.
+async fn permit_to_read_alone(
+    clusters: &LinkClusters,
+    set_up: &SetUp,
+    leader: i32,
+) -> Option<OwnedSemaphorePermit> {
+    if set_up.readings.is_link_large { clusters.destination().request_permit(leader).await } else { None }
 }
 
 async fn check_tail(
@@ -246,10 +271,15 @@ async fn check_tail(
     if ends.end_offset <= ends.start_offset {
         return Ok(());
     }
-    let tail = match shared_fetch::batch_at(&connection, &at, topic.topic_id, ends.end_offset - 1).await? {
-        None => tail_check::read_tail(&connection, &at, topic.topic_id, ends).await?,
-        shared => shared,
-    };
+    // The permit is kept until the check ends, because it also bounds the memory of large batches.
+    let (tail, permit) =
+        match shared_fetch::batch_at(&connection, &at, topic.topic_id, ends.end_offset - 1).await? {
+            None => {
+                let permit = permit_to_read_alone(clusters, set_up, leader).await;
+                (tail_check::read_tail(&connection, &at, topic.topic_id, ends).await?, permit)
+            }
+            shared => (shared, None),
+        };
     let at = TopicPartition { topic: mirror.source_topic.clone(), partition };
     let connection = clusters.source().control(source_partition.leader.unwrap_or(-1)).await?;
     let source_ends = source_logs[&partition];
@@ -258,6 +288,10 @@ async fn check_tail(
     {
         return Ok(());
     }
+    let _permit = match permit {
+        None => permit_to_read_alone(clusters, set_up, leader).await,
+        held => held,
+    };
     let checked = tail_check::verify(
         clusters.source(),
         &connection,
@@ -275,4 +309,18 @@ async fn check_tail(
         return Ok(());
     }
     Ok(checked?)
+}
+
+#[cfg(test)]
+mod tests {
+    use data_path::support::fixture::{self, HERE, owned_by};
+
+    use super::*;
+
+    #[test]
+    fn the_partitions_of_all_mirrors_decide_whether_a_link_is_large() {
+        let orders = || ("orders", vec![owned_by(HERE, false); SMALL_LINK_PARTITIONS_MAX]);
+        assert!(!is_large(&fixture::link(&[orders()])));
+        assert!(is_large(&fixture::link(&[orders(), ("payments", vec![owned_by(HERE, false)])])));
+    }
 }
