@@ -118,7 +118,8 @@ declare_keys! {
         /// The number of consecutive failed checks after which a cluster counts as unavailable.
         AVAILABILITY_FAILURE_THRESHOLD =
             Key::integer("availability.check.consecutive.failure.threshold", 3, (1, 1_000));
-        /// The maximum age of cached metadata. It determines how soon new partitions and topics are noticed.
+        /// The maximum age of cached metadata. It determines how soon new partitions and topics are noticed. Unless
+        /// you set it, a link with more than 5,000 partitions uses 1 ms per partition, up to 30 s.
         METADATA_MAX_AGE_MS = Key::integer("metadata.max.age.ms", 5_000, (100, HOUR_MS));
         /// The time for which a topic may be missing from either cluster before its mirror fails.
         RETRY_TIMEOUT_MS = Key::integer("cluster.link.retry.timeout.ms", 300_000, ONE_SECOND_TO_ONE_DAY);

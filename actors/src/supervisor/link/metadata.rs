@@ -38,10 +38,13 @@ impl LinkSupervisorState {
     /// The metadata can be older than the source topic of a new mirror, because the manager also watches deleted names.
     pub(super) fn refresh_for_successors(&self) {
         let source = self.clusters.metadata().source;
-        let mut new = self.worklist.pending().filter(|mirror| mirror.producer.is_none());
-        if new.any(|mirror| {
+        let new = self.worklist.pending().filter(|mirror| mirror.producer.is_none());
+        let mut successors = new.filter(|mirror| {
             deleted_topics::is_gone(Presence::of(&source, &mirror.source_topic), mirror.source_topic_id)
-        }) {
+        });
+        if self.clusters.is_large() {
+            successors.for_each(|mirror| self.clusters.source_metadata.request_topic(&mirror.source_topic));
+        } else if successors.next().is_some() {
             self.clusters.request_refresh();
         }
     }
@@ -52,7 +55,13 @@ impl LinkSupervisorState {
             return;
         }
         let before = std::mem::replace(&mut self.metadata, now.clone());
+        let is_unchanged = Arc::ptr_eq(&before.source, &now.source)
+            && Arc::ptr_eq(&before.destination, &now.destination)
+            && !now.is_wrong_cluster();
         for ((topic, _), partition) in &mut self.partitions {
+            if is_unchanged && !partition.has_old_metadata {
+                continue;
+            }
             let Some(mirror) = self.link.mirrors.get(topic) else { continue };
             if partition.has_old_metadata
                 || now.is_wrong_cluster()

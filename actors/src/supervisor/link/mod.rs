@@ -72,6 +72,8 @@ const RELEASE_WAIT: Duration = Duration::from_millis(50);
 const RECONCILE_PAUSE_FACTOR: u32 = 2;
 const RECONCILE_PAUSE_MIN: Duration = Duration::from_millis(1);
 const RECONCILE_PAUSE_MAX: Duration = Duration::from_millis(30);
+/// A reconciliation looks at every pending mirror, so a large link needs a longer pause. A stop waits for two pauses.
+const LARGE_LINK_RECONCILE_PAUSE_MAX: Duration = Duration::from_millis(150);
 
 /// The dependencies that all links of a node share.
 #[derive(Clone)]
@@ -203,6 +205,7 @@ impl Actor for LinkSupervisor {
             LinkPacer::new(Some(node_context.governors.register(destination_id, &destination, &catalog)));
         pacer.configure(&link, node);
         let clusters = LinkClusters::new(metrics, source, destination, settings, clock, lease);
+        clusters.adapt_to_size(&link);
         let pipeline = Pipeline::new(clusters.clone(), credit, pacer);
         node_context.status_registry.set_pipeline(
             &link.id,
@@ -357,7 +360,9 @@ impl LinkSupervisorState {
     /// same time.
     fn schedule_reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
         if !std::mem::replace(&mut self.is_reconcile_due, true) {
-            let pause = (self.reconcile_duration * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX);
+            let pause_max =
+                if self.clusters.is_large() { LARGE_LINK_RECONCILE_PAUSE_MAX } else { RECONCILE_PAUSE_MAX };
+            let pause = (self.reconcile_duration * RECONCILE_PAUSE_FACTOR).min(pause_max);
             match pause {
                 pause if pause < RECONCILE_PAUSE_MIN => drop(myself.cast(LinkMessage::Reconcile)),
                 pause => drop(myself.send_after(pause, || LinkMessage::Reconcile)),
@@ -376,6 +381,7 @@ impl LinkSupervisorState {
         let work = self.worklist.take(&self.link);
         if work.has_metadata_change {
             let applied = self.node_context.catalog.applied();
+            self.clusters.adapt_to_size(&self.link);
             self.clusters.set_topics(topics(&applied.catalog, &self.link, self.node_context.node));
             self.refresh_for_successors();
         }

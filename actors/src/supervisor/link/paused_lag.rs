@@ -124,6 +124,17 @@ pub async fn check(
             inactive.iter().map(|one| &one.mirror)
         )
     );
+    if clusters.is_large() {
+        // A partition leader may have moved, and the lag would expire before the topic's next regular reading.
+        let sources =
+            inactive.iter().map(|one| &one.source.0).chain(unfetched.iter().map(|one| &one.source.0));
+        for unread in sources.filter(|partition| !source.contains_key(*partition)) {
+            clusters.source_metadata.request_topic(&unread.topic);
+        }
+        for unread in inactive.iter().filter(|one| !mirror.contains_key(&one.mirror.0)) {
+            clusters.destination_metadata.request_topic(&unread.mirror.0.topic);
+        }
+    }
     for one in unfetched {
         if let Some(source) = source.get(&one.source.0) {
             one.stats.record_polled_high_watermark(*source, requested_ms, clusters.now_ms());

@@ -40,7 +40,7 @@ impl LinkSupervisorState {
     }
 
     pub(super) fn start_lag_check(&mut self) {
-        let pause = (self.clusters.metadata_max_age() / 2).min(LAG_CHECK_PAUSE_MAX);
+        let pause = (self.clusters.refresh_interval() / 2).min(LAG_CHECK_PAUSE_MAX);
         if self.lag_check.as_ref().is_some_and(|round| round.delays_next(pause)) {
             return;
         }
@@ -69,6 +69,10 @@ impl LinkSupervisorState {
                 unfetched,
             )))
         });
+        if self.lag_check.is_none() && self.clusters.is_large() {
+            // The search above visits every partition, so the pause applies even if it has found none.
+            self.lag_check = Some(CheckRound::begin(std::future::ready(())));
+        }
     }
 
     fn unfetched_partitions(&self) -> Vec<UnfetchedPartition> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use catalog::Link;
 use kafka::client::metadata::Metadata;
 use kafka::{Client, Error};
 use parking_lot::Mutex;
@@ -14,14 +15,12 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::clusters::broker_limits::{self, BrokerLimits};
 use crate::clusters::readers::SharedSurvey;
+use crate::clusters::refresh_pace::RefreshPace;
 use crate::clusters::shared_metadata::SharedMetadata;
 use crate::clusters::source_probe::SourceProbe;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
-
-/// The minimum interval between metadata requests, however many partitions ask for a refresh.
-const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The longest time for which a starting partition waits for its topics' first reading. It then reports the wait, and retries.
 const FIRST_READING_WAIT: Duration = Duration::from_secs(1);
@@ -84,6 +83,7 @@ pub struct LinkClusters {
     /// Signals each availability check. A task that is off counts it as a skipped round.
     pub availability_checked: Notify,
     is_standby: AtomicBool,
+    refresh_pace: Mutex<RefreshPace>,
     limits: Mutex<BrokerLimits>,
     /// Separate clients for group offsets and other slow requests, so that those requests delay nothing else.
     group_source: Client,
@@ -111,6 +111,7 @@ impl LinkClusters {
             limits: Mutex::new(BrokerLimits::assumed(&destination)),
             group_source: source.with_own_connections(GROUP_REQUEST_TIMEOUT),
             group_destination: destination.with_own_connections(GROUP_REQUEST_TIMEOUT),
+            refresh_pace: Mutex::new(RefreshPace::of_small_link(settings.metadata_max_age)),
             staging,
             metrics,
             source,
@@ -198,8 +199,25 @@ impl LinkClusters {
         let _ = timeout(FIRST_READING_WAIT, metadata.wait_for(has_results)).await;
     }
 
-    /// Returns the interval at which metadata is refreshed when no task requests it sooner.
+    /// Adapts the refreshes to the link's partitions on all nodes. Stopped mirrors count, because the manager watches
+    /// their topics too.
+    pub fn adapt_to_size(&self, link: &Link) {
+        let partitions: usize = link.mirrors.values().map(|mirror| mirror.partitions.len()).sum();
+        *self.refresh_pace.lock() = RefreshPace::new(self.refresh_interval(), &link.configs, partitions);
+    }
+
+    /// Returns true if the link has so many partitions that work on all of them must be paced.
+    pub fn is_large(&self) -> bool {
+        self.refresh_pace.lock().is_large
+    }
+
+    /// Returns the time within which a topic's metadata is read again when no task requests it sooner.
     pub fn metadata_max_age(&self) -> Duration {
+        self.refresh_pace.lock().max_age
+    }
+
+    /// Returns the time within which the next refresh begins, even if no topic is due. It does not grow with the link.
+    pub fn refresh_interval(&self) -> Duration {
         self.settings.metadata_max_age
     }
 
@@ -221,18 +239,26 @@ impl LinkClusters {
         self.settings.topic_missing_max
     }
 
-    /// Requests a metadata refresh.
+    /// Requests a metadata refresh. A large link leaves out the topics whose metadata has less than half its maximum age.
     pub fn request_refresh(&self) {
-        self.source_metadata.request_refresh();
-        self.destination_metadata.request_refresh();
+        let accepted_age = if self.is_large() { self.metadata_max_age() / 2 } else { Duration::ZERO };
+        let time = Instant::now().checked_sub(accepted_age);
+        self.source_metadata.request_readings_after(time);
+        self.destination_metadata.request_readings_after(time);
     }
 
     /// Requests a refresh after a failed resume check, unless the first reading of one of its topics is still to come.
-    /// A refresh of all topics would delay the first readings of further new mirrors.
+    /// A refresh of all topics would delay the first readings of further new mirrors. A large link reads only these two.
     pub fn request_refresh_for(&self, source_topic: &str, mirror_topic: &str) {
         let is_pending = self.source_metadata.is_pending(source_topic)
             || self.destination_metadata.is_pending(mirror_topic);
-        if !is_pending || self.has_outage() {
+        if is_pending && !self.has_outage() {
+            return;
+        }
+        if self.is_large() {
+            self.source_metadata.request_topic(source_topic);
+            self.destination_metadata.request_topic(mirror_topic);
+        } else {
             self.request_refresh();
         }
     }
@@ -305,21 +331,28 @@ impl LinkClusters {
 
     /// The request is sent even if no topic is due, because it also lists the brokers.
     async fn read_due_topics(&self, client: &Client, shared: &SharedMetadata) -> Result<Metadata, Error> {
-        let topics = shared.not_read_after(Instant::now().checked_sub(self.settings.metadata_max_age / 2));
+        let (now, margin) = (Instant::now(), self.refresh_interval() / 2);
+        let topics = shared.not_read_after(now.checked_sub(self.metadata_max_age().saturating_sub(margin)));
         let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
-        client.metadata(Some(&names)).await
+        let found = client.metadata(Some(&names)).await?;
+        if self.is_large() {
+            shared.doubt_unsettled(&found, now.checked_sub(margin));
+        }
+        Ok(found)
     }
 
     async fn wait_for_refresh(&self, shared: &SharedMetadata, has_failed: bool) {
-        let max_age = self.settings.metadata_max_age;
+        let RefreshPace { max_age, pause, .. } = *self.refresh_pace.lock();
+        let margin = self.refresh_interval() / 4;
         let now = Instant::now();
         let oldest = if has_failed { Some(now) } else { shared.oldest_reading() };
         // Refresh early, so that anything new is already being mirrored when the maximum age is reached.
-        let mut due = (oldest.unwrap_or(now) + max_age * 3 / 4).max(now + max_age / 4);
+        let mut due =
+            (oldest.unwrap_or(now) + max_age.saturating_sub(margin)).clamp(now + margin, now + margin * 3);
         if oldest.is_none() && self.is_standby.load(Ordering::Relaxed) {
             due = due.max(now + LIMITS_REFRESH_INTERVAL);
         }
-        sleep(REFRESH_INTERVAL_MIN).await;
+        sleep(pause).await;
         let _ = timeout_at(due, shared.wanted.notified()).await;
     }
 

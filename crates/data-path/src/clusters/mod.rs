@@ -1,7 +1,7 @@
 //! Reads and changes the two Kafka clusters of a link. The link supervisor creates one `LinkClusters` for each
 //! link. `lifecycle`, `partition`, `sync` and `pipeline` reach the brokers through it.
 //!
-//! - `link_clusters` holds the clients, the `shared_metadata` and the `broker_limits`.
+//! - `link_clusters` holds the clients, the `shared_metadata`, its `refresh_pace` and the `broker_limits`.
 //! - `capabilities` finds out what a cluster can do.
 //! - `partition_leaders` queries the leaders of a topic's partitions, and `topic_id` detects a recreated topic.
 //! - `gap_sample` estimates the gaps of a source topic.
@@ -31,6 +31,7 @@ pub mod partition_leaders;
 pub mod preflight_error;
 pub mod readers;
 pub mod recovery_store;
+mod refresh_pace;
 pub mod registry_topic;
 pub(crate) mod sequences;
 pub mod shared_metadata;

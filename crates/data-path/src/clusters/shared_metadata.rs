@@ -30,6 +30,8 @@ struct Reading {
     /// The start of the latest reading or, before the first one, the time at which the topic was added.
     began: Instant,
     is_published: bool,
+    /// No reading of this topic that began up to this time is good enough.
+    doubted_until: Option<Instant>,
 }
 
 impl SharedMetadata {
@@ -45,15 +47,45 @@ impl SharedMetadata {
         for topic in wanted {
             topics.entry(topic).or_insert_with(|| {
                 self.wanted.notify_one();
-                Reading { began: Instant::now(), is_published: false }
+                Reading { began: Instant::now(), is_published: false, doubted_until: None }
             });
         }
     }
 
     /// Asks for a reading of all topics that begins after now.
     pub(super) fn request_refresh(&self) {
-        self.readings.lock().doubted_until = Some(Instant::now());
+        self.request_readings_after(Some(Instant::now()));
+    }
+
+    /// Asks for a refresh, which includes the topics that have no reading which began after `time`.
+    pub(super) fn request_readings_after(&self, time: Option<Instant>) {
+        let Readings { doubted_until, .. } = &mut *self.readings.lock();
+        *doubted_until = time.max(*doubted_until);
         self.wanted.notify_one();
+    }
+
+    /// Asks for a reading of one topic that begins after now.
+    pub fn request_topic(&self, topic: &str) {
+        if let Some(known) = self.readings.lock().topics.get_mut(topic) {
+            known.doubted_until = Some(Instant::now());
+        }
+        self.wanted.notify_one();
+    }
+
+    /// Adds to the next refresh what may soon be outdated: the topics with an error and, if the brokers have changed,
+    /// all topics that were not read after `recently`.
+    pub(super) fn doubt_unsettled(&self, found: &Metadata, recently: Option<Instant>) {
+        let Readings { latest, topics, doubted_until } = &mut *self.readings.lock();
+        if latest.brokers != found.brokers {
+            *doubted_until = recently.max(*doubted_until);
+        }
+        for (name, topic) in &found.topics {
+            if topic.is_err()
+                && let Some(known) = topics.get_mut(name.as_str())
+            {
+                known.doubted_until = Some(Instant::now());
+            }
+        }
     }
 
     /// Takes the link's topics from the response to a request that began at `began`.
@@ -74,8 +106,10 @@ impl SharedMetadata {
     pub(super) fn not_read_after(&self, time: Option<Instant>) -> Vec<Arc<str>> {
         let readings = self.readings.lock();
         let time = time.max(readings.doubted_until);
-        let due =
-            readings.topics.iter().filter(|(_, known)| !known.is_published || Some(known.began) <= time);
+        let due = readings
+            .topics
+            .iter()
+            .filter(|(_, known)| !known.is_published || Some(known.began) <= time.max(known.doubted_until));
         due.map(|(topic, _)| topic.clone()).collect()
     }
 
@@ -121,6 +155,23 @@ mod tests {
             topics: topics.iter().map(|name| (name.to_string(), Err(ErrorCode(code)))).collect(),
             ..Metadata::default()
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_doubted_topic_is_due_alone_until_a_later_reading() {
+        let shared = SharedMetadata::default();
+        shared.set_topics(["a".into(), "b".into()].into());
+        let first = Instant::now();
+        shared.request_topic("a");
+        shared.complete(first, response(&["a", "b"], 1));
+        assert_eq!(shared.not_read_after(None), ["a".into()]);
+        sleep(Duration::from_secs(1)).await;
+        shared.complete(Instant::now(), response(&["a"], 1));
+        assert!(shared.not_read_after(None).is_empty());
+        shared.request_readings_after(Some(first));
+        assert_eq!(shared.not_read_after(None), ["b".into()]);
+        shared.doubt_unsettled(&response(&["a"], 1), None);
+        assert_eq!(shared.not_read_after(None).len(), 2);
     }
 
     #[tokio::test(start_paused = true)]
