@@ -4,7 +4,7 @@
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
+use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use operations::api::Api;
@@ -17,6 +17,8 @@ use crate::api::response::{ErrorResponse, HttpResult};
 
 /// The maximum size of a request body. A link with its filters needs a few KiB.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
+/// The maximum size of a body with counted offsets. It leaves over 300 bytes for each of 100,000 partitions.
+pub const LARGE_BODY_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The shared state together with the caller of the request. A handler has no other way to get that state, so it cannot
 /// act without its caller.
@@ -39,24 +41,45 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for ApiJson<T> {
     type Rejection = ErrorResponse;
 
     async fn from_request(request: Request, state: &S) -> HttpResult<Self> {
-        let given = request.headers().get(header::CONTENT_TYPE).map(|v| v.to_str().unwrap_or_default());
-        let essence = given.unwrap_or_default().split(';').next().unwrap_or_default().trim();
-        if !essence.eq_ignore_ascii_case("application/json") {
-            let message = format!(
-                "Content-Type: must be application/json, not '{essence}'; send the header with the JSON body"
-            );
-            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message).into());
-        }
-        let bytes = Bytes::from_request(request, state).await.map_err(body_error)?;
-        // The body is often a file that an editor has saved.
-        Ok(Self(read_json(&kafka::text::to_utf8(&bytes))?))
+        read_body(request, state, BODY_BYTES_MAX).await.map(Self)
     }
 }
 
-fn body_error(rejection: BytesRejection) -> ApiError {
+/// A JSON body that may list offsets for every partition of a link.
+pub struct LargeJson<T>(pub T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for LargeJson<T> {
+    type Rejection = ErrorResponse;
+
+    async fn from_request(mut request: Request, state: &S) -> HttpResult<Self> {
+        DefaultBodyLimit::max(LARGE_BODY_BYTES_MAX).apply(&mut request);
+        read_body(request, state, LARGE_BODY_BYTES_MAX).await.map(Self)
+    }
+}
+
+/// `bytes_max` is the limit that applies to the request already. The error message names it.
+async fn read_body<T: DeserializeOwned, S: Send + Sync>(
+    request: Request,
+    state: &S,
+    bytes_max: usize,
+) -> HttpResult<T> {
+    let given = request.headers().get(header::CONTENT_TYPE).map(|v| v.to_str().unwrap_or_default());
+    let essence = given.unwrap_or_default().split(';').next().unwrap_or_default().trim();
+    if !essence.eq_ignore_ascii_case("application/json") {
+        let message = format!(
+            "Content-Type: must be application/json, not '{essence}'; send the header with the JSON body"
+        );
+        return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message).into());
+    }
+    let bytes =
+        Bytes::from_request(request, state).await.map_err(|rejection| body_error(rejection, bytes_max))?;
+    // The body is often a file that an editor has saved.
+    Ok(read_json(&kafka::text::to_utf8(&bytes))?)
+}
+
+fn body_error(rejection: BytesRejection, bytes_max: usize) -> ApiError {
     if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
-        let message =
-            format!("the request body is larger than {BODY_BYTES_MAX} bytes; send a smaller request");
+        let message = format!("the request body is larger than {bytes_max} bytes; send a smaller request");
         return ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message);
     }
     ApiError::new(rejection.status(), format!("cannot read the request body: {}", rejection.body_text()))

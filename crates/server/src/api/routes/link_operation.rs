@@ -6,7 +6,7 @@ use operations::actions::failback::block;
 use operations::actions::{link_operation, promotion};
 
 use super::mirror_actions::ActionQuery;
-use crate::api::extract::{ApiJson, ApiPath, ApiQuery, Authenticated, LinkPath};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, Authenticated, LargeJson, LinkPath};
 use crate::api::response::HttpResult;
 
 /// Shows the latest failover, promotion, failback or revert of a link.
@@ -82,7 +82,7 @@ pub async fn failback(
     Authenticated(api): Authenticated,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ActionQuery>,
-    ApiJson(body): ApiJson<FailBackLink>,
+    LargeJson(body): LargeJson<FailBackLink>,
 ) -> HttpResult<Json<LinkOperationRow>> {
     Ok(Json(block::start(&api, &cluster, &link, body, query.validate_only).await?))
 }
@@ -104,7 +104,7 @@ pub async fn revert(
     Authenticated(api): Authenticated,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ActionQuery>,
-    ApiJson(body): ApiJson<RevertLink>,
+    LargeJson(body): LargeJson<RevertLink>,
 ) -> HttpResult<Json<LinkOperationRow>> {
     Ok(Json(
         operations::actions::failback::revert::start(&api, &cluster, &link, body, query.validate_only)

@@ -14,7 +14,7 @@ use runtime::clock::WallClock;
 use serde_json::{Value, json};
 
 use super::{CLUSTERS, LINKS, MIRRORS, TestNode};
-use crate::api::extract::BODY_BYTES_MAX;
+use crate::api::extract::{BODY_BYTES_MAX, LARGE_BODY_BYTES_MAX};
 
 /// Sends a POST request, and asserts that it fails with this error and leaves the catalog unchanged.
 async fn assert_rejected(node: &TestNode, path: &str, body: Value, status: u16, code: u64, message: &str) {
@@ -335,4 +335,17 @@ async fn only_the_member_readiness_check_waits_for_the_node_to_rejoin() {
     let registry = StatusRegistry::new(WallClock::system(), NodeLease::alone(Uptime::system()));
     let _ = node.api.fleet.registry.set(Arc::new(registry));
     assert_eq!(node.get("/readyz?member=true").await.status, 200);
+}
+
+#[tokio::test]
+async fn requests_with_counted_offsets_have_a_larger_body_limit() {
+    let node = TestNode::start().await;
+    for verb in ["failback", "revert"] {
+        let path = format!("/lockstep/v1/clusters/west/links/x/operation:{verb}");
+        let reply = node.post_text(&path, "application/json", "x".repeat(BODY_BYTES_MAX + 1)).await;
+        assert_eq!(reply.error().2, "request body: must be a JSON object");
+        let reply = node.post_text(&path, "application/json", "x".repeat(LARGE_BODY_BYTES_MAX + 1)).await;
+        let message = "the request body is larger than 33554432 bytes; send a smaller request";
+        assert_eq!(reply.error(), (413, 413, message));
+    }
 }

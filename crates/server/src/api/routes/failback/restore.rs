@@ -7,7 +7,7 @@ use operations::actions::failback::restore::{self, RestoreOptions};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::api::extract::{ApiJson, ApiPath, ApiQuery, Authenticated, LinkPath, MirrorPath};
+use crate::api::extract::{ApiPath, ApiQuery, Authenticated, LargeJson, LinkPath, MirrorPath};
 use crate::api::response::HttpResult;
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, page_of};
 
@@ -41,7 +41,7 @@ pub async fn truncate_and_restore(
     uri: Uri,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<RestoreQuery>,
-    ApiJson(body): ApiJson<RestoreMirrors>,
+    LargeJson(body): LargeJson<RestoreMirrors>,
 ) -> AlterMirrorsResult {
     let options = RestoreOptions {
         validate_only: query.validate_only,
