@@ -14,6 +14,7 @@ use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Client, TopicMetadata};
 
 use super::log_ends::LogEndReading;
+use crate::lifecycle::link_size::LinkSize;
 use crate::sync::group_offsets::coordinators;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::group_offsets::settings::OffsetSettings;
@@ -33,8 +34,8 @@ pub(super) async fn brokers(
     let mirrors = readings.iter().map(|(mirror, reading)| (&*mirror.name, &reading.destination)).collect();
     // These clients have their own connections, so an unresponsive broker delays no partition.
     let (sources, mirrors) = tokio::join!(
-        leaders(clusters.group_source(), Side::Source, sources),
-        leaders(clusters.group_destination(), Side::Destination, mirrors),
+        leaders(clusters.group_source(), Side::Source, sources, link),
+        leaders(clusters.group_destination(), Side::Destination, mirrors, link),
     );
     let mut waits: Vec<Option<Wait>> =
         sources.into_iter().zip(mirrors).map(|(source, mirror)| source.or(mirror)).collect();
@@ -49,16 +50,27 @@ pub(super) async fn brokers(
     waits
 }
 
-async fn leaders(client: &Client, side: Side, topics: Vec<(&str, &TopicMetadata)>) -> Vec<Option<Wait>> {
+/// Gives the majority more time. A single silent broker costs no more than on a small link.
+fn scaled(timeouts: ConfirmTimeouts, factor: u32) -> ConfirmTimeouts {
+    ConfirmTimeouts { for_majority: timeouts.for_majority * factor, ..timeouts }
+}
+
+async fn leaders(
+    client: &Client,
+    side: Side,
+    topics: Vec<(&str, &TopicMetadata)>,
+    link: &Link,
+) -> Vec<Option<Wait>> {
     // The confirmation queries the brokers in this client's latest metadata.
     let names: Vec<&str> = topics.iter().map(|(name, _)| *name).collect();
     if let Err(error) = client.metadata(Some(&names)).await {
         return vec![Some(Wait::Cluster { side, error: Arc::new(error) }); topics.len()];
     }
+    let timeouts = scaled(ConfirmTimeouts::FULL, LinkSize::of(link).urgent_factor());
     // The confirmations start together, so they share their requests to each broker.
     let mut confirmations = Vec::new();
     for (name, topic) in topics {
-        confirmations.push(confirm::leaders(client, name, topic, |_| true, ConfirmTimeouts::FULL));
+        confirmations.push(confirm::leaders(client, name, topic, |_| true, timeouts));
     }
     let results = together(confirmations).await.into_iter();
     results.map(|result| Some(Wait::UnconfirmedLeaders { side, cause: result.err()?.to_string() })).collect()
@@ -70,9 +82,10 @@ pub(super) async fn keep_confirmed(
     name: &str,
     topic: &TopicMetadata,
     mut ends: BTreeMap<u32, i64>,
+    factor: u32,
 ) -> BTreeMap<u32, i64> {
     let was_read = |partition: i32| ends.contains_key(&(partition as u32));
-    if let Err(unconfirmed) = confirm::leaders(client, name, topic, was_read, BRIEF).await {
+    if let Err(unconfirmed) = confirm::leaders(client, name, topic, was_read, scaled(BRIEF, factor)).await {
         tracing::warn!(topic = name, reason = %unconfirmed, "the source's log ends are not known: leaders are unconfirmed");
         ends.retain(|partition, _| !unconfirmed.0.contains_key(&(*partition as i32)));
     }

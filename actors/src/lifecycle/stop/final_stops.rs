@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::reports::StopReports;
 use super::stopping::{self, Step, Stopping};
 use super::{is_same_stop, is_stopped_by, is_stopped_here, steps};
+use crate::lifecycle::link_size::LinkSize;
 use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 
@@ -65,6 +66,7 @@ impl FinalStops<'_> {
     /// Follows the catalog. A stop starts again from its first step if it has a new assignment.
     fn observe(&mut self, catalog: &Catalog, link: &Link, now: Instant) {
         let tracks_writers = catalog.supports(Feature::Writers);
+        let size = LinkSize::of(link);
         let mut earlier = std::mem::take(&mut self.idle);
         for mirror in link.mirrors.values().filter(|mirror| mirror.is_fenced()) {
             if !is_stopped_here(catalog, link, mirror, self.context.node)
@@ -77,7 +79,7 @@ impl FinalStops<'_> {
                 // The wait for a silent source overlaps with the fence.
                 self.context.clusters.probe_source();
                 self.show(mirror, &Wait::Step(Step::Acknowledgements.phrase()));
-                Stopping::new(mirror.clone(), now)
+                Stopping::new(mirror.clone(), size, now)
             });
             topic.observe(mirror, tracks_writers, now);
             self.idle.insert(mirror.name.clone(), topic);

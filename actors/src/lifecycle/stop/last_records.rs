@@ -24,14 +24,16 @@ const CONCURRENT_MAX: usize = 64;
 type Matches = BTreeMap<(Arc<str>, u32), bool>;
 
 /// Returns a remark for each topic whose last records differ from the source's, or could not be checked.
+/// `factor` extends the silence that is tolerated, but not the total time.
 pub(super) async fn differences(
     clusters: &LinkClusters,
     topics: &[&Stopping],
+    factor: u32,
 ) -> Vec<(Arc<str>, Option<String>)> {
     let mut matches = Matches::new();
     if topics.iter().any(|topic| !in_question(topic).is_empty()) {
         // The remarks name the topics that were not reached.
-        let _ = timeout(TOTAL_MAX, compare(clusters, topics, &mut matches)).await;
+        let _ = timeout(TOTAL_MAX, compare(clusters, topics, SILENCE_MAX * factor, &mut matches)).await;
     }
     topics.iter().map(|topic| (topic.mirror.name.clone(), remark(topic, &matches))).collect()
 }
@@ -48,11 +50,16 @@ fn in_question(topic: &Stopping) -> Vec<(u32, i64)> {
     found
 }
 
-async fn compare(clusters: &LinkClusters, topics: &[&Stopping], matches: &mut Matches) -> Option<()> {
+async fn compare(
+    clusters: &LinkClusters,
+    topics: &[&Stopping],
+    silence_max: Duration,
+    matches: &mut Matches,
+) -> Option<()> {
     let sources: Vec<&str> = topics.iter().map(|topic| &*topic.mirror.source_topic).collect();
     let mirrors: Vec<&str> = topics.iter().map(|topic| &*topic.mirror.name).collect();
     let (source, destination) = tokio::join!(
-        timeout(SILENCE_MAX, clusters.source().metadata(Some(&sources))),
+        timeout(silence_max, clusters.source().metadata(Some(&sources))),
         clusters.destination().metadata(Some(&mirrors)),
     );
     let metadata = &LinkMetadata {
@@ -67,7 +74,7 @@ async fn compare(clusters: &LinkClusters, topics: &[&Stopping], matches: &mut Ma
         for (index, end) in in_question(topic) {
             opening.push(async move {
                 let logs =
-                    timeout(SILENCE_MAX, LogPair::open(clusters, metadata, mirror, index)).await.ok()??;
+                    timeout(silence_max, LogPair::open(clusters, metadata, mirror, index)).await.ok()??;
                 Some((logs, mirror, index, end))
             });
         }
@@ -80,7 +87,7 @@ async fn compare(clusters: &LinkClusters, topics: &[&Stopping], matches: &mut Ma
         });
     }
     let mut compared = stream::iter(comparisons).buffer_unordered(CONCURRENT_MAX);
-    while let Some(result) = timeout(SILENCE_MAX, compared.next()).await.ok()? {
+    while let Some(result) = timeout(silence_max, compared.next()).await.ok()? {
         matches.extend(result);
     }
     Some(())

@@ -11,7 +11,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::together;
 
 use super::stopping::{Step, Stopping, is_promotion};
-use super::{confirm, last_records, log_starts, record};
+use super::{confirm, last_records, link_size, log_starts, record};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
@@ -21,18 +21,21 @@ const FAILOVER_LIMIT: Duration = Duration::from_secs(2);
 /// The source of a promotion has just responded, so it is more likely slow than lost.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(10);
 
-/// Returns the time that the source has for one request of this set, or `None` if it has been silent for that long.
+/// Returns the time that the source has for one request of this set, or `None` if it is silent. Only a source that
+/// has responded gets more time for a large link, so a lost one delays no failover further.
 pub(super) async fn source_limit(set: &StopSet<'_>) -> Option<Duration> {
     let has_promotions = set.mirrors.iter().any(|mirror| is_promotion(mirror));
     let limit = if has_promotions { PROMOTION_LIMIT } else { FAILOVER_LIMIT };
-    set.context.clusters.source_responds_within(limit).await.then_some(limit)
+    let factor = link_size(set.context).urgent_factor();
+    set.context.clusters.source_responds_within(limit).await.then_some(limit * factor)
 }
 
 pub(super) async fn measure(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTopic<StepOutcome> {
     let mut results = set.all(&Ok(StepOutcome::default()));
     let Some(full_limit) = source_limit(set).await else { return results };
+    let factor = link_size(set.context).urgent_factor();
     // The first attempt is brief, so that only the topics of a slow leader wait for it.
-    let limit = if set.attempt == 0 { FAILOVER_LIMIT } else { full_limit };
+    let limit = if set.attempt == 0 { FAILOVER_LIMIT * factor } else { full_limit };
     let source = set.context.clusters.source();
     // Two mirrors may follow different topics of one name, so each checks the id for itself.
     let names = set.mirrors.iter().map(|mirror| (mirror.source_topic.clone(), TopicId::NONE)).collect();
@@ -45,8 +48,14 @@ pub(super) async fn measure(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTop
         confirmations.push(async move {
             let Some(found) = found else { return BTreeMap::new() };
             // The confirmation also checks that the name still belongs to this topic id.
-            confirm::keep_confirmed(source, &mirror.source_topic, &found.metadata, found.offsets.clone())
-                .await
+            confirm::keep_confirmed(
+                source,
+                &mirror.source_topic,
+                &found.metadata,
+                found.offsets.clone(),
+                factor,
+            )
+            .await
         });
     }
     let read_starts = async {
@@ -95,7 +104,7 @@ pub(super) async fn measure(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTop
         }
     }
     record::submit(set.context, commands).await;
-    remarks.extend(last_records::differences(&set.context.clusters, &to_compare).await);
+    remarks.extend(last_records::differences(&set.context.clusters, &to_compare, factor).await);
     for (name, remark) in remarks {
         if let Some(remark) = remark
             && let Some(Ok(outcome)) = results.get_mut(&name)

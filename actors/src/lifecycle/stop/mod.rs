@@ -52,11 +52,23 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, PartitionKey};
 use kafka::net::connection::Gate;
 use parking_lot::Mutex;
 
+use crate::lifecycle::link_size::LinkSize;
 use crate::sync::context::LinkContext;
 
 /// Returns the time limit of one request after `attempt` earlier attempts: from 3 s to about 3 minutes.
 fn request_limit(attempt: usize) -> Duration {
     Duration::from_secs(3 << attempt.min(6))
+}
+
+/// Works like [`request_limit`], but spares a large link the attempts that are too short for it.
+fn sized_request_limit(attempt: usize, size: LinkSize) -> Duration {
+    request_limit(attempt).max(request_limit(0) * size.urgent_factor())
+}
+
+fn link_size(context: &LinkContext) -> LinkSize {
+    let applied = context.catalog.applied();
+    let Some(link) = applied.catalog.links.get(&context.link) else { return LinkSize::SMALL };
+    LinkSize::of(link)
 }
 
 /// Returns true if the mirror is PENDING_STOPPED and `node` is responsible for stopping it.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
 use super::catch_up::CatchUp;
@@ -21,6 +22,7 @@ use super::schema_pass::{self, WantedPass};
 use super::source_producers::ProducerReads;
 use super::{before_fence, confirm, is_stopped_by};
 use crate::lifecycle::link_operation::runs_operations;
+use crate::lifecycle::link_size::{LinkSize, PARTITIONS_PER_STEP};
 use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 
@@ -105,14 +107,34 @@ impl PromotionLoop {
             self.confirm_brokers(link, promotions).await;
         }
         keep_together(promotions, may_release);
-        self.renew_readings(promotions).await;
+        let is_small = LinkSize::of(link) == LinkSize::SMALL;
+        if is_small || may_release {
+            self.renew_readings(promotions).await;
+        }
         // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
         if let Some(hold) = hold
             && hold.release(&*self.context.catalog, link, promotions).await
+            && is_small
         {
             self.renew_readings(promotions).await;
         }
         keep_together(promotions, false);
+        if is_small {
+            return self.fence_fresh(promotions).await;
+        }
+        // One reading of a large link can age before it is evaluated, so each chunk has its own. The chunks run side
+        // by side, because the confirmations and the syncs would age otherwise.
+        let mut fences = Vec::new();
+        for chunk in split_into_chunks(promotions) {
+            fences.push(async move {
+                self.renew_readings(chunk).await;
+                self.fence_fresh(chunk).await;
+            });
+        }
+        join_all(fences).await;
+    }
+
+    async fn fence_fresh(&self, promotions: &mut [Promotion]) {
         // This reading has aged while a slower broker responded for other topics. The next pass repeats it.
         for promotion in ready(promotions).filter(|promotion| is_outdated(promotion)) {
             promotion.waits.push(Wait::FreshReading);
@@ -300,4 +322,37 @@ fn ready(promotions: &mut [Promotion]) -> impl Iterator<Item = &mut Promotion> {
 
 fn is_outdated(promotion: &Promotion) -> bool {
     promotion.reading.as_ref().is_some_and(|reading| reading.received_at.elapsed() > READING_AGE_MAX)
+}
+
+/// Returns chunks of at most [`PARTITIONS_PER_STEP`] partitions. A larger topic gets a chunk of its own.
+fn split_into_chunks(mut rest: &mut [Promotion]) -> Vec<&mut [Promotion]> {
+    let mut chunks = Vec::new();
+    while !rest.is_empty() {
+        let mut partitions = 0;
+        let excess = rest.iter().position(|promotion| {
+            partitions += promotion.mirror.partitions.len();
+            partitions > PARTITIONS_PER_STEP
+        });
+        let length = excess.unwrap_or(rest.len()).max(1);
+        let (chunk, later) = rest.split_at_mut(length);
+        chunks.push(chunk);
+        rest = later;
+    }
+    chunks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_are_bounded_and_cover_every_topic() {
+        let mut promotions = [2_000, 3_000, 1, 6_000, 1, 1].map(|count| {
+            let partitions = vec![catalog::model::MirrorPartition::default(); count];
+            let mirror = Arc::new(MirrorTopic { partitions, ..MirrorTopic::default() });
+            Promotion { mirror, ..Promotion::default() }
+        });
+        let lengths: Vec<_> = split_into_chunks(&mut promotions).iter().map(|chunk| chunk.len()).collect();
+        assert_eq!(lengths, [2, 1, 1, 2]);
+    }
 }

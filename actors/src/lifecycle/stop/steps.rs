@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 use super::reports::StopReports;
 use super::stopping::{Step, Stopping};
-use super::{configs, fence, loss, record, request_limit, stop_gate};
+use super::{configs, fence, link_size, loss, record, sized_request_limit, stop_gate};
+use crate::lifecycle::link_size::LinkSize;
 use crate::sync::context::LinkContext;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
@@ -31,7 +32,10 @@ pub(super) async fn attempt(
         return topics;
     }
     let gate = stop_gate(context, mirrors.clone());
-    let set = StopSet { context, mirrors: &mirrors, gate: &gate, limit: request_limit(attempt), attempt };
+    // A fence has its own limits, and a set for each topic.
+    let size = if step == Step::Fence { LinkSize::SMALL } else { link_size(context) };
+    let limit = sized_request_limit(attempt, size);
+    let set = StopSet { context, mirrors: &mirrors, gate: &gate, limit, attempt };
     let mut results = match step {
         Step::Acknowledgements | Step::Done => return topics,
         Step::FenceDecision => Box::pin(request_fence_decisions(&set)).await,

@@ -10,6 +10,7 @@ use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use super::fence::{FenceResult, FenceRetryState};
+use crate::lifecycle::link_size::LinkSize;
 use crate::sync::stop_set::StepOutcome;
 use crate::sync::wait::Wait;
 
@@ -85,14 +86,14 @@ pub(super) struct Stopping {
 }
 
 impl Stopping {
-    pub fn new(mirror: Arc<MirrorTopic>, now: Instant) -> Self {
+    pub fn new(mirror: Arc<MirrorTopic>, size: LinkSize, now: Instant) -> Self {
         let limit =
             if is_promotion(&mirror) { PROMOTION_ACKNOWLEDGED_WITHIN } else { FAILOVER_ACKNOWLEDGED_WITHIN };
         Self {
             mirror,
             step: Step::Acknowledgements,
             attempt: 0,
-            due_at: now + limit,
+            due_at: now + limit * size.urgent_factor(),
             pause: RETRY.first,
             wait: None,
             fence: FenceRetryState::default(),
@@ -202,11 +203,18 @@ mod tests {
 
     fn at(step: Step, name: &str, now: Instant) -> Stopping {
         let mirror = fixture::link(&[(name, Vec::new())]).mirrors[name].clone();
-        Stopping { step, due_at: now, ..Stopping::new(mirror, now) }
+        Stopping { step, due_at: now, ..Stopping::new(mirror, LinkSize::SMALL, now) }
     }
 
     fn sets(topics: &[Stopping], expects_more: bool, now: Instant) -> Vec<String> {
         plan(topics.iter(), expects_more, now).sets.iter().map(|set| set.join(" ")).collect()
+    }
+
+    #[test]
+    fn the_owners_of_a_large_link_have_longer_to_acknowledge() {
+        let now = Instant::now();
+        let wait = |count| Stopping::new(Arc::default(), LinkSize::of_partitions(count), now).due_at - now;
+        assert_eq!([5_000, 39_000].map(wait), [3, 12].map(Duration::from_secs));
     }
 
     #[test]

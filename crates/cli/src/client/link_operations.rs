@@ -95,7 +95,9 @@ impl Client {
     ) -> Response<LinkOperationRow> {
         let (verb, method) = match operation {
             LinkOperation::Failover => ("failover", Method::IdempotentPost(None)),
-            LinkOperation::Promote(body) if body.reverse => ("promote", Method::SlowPost(json(body)?)),
+            LinkOperation::Promote(body) if body.reverse || body.block_writes => {
+                ("promote", Method::SlowPost(json(body)?))
+            }
             LinkOperation::Promote(body) => ("promote", Method::IdempotentPost(Some(json(body)?))),
             LinkOperation::Revert(body) => ("revert", Method::SlowPost(json(body)?)),
             LinkOperation::Failback(body) => ("failback", Method::SlowPost(json(body)?)),

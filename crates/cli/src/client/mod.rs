@@ -43,8 +43,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than a node waits for Kafka clusters or for a Raft leader, so that the CLI receives the node's own
 /// error.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// The time for which a node may compare the logs of all topics of a link.
-const PLAN_TIMEOUT: Duration = Duration::from_secs(600);
+/// A node may compare the logs of a link for nine minutes, after up to six minutes of other checks.
+const PLAN_TIMEOUT: Duration = Duration::from_secs(900);
 /// A read request moves on to the next node, if there is one, after this time.
 const READ_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node's own limits for a check add up to less than this. After it, the next node is asked.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actors::lifecycle::auto_create::forecast::unseen_topics;
+use actors::lifecycle::link_size::LinkSize;
 use actors::sync::acls::{denied_writes, patterns};
 use actors::sync::{group_offsets, topic_configs};
 use api_model::states::PartitionState;
@@ -71,14 +72,18 @@ pub async fn gather(
     kind: StopKind,
 ) -> (Link, FleetSnapshot) {
     let pairs: Vec<_> = mirrors.iter().map(|mirror| (link, *mirror)).collect();
-    let mut snapshot = api.fleet.mirrors(catalog, &pairs).await;
+    // Missing facts can refuse a promotion. A failover needs none, and must not wait for a lost node or source.
+    let size = if kind == StopKind::Promote { LinkSize::of(link) } else { LinkSize::SMALL };
+    let fleet = api.fleet.with_timeout_factor(size.factor());
+    let mut snapshot = fleet.mirrors(catalog, &pairs).await;
     let running: Vec<_> =
         mirrors.iter().copied().filter(|mirror| mirror.status != MirrorStatus::Stopped).collect();
     if running.is_empty() {
         return (link.clone(), snapshot);
     }
     let has_source = snapshot.link_view(link).is_none_or(|(_, view)| view.source_available);
-    let limit = time_limit(kind);
+    // The smaller factor keeps this limit below the minute for which the CLI waits.
+    let limit = time_limit(kind) * size.urgent_factor();
     let observed = async {
         match has_source {
             true => Box::pin(observe(api, catalog, link, &running, Some(kind), Instant::now() + limit)).await,

@@ -1,5 +1,5 @@
 //! Collects status from the fleet's nodes. A node that does not respond within one second is reported as
-//! unresponsive.
+//! unresponsive. Only the plan of a large promotion waits longer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -37,6 +37,7 @@ pub struct StatusCollector {
     pub relays: relay::Hub,
     /// The samples that this node has taken of the fleet.
     pub history: History,
+    pub response_timeout: Duration,
 }
 
 impl StatusCollector {
@@ -49,7 +50,13 @@ impl StatusCollector {
             tls: Arc::default(),
             relays: relay::Hub::default(),
             history: History::default(),
+            response_timeout: RESPONSE_TIMEOUT,
         }
+    }
+
+    /// Returns a collector that waits `factor` times as long for each response.
+    pub(crate) fn with_timeout_factor(&self, factor: u32) -> Self {
+        Self { response_timeout: self.response_timeout * factor, ..self.clone() }
     }
 
     /// Returns this node's response to a status request from any node, including itself.
@@ -196,7 +203,7 @@ impl StatusCollector {
         let Ok(payload) = serde_json::to_vec(question).map(Bytes::from) else { return snapshot };
         let mut calls = JoinSet::new();
         for node in nodes.into_iter().filter(|node| *node != self.node_id) {
-            let call = self.peers.call(node, Service::Status, payload.clone(), RESPONSE_TIMEOUT);
+            let call = self.peers.call(node, Service::Status, payload.clone(), self.response_timeout);
             calls.spawn(async move { (node, call.await) });
         }
         // The metrics need every row of this node.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::lifecycle::link_size::LinkSize;
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::write_block;
 use api_model::{FailBackLink, LinkOperationRow, OperationState, TopicOutcome, text};
@@ -106,7 +107,8 @@ async fn choose(
         mirrors.extend(group.topics.iter().filter_map(|topic| link.mirrors.get(topic.as_str())).cloned());
     }
     let topics: BTreeSet<_> = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
-    let checked = timeout(REQUEST_TIMEOUT, write_block::check(source, &topics)).await;
+    let limit = REQUEST_TIMEOUT * LinkSize::of(link).factor();
+    let checked = timeout(limit, write_block::check(source, &topics)).await;
     let without_acl = checked.unwrap_or_else(|_| Err("it does not respond".into())).map_err(|why| {
         ApiError::conflict(format!(
             "writes cannot be blocked on '{cluster}': {why}. Fix that, or stop the producers and fail back without \

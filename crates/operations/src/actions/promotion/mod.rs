@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use actors::lifecycle::link_size::LinkSize;
 use actors::lifecycle::preflight::PreflightError;
 use actors::lifecycle::preflight::failback::whole_link::is_within;
 use actors::sync::acls::write_block;
@@ -28,6 +29,7 @@ use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
 use crate::views::link_operation::{Plan, has_refusal, source_name};
 
+/// The check sends up to about twenty requests in a row, so the limit grows with the load of a large link.
 const BLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// A shorter timeout would always end within the quiet time and the steps around it.
 const BLOCK_TIMEOUTS_MS: RangeInclusive<u32> = 15_000..=86_400_000;
@@ -207,7 +209,10 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
     let topics: BTreeSet<_> = running().map(|mirror| mirror.source_topic.clone()).collect();
     let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
     let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
-    let checked = tokio::time::timeout(BLOCK_CHECK_TIMEOUT, write_block::check(&source, &topics)).await;
+    // The brokers of a wave serve the whole link.
+    let whole = catalog.links.get(&link.id).map_or(link, |whole| &**whole);
+    let limit = BLOCK_CHECK_TIMEOUT * LinkSize::of(whole).factor();
+    let checked = tokio::time::timeout(limit, write_block::check(&source, &topics)).await;
     let without_acl = checked.unwrap_or_else(|_| Err("it does not respond".into())).map_err(|why| {
         ApiError::conflict(format!(
             "writes cannot be blocked on '{}': {why}. Fix that, or stop the producers and promote \

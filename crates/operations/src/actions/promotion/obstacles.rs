@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use actors::lifecycle::link_size::LinkSize;
 use actors::lifecycle::stalled_groups;
 use actors::sync::group_offsets;
 use api_model::RiskSeverity;
@@ -28,8 +29,8 @@ pub(super) async fn warnings(
     facts: Facts<'_>,
     now_ms: i64,
 ) -> Vec<String> {
-    let groups =
-        tokio::time::timeout(CHECK_TIMEOUT, stalled_groups(source, facts.link, now_ms - BEHIND_FROM_MS));
+    let limit = CHECK_TIMEOUT * LinkSize::of(facts.link).urgent_factor();
+    let groups = tokio::time::timeout(limit, stalled_groups(source, facts.link, now_ms - BEHIND_FROM_MS));
     let mut warnings = match groups.await.unwrap_or_else(|_| Err("the source did not respond in time".into()))
     {
         Ok(groups) if groups.is_empty() => Vec::new(),
@@ -53,7 +54,8 @@ async fn refused_grants(destination: &Client, link: &Link) -> Option<String> {
     }
     let name = &link.destination;
     let read = async { Some(authorized::on_cluster(&destination.any_broker().await.ok()?).await) };
-    let Ok(Some(allowed)) = tokio::time::timeout(CHECK_TIMEOUT, read).await else {
+    let limit = CHECK_TIMEOUT * LinkSize::of(link).urgent_factor();
+    let Ok(Some(allowed)) = tokio::time::timeout(limit, read).await else {
         return Some(format!("{BLOCKED} until '{name}' responds"));
     };
     (!allowed?.allows(Operation::Alter)).then(|| {
