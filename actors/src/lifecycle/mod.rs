@@ -7,7 +7,6 @@ pub(crate) mod create;
 pub mod deleted_topics;
 mod empty_logs;
 pub mod link_operation;
-pub mod link_size;
 pub mod preflight;
 pub mod start_offset;
 pub(crate) mod stop;

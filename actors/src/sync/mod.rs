@@ -7,7 +7,7 @@
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
-//! - [`runner`] runs the rounds of these tasks, and `pace` slows those of a large link.
+//! - [`runner`] runs the rounds of these tasks.
 //! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
 //! - [`stop_set`] and [`wait`] are the interface between a stop and the syncs.
 
@@ -18,7 +18,6 @@ pub mod group_offsets;
 pub(crate) mod locks;
 pub mod log_starts;
 pub(crate) mod missed_tombstones;
-mod pace;
 pub mod recovery;
 pub mod restored_offsets;
 pub(crate) mod round_report;

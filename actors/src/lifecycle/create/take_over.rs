@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::adoption::ExistingTopicState;
-use catalog::{Link, MirrorError, MirrorTopic};
+use catalog::{MirrorError, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::tail_check;
 use data_path::clusters::partition_leaders::{self, listed, with_leaders};
 use data_path::clusters::registry_topic::{self, Content};
+use data_path::config::link_size::LinkSize;
 use data_path::partition::keyless;
 use data_path::support::concurrency;
 use kafka::api::fetch::TopicPartition;
@@ -36,13 +37,6 @@ use crate::sync::wait::Wait;
 
 /// The number of partitions of one topic whose last batches are read concurrently.
 const TAILS_AT_ONCE: usize = 16;
-/// Up to this size, the client's 32 request permits for each of three brokers compare all last batches in about 100
-/// round trips. A larger link fills its shared fetches, and takes a request permit only to read a partition alone.
-const SMALL_LINK_PARTITIONS_MAX: usize = 5_000;
-
-fn is_large(link: &Link) -> bool {
-    link.mirrors.values().map(|mirror| mirror.partitions.len()).sum::<usize>() > SMALL_LINK_PARTITIONS_MAX
-}
 
 /// Returns the state that the topic had when the command was issued.
 fn recorded(mirror: &MirrorTopic) -> Option<&ExistingTopicState> {
@@ -64,7 +58,7 @@ pub(super) async fn read_content(context: &LinkContext, set_up: &mut SetUp) -> R
 pub(super) async fn find(context: &LinkContext, set: &mut [SetUp]) -> SetResult {
     let destination = destination_metadata(context, set).await?;
     let source = source_metadata(context, set).await?;
-    let is_link_large = context.applied_link().is_some_and(|link| is_large(&link));
+    let is_link_large = context.applied_link().is_some_and(|link| LinkSize::of(&link).is_large());
     for set_up in set.iter_mut() {
         set_up.readings.is_link_large = is_link_large;
     }
@@ -233,6 +227,7 @@ pub(super) async fn compare_tails(context: &LinkContext, set_up: &SetUp) -> Resu
     for &partition in set_up.readings.logs.keys() {
         checks.push(async move {
             let leader = set_up.readings.topic.partitions[&partition].leader.unwrap_or(-1);
+            // The 32 request permits would leave the shared fetches of a large link mostly empty.
             let _permit = if set_up.readings.is_link_large {
                 context.locks.tail_checks(leader).acquire_owned().await.ok()
             } else {
@@ -309,18 +304,4 @@ async fn check_tail(
         return Ok(());
     }
     Ok(checked?)
-}
-
-#[cfg(test)]
-mod tests {
-    use data_path::support::fixture::{self, HERE, owned_by};
-
-    use super::*;
-
-    #[test]
-    fn the_partitions_of_all_mirrors_decide_whether_a_link_is_large() {
-        let orders = || ("orders", vec![owned_by(HERE, false); SMALL_LINK_PARTITIONS_MAX]);
-        assert!(!is_large(&fixture::link(&[orders()])));
-        assert!(is_large(&fixture::link(&[orders(), ("payments", vec![owned_by(HERE, false)])])));
-    }
 }

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use catalog::{Link, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
+use data_path::config::link_size::LinkSize;
 use data_path::support::concurrency::together;
 use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Client, TopicMetadata};
 
 use super::log_ends::LogEndReading;
-use crate::lifecycle::link_size::LinkSize;
 use crate::sync::group_offsets::coordinators;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::group_offsets::settings::OffsetSettings;

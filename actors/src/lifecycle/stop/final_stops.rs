@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Feature, Link, MirrorTopic, NodeId};
+use data_path::config::link_size::LinkSize;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::unconstrained;
@@ -14,7 +15,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::reports::StopReports;
 use super::stopping::{self, Step, Stopping};
 use super::{is_same_stop, is_stopped_by, is_stopped_here, steps};
-use crate::lifecycle::link_size::LinkSize;
 use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 

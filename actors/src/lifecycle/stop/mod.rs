@@ -49,10 +49,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, PartitionKey};
+use data_path::config::link_size::LinkSize;
 use kafka::net::connection::Gate;
 use parking_lot::Mutex;
 
-use crate::lifecycle::link_size::LinkSize;
 use crate::sync::context::LinkContext;
 
 /// Returns the time limit of one request after `attempt` earlier attempts: from 3 s to about 3 minutes.

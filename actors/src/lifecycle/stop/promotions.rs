@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
+use data_path::config::link_size::{LinkSize, PARTITIONS_PER_STEP};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until};
 
@@ -22,7 +23,6 @@ use super::schema_pass::{self, WantedPass};
 use super::source_producers::ProducerReads;
 use super::{before_fence, confirm, is_stopped_by};
 use crate::lifecycle::link_operation::runs_operations;
-use crate::lifecycle::link_size::{LinkSize, PARTITIONS_PER_STEP};
 use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 

@@ -2,13 +2,13 @@
 
 use catalog::Action;
 use catalog::writers::FenceDecision;
+use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, ProblemKind};
 use tokio::time::Instant;
 
 use super::reports::StopReports;
 use super::stopping::{Step, Stopping};
 use super::{configs, fence, link_size, loss, record, sized_request_limit, stop_gate};
-use crate::lifecycle::link_size::LinkSize;
 use crate::sync::context::LinkContext;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;

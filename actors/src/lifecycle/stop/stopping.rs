@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use catalog::MirrorTopic;
 use catalog::stop::StopKind;
+use data_path::config::link_size::LinkSize;
 use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use super::fence::{FenceResult, FenceRetryState};
-use crate::lifecycle::link_size::LinkSize;
 use crate::sync::stop_set::StepOutcome;
 use crate::sync::wait::Wait;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic};
+use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, Subject};
 use settings::link_keys::ACL_SYNC_MS;
 
@@ -13,7 +14,6 @@ use super::settings::AclSettings;
 use super::stop_checks::StopChecks;
 use super::{AclSync, TASK, mirrors};
 use crate::sync::context::LinkContext;
-use crate::sync::pace;
 use crate::sync::round_report::RoundReport;
 use crate::sync::runner::{LinkTask, Schedule};
 
@@ -99,7 +99,7 @@ impl LinkTask for AclTask {
         }
         self.state.is_settled &= !found.errors.contains_key(&None);
         self.slowdown =
-            self.link_of_last_round.as_ref().map_or(1, |link| pace::slowdown(link, ACL_SYNC_MS.name));
+            self.link_of_last_round.as_ref().map_or(1, |link| LinkSize::slowdown(link, ACL_SYNC_MS.name));
         found.into_problems(Subject::Acl)
     }
 }

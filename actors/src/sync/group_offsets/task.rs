@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::status::registry::TaskError;
@@ -22,7 +23,7 @@ use super::unsynced::UnsyncedWatch;
 use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
 use crate::sync::runner::{self, LinkTask, Schedule};
-use crate::sync::{is_synced_by, link_task_owner, pace};
+use crate::sync::{is_synced_by, link_task_owner};
 
 /// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
 /// round, so a round must fall within its quiet period. It also applies to ordered offsets, which a later round releases.
@@ -122,7 +123,7 @@ impl LinkTask for OffsetSync {
         let state = self.state.insert(state);
         let ready = link.mirrors.values().filter(|mirror| mirror.producer.is_some()).count();
         state.period_min = set_up_period(state.ready_mirrors.replace(ready), ready);
-        state.cache.slowdown = pace::slowdown(link, OFFSET_SYNC_MS.name);
+        state.cache.slowdown = LinkSize::slowdown(link, OFFSET_SYNC_MS.name);
         let begun = Instant::now();
         let RoundOutcome { found, blocker } = state.both_directions(link_context, &context, link).await;
         state.took = begun.elapsed();

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use settings::link_keys::METADATA_MAX_AGE_MS;
 
+use crate::config::link_size::LinkSize;
+
 /// This keeps the cost of metadata at about 1,000 partitions per second.
 const AGE_PER_PARTITION: Duration = Duration::from_millis(1);
-/// The size at which that rate gives the key's default of 5 s.
-const SMALL_LINK_PARTITIONS_MAX: usize = 5_000;
 /// New partitions are unprotected until they are noticed, so the default age has a limit.
 const DEFAULT_AGE_MAX: Duration = Duration::from_secs(30);
 /// The minimum interval between metadata requests, however many partitions ask for a refresh.
@@ -35,7 +35,7 @@ impl RefreshPace {
 
     /// `age` is the value of `metadata.max.age.ms`. It grows only if `configs` do not set it.
     pub fn new(age: Duration, configs: &BTreeMap<String, String>, partitions: usize) -> Self {
-        if partitions <= SMALL_LINK_PARTITIONS_MAX {
+        if !LinkSize::of_partitions(partitions).is_large() {
             return Self::of_small_link(age);
         }
         let max_age = match METADATA_MAX_AGE_MS.configured(configs) {

@@ -1,6 +1,7 @@
 //! Derives what the engine needs from the configs of links and topics. The crate `settings` declares the keys.
 //!
 //! - [`link`] collects the settings that a link's data plane starts with.
+//! - [`link_size`] scales time limits and default intervals with the number of partitions.
 //! - [`topic`] lists the topic configs that Lockstep syncs or holds, and compares their values.
 //! - [`fill_rates`] estimates how long each value of `gap.fill` takes.
 //! - `auto_create` selects the source topics that a link's filters ask for.
@@ -11,5 +12,6 @@ pub mod auto_create;
 pub mod client;
 pub mod fill_rates;
 pub mod link;
+pub mod link_size;
 pub mod timeouts;
 pub mod topic;

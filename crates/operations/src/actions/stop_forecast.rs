@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actors::lifecycle::auto_create::forecast::unseen_topics;
-use actors::lifecycle::link_size::LinkSize;
 use actors::sync::acls::{denied_writes, patterns};
 use actors::sync::{group_offsets, topic_configs};
 use api_model::states::PartitionState;
@@ -15,6 +14,7 @@ use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use data_path::clusters::high_watermarks;
 use data_path::config::client::client_configs;
+use data_path::config::link_size::LinkSize;
 use kafka::api::fetch::TopicPartition;
 use kafka::{Client, Metadata};
 use tokio::time::{Instant, timeout_at};

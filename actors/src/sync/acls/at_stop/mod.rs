@@ -17,6 +17,7 @@ use std::sync::Arc;
 use catalog::acls::AclState;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, LinkId, MirrorTopic};
+use data_path::config::link_size::LinkSize;
 use data_path::status::problem::stored;
 use kafka::Client;
 use kafka::api::acls::{Acl, Permission};
@@ -37,7 +38,6 @@ use super::settings::AclSettings;
 use super::{AclWrite, OPTIONAL_READ_LIMIT, read_back, record};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
-use crate::sync::pace;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
 
@@ -82,7 +82,7 @@ async fn with_sync(
     // A last look adds what the source has changed since the fence, or since the last round if 0.2.0 set the fence.
     let mut last_look = None;
     if is_promotion && !link.is_paused() {
-        let limit = OPTIONAL_READ_LIMIT * pace::size_factor(link);
+        let limit = OPTIONAL_READ_LIMIT * LinkSize::of(link).factor();
         let read = timeout(limit, source::current_acls(set, settings)).await;
         match read.unwrap_or_else(|_| Err(Failure::Retriable("the source is slow".into()))) {
             // The second attempt asks another broker.

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::lifecycle::link_size::LinkSize;
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::write_block;
 use api_model::{FailBackLink, LinkOperationRow, OperationState, TopicOutcome, text};
@@ -13,6 +12,7 @@ use catalog::write_blocks::BlockState;
 use catalog::{Action, Link, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
 use data_path::config::client::client_configs;
+use data_path::config::link_size::LinkSize;
 use futures_util::future::BoxFuture;
 use kafka::{Client, ErrorCode};
 use tokio::time::{Instant, sleep, timeout};

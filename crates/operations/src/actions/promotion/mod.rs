@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use actors::lifecycle::link_size::LinkSize;
 use actors::lifecycle::preflight::PreflightError;
 use actors::lifecycle::preflight::failback::whole_link::is_within;
 use actors::sync::acls::write_block;
@@ -17,6 +16,7 @@ use catalog::link_operation::{OperationKind, OperationRequest, TopicFailback};
 use catalog::stop::StopKind;
 use catalog::{Action, Link, MirrorTopic};
 use data_path::config::client::client_configs;
+use data_path::config::link_size::LinkSize;
 use futures_util::future::BoxFuture;
 use kafka::Client;
 

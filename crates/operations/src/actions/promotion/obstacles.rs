@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use actors::lifecycle::link_size::LinkSize;
 use actors::lifecycle::stalled_groups;
 use actors::sync::group_offsets;
 use api_model::RiskSeverity;
 use api_model::text;
 use assessment::protection::{BEHIND_FROM_MS, Facts, is_stop_final};
 use catalog::{Link, MirrorTopic};
+use data_path::config::link_size::LinkSize;
 use kafka::Client;
 use kafka::api::acls::Operation;
 use kafka::api::authorized;
