@@ -7,9 +7,11 @@ use catalog::stop::StopKind;
 use super::{Assessment, Effect, Finding, Scope, finding};
 
 impl Assessment {
-    /// Returns the number of missing records, followed by what that number does not count.
+    /// Returns the number of missing records or offsets, followed by what that number does not count.
     pub fn describe_loss(&self) -> String {
-        let mut text = self.loss.amount("record");
+        // A promotion's plan shows the lag that it waits for, which includes markers and compacted records.
+        let is_lag = matches!(self.scope, Scope::Forecast(StopKind::Promote));
+        let mut text = self.loss.amount(if is_lag { "offset" } else { "record" });
         if self.findings.iter().any(|finding| finding.effect() == Effect::LeavesOut) {
             text.push_str(", not counting what an operator chose to leave out");
         }
@@ -31,7 +33,7 @@ impl Assessment {
             Scope::Standby(other) => {
                 return format!("the link is on standby while link '{other}' mirrors its topics");
             }
-            Scope::NoMirrors => return "there is no mirror to fail over".to_owned(),
+            Scope::NoMirrors => return "there is no mirror to fail over until you add one".to_owned(),
         };
         let mut text = format!("{start} {}", self.describe_loss());
         text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));

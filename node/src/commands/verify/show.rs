@@ -3,7 +3,11 @@
 use api_model::text::printable;
 use cli::Failure;
 use cli::output::{self, or_dash, print_message};
-use verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
+use verify::report::{DifferenceKind, PartitionReport, Report, TopicReport, VerifyOutcome};
+
+const COMPACTION_ADVICE: &str = "If a topic is compacted, a record that only one side has may have been removed \
+    from the other by compaction. To check such a topic, pass --last N to compare only the newest offsets, which \
+    neither side has compacted yet.";
 
 /// Formats one table row per partition, followed by any differences, errors and notes.
 pub fn show(report: &Report) -> String {
@@ -13,8 +17,16 @@ pub fn show(report: &Report) -> String {
         rows.map(|(topic, partition)| row(topic, partition)),
     );
     let lines = report.topics.iter().flat_map(remarks);
-    let words: Vec<String> = lines.map(|line| printable(&line)).collect();
+    let mut words: Vec<String> = lines.map(|line| printable(&line)).collect();
+    if report.topics.iter().flat_map(|topic| &topic.partitions).any(has_record_on_one_side) {
+        words.push(COMPACTION_ADVICE.to_owned());
+    }
     if words.is_empty() { table } else { format!("{table}\n\n{}", words.join("\n")) }
+}
+
+fn has_record_on_one_side(partition: &PartitionReport) -> bool {
+    let kind = partition.difference.as_ref().map(|difference| difference.kind);
+    matches!(kind, Some(DifferenceKind::OnlyAtSource | DifferenceKind::OnlyAtMirror))
 }
 
 fn row(topic: &TopicReport, partition: &PartitionReport) -> Vec<String> {
@@ -102,7 +114,7 @@ fn unfinished(report: &Report) -> bool {
 #[cfg(test)]
 mod tests {
     use verify::Side;
-    use verify::report::{Difference, DifferenceKind, overall_outcome};
+    use verify::report::{Difference, overall_outcome};
 
     use super::*;
 
@@ -152,9 +164,16 @@ orders  2          -     -   0        0      DIFFERENT
 orders, partition 0: note: offsets 0 to 3 were left out (see --last)
 orders, partition 1: first difference: offset 7: only the mirror has a record
 orders, partition 2: first difference: only the source has this partition";
-        assert_eq!(show(&report()), expected);
+        assert_eq!(show(&report()), format!("{expected}\n{COMPACTION_ADVICE}"));
         let failure = conclude(&report()).expect_err("they differ");
         assert_eq!(failure.message, "2 of 3 partitions differ");
+    }
+
+    #[test]
+    fn missing_partition_is_not_blamed_on_compaction() {
+        let mut report = report();
+        report.topics[0].partitions.remove(1);
+        assert!(!show(&report).contains(COMPACTION_ADVICE));
     }
 
     #[test]

@@ -378,7 +378,8 @@ impl<'a> FailbackPlanner<'a> {
         let FailbackClients { source, destination, .. } = &self.clients;
         match Box::pin(kept_grants_warning(source, destination, self.catalog, self.back, &topics)).await {
             Ok(warning) => Some(format!(
-                "{}; narrow those ACLs, or leave a topic out with 'lockstep link update {} --exclude-topics NAMES'",
+                "{}; narrow those ACLs, or leave a topic out with 'lockstep link update {} --exclude-topics NAMES' \
+                 (NAMES replaces your earlier exclusions, so include them)",
                 warning?, self.link.name
             )),
             Err(why) => Some(format!(

@@ -198,7 +198,7 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
     {
         warnings.push(format!(
             "{forward} mirrors new topics and {reverse} does not; select them with \
-             'lockstep link update {} --cluster {} --topics NAMES'",
+             'lockstep link update {} --cluster {} --topics NAMES' (NAMES replaces any earlier selection)",
             back.name, back.destination
         ));
     }

@@ -356,7 +356,8 @@ impl Draft<'_> {
         let (outcome, mut message) = describe_failback(self.plan.kind, &topic.method, &self.back.destination);
         if outcome == TopicOutcome::Mirrored {
             message.push_str(&format!(
-                "; to leave a topic out, first run 'lockstep link update {} --exclude-topics NAMES'",
+                "; to leave a topic out, first run 'lockstep link update {} --exclude-topics NAMES' \
+                 (NAMES replaces your earlier exclusions, so include them)",
                 self.link.name
             ));
         }

@@ -126,6 +126,8 @@ impl Case {
 fn a_healthy_link_reports_its_lag_as_the_failover_loss() {
     let mut case = Case::new(&["a", "b"], &AUTO_CREATE);
     assert_eq!(case.check(Protected, "OK", Some(0)).summary, "a failover now loses 0 records");
+    let facts = Facts { catalog: &case.catalog, link: &case.link, snapshot: &case.snapshot() };
+    assert_eq!(facts.of_link().stopped_by(StopKind::Promote).describe_loss(), "0 offsets");
     case.report["healthy_lags"] = json!([[7, 20]]);
     case.check(Protected, "OK", Some(14));
     case.report["healthy_lags"] = json!([[7, BEHIND_FROM_MS]]);
