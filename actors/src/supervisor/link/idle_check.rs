@@ -65,6 +65,12 @@ pub async fn run(clusters: Arc<LinkClusters>, watched: Vec<WatchedPartition>) {
     for error in errors {
         tracing::debug!(%error, "cannot read the end offsets of idle mirror partitions");
     }
+    if clusters.is_large() {
+        // A partition leader may have moved, and the topic's next regular reading can be far off.
+        for unread in idle.keys().filter(|mirror| !ends.contains_key(**mirror)) {
+            clusters.destination_metadata.request_topic(&unread.topic);
+        }
+    }
     for (mirror, (end, watched)) in idle {
         // If the partition is still idle at the same offset, Lockstep cannot have moved the log end.
         if ends.get(mirror).is_some_and(|found| *found != end) && idle_end(&watched.stats) == Some(end) {

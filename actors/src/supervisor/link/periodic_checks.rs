@@ -24,7 +24,8 @@ const NO_FETCH_AFTER_MS: i64 = 3_000;
 
 impl LinkSupervisorState {
     pub(super) fn start_idle_check(&mut self) {
-        let pause = self.clusters.metadata_max_age() / 2;
+        // A foreign write must be found soon on a large link too, so its pause at most doubles.
+        let pause = (self.clusters.metadata_max_age() / 2).min(self.clusters.refresh_interval());
         if self.idle_check.as_ref().is_some_and(|round| round.delays_next(pause)) {
             return;
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, Subject};
 use settings::link_keys::ACL_SYNC_MS;
@@ -39,7 +39,11 @@ impl AclTask {
         if self.slowdown <= 1 {
             return Schedule::Every(interval);
         }
+        // A promotion takes its prefixed and wildcard grants from the last round.
+        let is_promoting =
+            |mirror: &Arc<MirrorTopic>| mirror.status == MirrorStatus::PendingStopped && !mirror.is_fenced();
         let is_idle = self.state.is_settled
+            && !link.mirrors.values().any(is_promoting)
             && self.link_of_last_round.as_ref().is_some_and(|before| !affects_acls(link, before));
         Schedule::After(if is_idle { interval * self.slowdown } else { interval })
     }
@@ -122,5 +126,11 @@ mod tests {
         assert_eq!(task.usual_schedule(&link, interval), Schedule::After(interval * 8));
         let grown = fixture::link(&[("orders", vec![]), ("payments", vec![])]);
         assert_eq!(task.usual_schedule(&grown, interval), Schedule::After(interval));
+
+        let mirror = MirrorTopic { status: MirrorStatus::PendingStopped, ..MirrorTopic::default() };
+        let mut promoting = grown;
+        promoting.mirrors.insert("orders".into(), Arc::new(mirror));
+        task.link_of_last_round = Some(Arc::new(promoting.clone()));
+        assert_eq!(task.usual_schedule(&promoting, interval), Schedule::After(interval));
     }
 }
