@@ -117,7 +117,8 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
         }
         let changed = async {
             let result = changes.changed().await;
-            sleep(PAUSE).await;
+            // Most tasks visit every mirror to find their schedule.
+            sleep(PAUSE * context.clusters.size().factor()).await;
             result
         };
         tokio::select! {

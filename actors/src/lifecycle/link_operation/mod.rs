@@ -12,6 +12,7 @@
 pub(crate) mod registry_mirrors;
 mod revert;
 pub(crate) mod source_activity;
+mod stops_first;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,6 +41,8 @@ pub const BLOCK_TASK: &str = "WriteBlock";
 const TAKEOVER_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between rounds that wait for a cluster or its clients.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+/// A round visits every topic, so a large link collects the changes of the catalog for this long.
+const LARGE_LINK_PAUSE: Duration = Duration::from_millis(400);
 /// The time limit for listing the source's topics after a stop.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -96,6 +99,9 @@ impl OperationRunner {
                 }
                 if let Ok(Err(_)) = timeout(WAIT_INTERVAL, changes.changed()).await {
                     return;
+                }
+                if self.clusters.is_large() {
+                    tokio::time::sleep(LARGE_LINK_PAUSE).await;
                 }
             }
             self.set_remark(TASK, None);
@@ -179,6 +185,9 @@ impl OperationRunner {
             let unmirrored = self.list_unmirrored(catalog, link, operation).await;
             self.submit(link, OperationStep::End { unmirrored }).await?;
             tracing::info!(link = %link.name, kind = operation.kind.name(), "the operation on the link has ended");
+            return Ok(());
+        }
+        if stops_first::has_many_stops(link, self.clusters.now_ms()) {
             return Ok(());
         }
         let due: Vec<_> = states

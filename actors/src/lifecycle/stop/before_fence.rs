@@ -6,7 +6,7 @@ use std::sync::Arc;
 use catalog::MirrorTopic;
 
 use super::stopping::Step;
-use super::{link_size, record, sized_request_limit, stop_gate};
+use super::{record, sized_request_limit, stop_gate};
 use crate::sync::context::LinkContext;
 use crate::sync::stop_set::{ByTopic, StopSet};
 use crate::sync::wait::Wait;
@@ -18,7 +18,7 @@ pub(super) async fn read_source(
     attempt: usize,
 ) -> ByTopic<()> {
     let gate = stop_gate(context, mirrors.to_vec());
-    let limit = sized_request_limit(attempt, link_size(context));
+    let limit = sized_request_limit(attempt, context.clusters.size());
     let set = StopSet { context, mirrors, gate: &gate, limit, attempt };
     let (configs, acls, offsets) = tokio::join!(
         Box::pin(topic_configs::at_stop::sync_before_fence(&set)),

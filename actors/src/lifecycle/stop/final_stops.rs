@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Feature, Link, MirrorTopic, NodeId};
-use data_path::config::link_size::LinkSize;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::unconstrained;
@@ -55,7 +54,7 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
             () = sleep_until(plan.next_due_at.unwrap_or(now)), if plan.next_due_at.is_some() => {}
             changed = changes.changed() => if changed.is_err() { return },
         }
-        let deadline = Instant::now() + PASS_PAUSE;
+        let deadline = Instant::now() + PASS_PAUSE * context.clusters.size().factor();
         while let Ok(Some(set)) = timeout_at(deadline, unconstrained(running.next())).await {
             stops.put_back(set);
         }
@@ -66,7 +65,7 @@ impl FinalStops<'_> {
     /// Follows the catalog. A stop starts again from its first step if it has a new assignment.
     fn observe(&mut self, catalog: &Catalog, link: &Link, now: Instant) {
         let tracks_writers = catalog.supports(Feature::Writers);
-        let size = LinkSize::of(link);
+        let size = self.context.clusters.size();
         let mut earlier = std::mem::take(&mut self.idle);
         for mirror in link.mirrors.values().filter(|mirror| mirror.is_fenced()) {
             if !is_stopped_here(catalog, link, mirror, self.context.node)

@@ -11,7 +11,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::together;
 
 use super::stopping::{Step, Stopping, is_promotion};
-use super::{confirm, last_records, link_size, log_starts, record};
+use super::{confirm, last_records, log_starts, record};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
@@ -26,14 +26,14 @@ const PROMOTION_LIMIT: Duration = Duration::from_secs(10);
 pub(super) async fn source_limit(set: &StopSet<'_>) -> Option<Duration> {
     let has_promotions = set.mirrors.iter().any(|mirror| is_promotion(mirror));
     let limit = if has_promotions { PROMOTION_LIMIT } else { FAILOVER_LIMIT };
-    let factor = link_size(set.context).urgent_factor();
+    let factor = set.context.clusters.size().urgent_factor();
     set.context.clusters.source_responds_within(limit).await.then_some(limit * factor)
 }
 
 pub(super) async fn measure(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTopic<StepOutcome> {
     let mut results = set.all(&Ok(StepOutcome::default()));
     let Some(full_limit) = source_limit(set).await else { return results };
-    let factor = link_size(set.context).urgent_factor();
+    let factor = set.context.clusters.size().urgent_factor();
     // The first attempt is brief, so that only the topics of a slow leader wait for it.
     let limit = if set.attempt == 0 { FAILOVER_LIMIT * factor } else { full_limit };
     let source = set.context.clusters.source();

@@ -65,12 +65,6 @@ fn sized_request_limit(attempt: usize, size: LinkSize) -> Duration {
     request_limit(attempt).max(request_limit(0) * size.urgent_factor())
 }
 
-fn link_size(context: &LinkContext) -> LinkSize {
-    let applied = context.catalog.applied();
-    let Some(link) = applied.catalog.links.get(&context.link) else { return LinkSize::SMALL };
-    LinkSize::of(link)
-}
-
 /// Returns true if the mirror is PENDING_STOPPED and `node` is responsible for stopping it.
 fn is_stopped_by(mirror: &MirrorTopic, node: NodeId) -> bool {
     mirror.status == MirrorStatus::PendingStopped && mirror.is_managed_by(node)

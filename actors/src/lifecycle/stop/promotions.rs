@@ -11,8 +11,7 @@ use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
-use data_path::config::link_size::{LinkSize, PARTITIONS_PER_STEP};
-use futures_util::future::join_all;
+use data_path::config::link_size::PARTITIONS_PER_STEP;
 use tokio::time::{Instant, sleep_until};
 
 use super::catch_up::CatchUp;
@@ -26,7 +25,8 @@ use crate::lifecycle::link_operation::runs_operations;
 use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 
-/// An older reading decides nothing, because a producer may have written meanwhile.
+/// An older reading decides nothing, because a producer may have written meanwhile. A large link multiplies this
+/// limit, because its brokers respond further apart.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(2);
 
@@ -101,42 +101,50 @@ impl PromotionLoop {
         keep_together(promotions, may_release);
         let confirmed_at = Instant::now();
         self.sync_before_fence(promotions).await;
-        // A leader may have lost its controller during a long sync.
-        if confirmed_at.elapsed() > CONFIRMATION_AGE_MAX {
-            self.read_log_ends(promotions).await;
-            self.confirm_brokers(link, promotions).await;
+        let is_large = self.context.clusters.is_large();
+        if !is_large {
+            self.renew_confirmations(link, promotions, confirmed_at).await;
         }
         keep_together(promotions, may_release);
-        let is_small = LinkSize::of(link) == LinkSize::SMALL;
-        if is_small || may_release {
+        if !is_large || may_release {
             self.renew_readings(promotions).await;
         }
         // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
         if let Some(hold) = hold
             && hold.release(&*self.context.catalog, link, promotions).await
-            && is_small
+            && !is_large
         {
             self.renew_readings(promotions).await;
         }
         keep_together(promotions, false);
-        if is_small {
+        if !is_large {
             return self.fence_fresh(promotions).await;
         }
-        // One reading of a large link can age before it is evaluated, so each chunk has its own. The chunks run side
-        // by side, because the confirmations and the syncs would age otherwise.
-        let mut fences = Vec::new();
+        // One reading of a large link would age before it is evaluated, and its fences would exceed the time limit of
+        // one submission.
         for chunk in split_into_chunks(promotions) {
-            fences.push(async move {
-                self.renew_readings(chunk).await;
-                self.fence_fresh(chunk).await;
-            });
+            self.renew_confirmations(link, chunk, confirmed_at).await;
+            self.renew_readings(chunk).await;
+            self.fence_fresh(chunk).await;
         }
-        join_all(fences).await;
+    }
+
+    /// A partition leader may have lost its controller during a long sync.
+    async fn renew_confirmations(&self, link: &Link, promotions: &mut [Promotion], confirmed_at: Instant) {
+        if confirmed_at.elapsed() > CONFIRMATION_AGE_MAX {
+            self.read_log_ends(promotions).await;
+            self.confirm_brokers(link, promotions).await;
+        }
+    }
+
+    fn is_outdated(&self, promotion: &Promotion) -> bool {
+        let age_max = READING_AGE_MAX * self.context.clusters.size().urgent_factor();
+        promotion.reading.as_ref().is_some_and(|reading| reading.received_at.elapsed() > age_max)
     }
 
     async fn fence_fresh(&self, promotions: &mut [Promotion]) {
         // This reading has aged while a slower broker responded for other topics. The next pass repeats it.
-        for promotion in ready(promotions).filter(|promotion| is_outdated(promotion)) {
+        for promotion in ready(promotions).filter(|promotion| self.is_outdated(promotion)) {
             promotion.waits.push(Wait::FreshReading);
         }
         self.submit_fences(promotions).await;
@@ -157,7 +165,7 @@ impl PromotionLoop {
     }
 
     async fn renew_readings(&self, promotions: &mut [Promotion]) {
-        if ready(promotions).any(|promotion| is_outdated(promotion)) {
+        if ready(promotions).any(|promotion| self.is_outdated(promotion)) {
             self.read_log_ends(promotions).await;
         }
     }
@@ -318,10 +326,6 @@ impl Triggers {
 
 fn ready(promotions: &mut [Promotion]) -> impl Iterator<Item = &mut Promotion> {
     promotions.iter_mut().filter(|promotion| promotion.is_ready())
-}
-
-fn is_outdated(promotion: &Promotion) -> bool {
-    promotion.reading.as_ref().is_some_and(|reading| reading.received_at.elapsed() > READING_AGE_MAX)
 }
 
 /// Returns chunks of at most [`PARTITIONS_PER_STEP`] partitions. A larger topic gets a chunk of its own.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::reports::StopReports;
 use super::stopping::{Step, Stopping};
-use super::{configs, fence, link_size, loss, record, sized_request_limit, stop_gate};
+use super::{configs, fence, loss, record, sized_request_limit, stop_gate};
 use crate::sync::context::LinkContext;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
@@ -33,7 +33,7 @@ pub(super) async fn attempt(
     }
     let gate = stop_gate(context, mirrors.clone());
     // A fence has its own limits, and a set for each topic.
-    let size = if step == Step::Fence { LinkSize::SMALL } else { link_size(context) };
+    let size = if step == Step::Fence { LinkSize::SMALL } else { context.clusters.size() };
     let limit = sized_request_limit(attempt, size);
     let set = StopSet { context, mirrors: &mirrors, gate: &gate, limit, attempt };
     let mut results = match step {

@@ -19,6 +19,7 @@ use crate::clusters::refresh_pace::RefreshPace;
 use crate::clusters::shared_metadata::SharedMetadata;
 use crate::clusters::source_probe::SourceProbe;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
+use crate::config::link_size::LinkSize;
 use crate::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
 
@@ -208,7 +209,12 @@ impl LinkClusters {
 
     /// Returns true if the link has so many partitions that work on all of them must be paced.
     pub fn is_large(&self) -> bool {
-        self.refresh_pace.lock().is_large
+        self.size().is_large()
+    }
+
+    /// Returns the size that the link's supervisor has last seen.
+    pub fn size(&self) -> LinkSize {
+        self.refresh_pace.lock().size
     }
 
     /// Returns the time within which a topic's metadata is read again when no task requests it sooner.

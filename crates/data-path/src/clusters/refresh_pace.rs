@@ -21,7 +21,7 @@ const LARGE_LINK_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RefreshPace {
-    pub is_large: bool,
+    pub size: LinkSize,
     /// The maximum age of a topic's metadata.
     pub max_age: Duration,
     /// The minimum time between two refreshes.
@@ -30,19 +30,20 @@ pub(super) struct RefreshPace {
 
 impl RefreshPace {
     pub fn of_small_link(max_age: Duration) -> Self {
-        Self { is_large: false, max_age, pause: PAUSE_MIN }
+        Self { size: LinkSize::SMALL, max_age, pause: PAUSE_MIN }
     }
 
     /// `age` is the value of `metadata.max.age.ms`. It grows only if `configs` do not set it.
     pub fn new(age: Duration, configs: &BTreeMap<String, String>, partitions: usize) -> Self {
-        if !LinkSize::of_partitions(partitions).is_large() {
+        let size = LinkSize::of_partitions(partitions);
+        if !size.is_large() {
             return Self::of_small_link(age);
         }
         let max_age = match METADATA_MAX_AGE_MS.configured(configs) {
             Some(_) => age,
             None => (AGE_PER_PARTITION * partitions as u32).min(DEFAULT_AGE_MAX).max(age),
         };
-        Self { is_large: true, max_age, pause: (age / 4).clamp(PAUSE_MIN, LARGE_LINK_PAUSE) }
+        Self { size, max_age, pause: (age / 4).clamp(PAUSE_MIN, LARGE_LINK_PAUSE) }
     }
 }
 
@@ -58,7 +59,8 @@ mod tests {
         assert_eq!(by_default(12_000).max_age, Duration::from_secs(12));
         assert_eq!(by_default(39_000).max_age, Duration::from_secs(30));
         let configs = BTreeMap::from([("metadata.max.age.ms".to_owned(), "5000".to_owned())]);
-        let expected = RefreshPace { is_large: true, max_age: age, pause: LARGE_LINK_PAUSE };
+        let expected =
+            RefreshPace { size: LinkSize::of_partitions(39_000), max_age: age, pause: LARGE_LINK_PAUSE };
         assert_eq!(RefreshPace::new(age, &configs, 39_000), expected);
     }
 }
