@@ -20,13 +20,24 @@ pub(super) fn has_many_stops(link: &Link, now_ms: i64) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use catalog::model::{MirrorPartition, Stop};
+    use catalog::model::MirrorPartition;
+    use catalog::stop::{Stop, StopKind};
     use data_path::support::fixture;
 
     use super::*;
 
     #[test]
     fn only_many_recent_stops_go_first() {
+        let stop = Stop {
+            kind: StopKind::Promote,
+            requested_at_ms: 0,
+            before: MirrorStatus::Active,
+            fenced_at_ms: None,
+            ends: Vec::new(),
+            remarks: Vec::new(),
+            reversal: None,
+            is_wave: false,
+        };
         for (status, partitions, now_ms, goes_first) in [
             (MirrorStatus::PendingStopped, 5_001, 1, true),
             (MirrorStatus::PendingStopped, 5_000, 1, false),
@@ -35,7 +46,7 @@ mod tests {
         ] {
             let partitions = vec![MirrorPartition::default(); partitions];
             let mirror =
-                MirrorTopic { status, partitions, stop: Some(Stop::default()), ..MirrorTopic::default() };
+                MirrorTopic { status, partitions, stop: Some(stop.clone()), ..MirrorTopic::default() };
             let mut link = fixture::link(&[]);
             link.mirrors.insert("orders".into(), Arc::new(mirror));
             assert_eq!(has_many_stops(&link, now_ms), goes_first);

@@ -7,6 +7,7 @@ mod connections;
 mod cost;
 mod deleted_topics;
 mod hold;
+mod large_link;
 mod link;
 mod manager;
 mod offsets;
