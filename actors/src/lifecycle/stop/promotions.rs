@@ -26,7 +26,7 @@ use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 
 /// An older reading decides nothing, because a producer may have written meanwhile. A large link multiplies this
-/// limit, because its brokers respond further apart.
+/// limit, because more time passes between the first and the last response of one reading.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(2);
 
