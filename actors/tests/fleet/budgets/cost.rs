@@ -32,7 +32,9 @@ impl Budget {
         Self { requests: 300, requests_per_topic: 3, rows_per_topic: 40, reads_per_offset: 10, entries: 40 };
     pub const PROMOTE: Self =
         Self { requests: 300, requests_per_topic: 1, rows_per_topic: 80, reads_per_offset: 10, entries: 30 };
-    pub const FAILBACK: Self = Self { rows_per_topic: 60, ..Self::PROTECT };
+    /// A failback also rewrites the recovery records of both links three times, with 15 requests for each write.
+    pub const FAILBACK: Self =
+        Self { requests: Self::PROTECT.requests + 2 * 3 * 15, rows_per_topic: 60, ..Self::PROTECT };
     /// A topic that needs a fence takes three more requests.
     pub const FAILOVER: Self = Self { rows_per_topic: 40, ..Self::PROMOTE };
 }

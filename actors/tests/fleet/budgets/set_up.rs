@@ -137,8 +137,9 @@ async fn a_grant_that_is_revoked_while_away_is_recorded_until_it_is_deleted_at_h
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_failback_stays_within_its_budget() {
-    for topics in [60, 600] {
-        let world = failed_over(Shape::of(topics)).await;
+    // The delays decide which requests share a batch, and a small link has the least room for that.
+    for (topics, seed) in (1..=5).map(|seed| (60, seed)).chain([(600, 1)]) {
+        let world = failed_over(Shape { seed, ..Shape::of(topics) }).await;
         let (sender, fetches) = std::sync::mpsc::channel();
         world.east.interceptors().add(move |_: &Caller, _: &m::FetchRequest| {
             let _ = sender.send(());
