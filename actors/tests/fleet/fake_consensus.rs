@@ -31,6 +31,8 @@ pub struct FakeConsensus {
     pub clock: OnceLock<WallClock>,
     /// Without a batcher, each command is an entry of its own.
     pub batcher: OnceLock<Batcher>,
+    /// If it is set, it replaces [`COMMIT_LATENCY`] for commands.
+    pub commit_latency: OnceLock<Duration>,
 }
 
 /// A command that shares an entry with the concurrent commands of its node, within the limits of the crate `consensus`.
@@ -111,7 +113,13 @@ impl FakeConsensus {
             watchers,
             engines,
         });
-        Arc::new(Self { inner, panics: Panics::default(), clock: OnceLock::new(), batcher: OnceLock::new() })
+        Arc::new(Self {
+            inner,
+            panics: Panics::default(),
+            clock: OnceLock::new(),
+            batcher: OnceLock::new(),
+            commit_latency: OnceLock::new(),
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -193,7 +201,7 @@ pub struct FakeCatalogPort {
 
 impl FakeCatalogPort {
     async fn commit(&self, action: Action) -> Result<catalog::Outcome, SubmitError> {
-        tokio::time::sleep(COMMIT_LATENCY).await;
+        tokio::time::sleep(*self.group.commit_latency.get().unwrap_or(&COMMIT_LATENCY)).await;
         self.available()?;
         if self.group.lock().mute.contains(&self.node) {
             return Err(SubmitError::NoLeader { leader: None });

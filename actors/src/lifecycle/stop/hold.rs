@@ -92,20 +92,14 @@ impl Hold {
         }
     }
 
-    /// Releases the held mirrors if all are ready, and returns true if the catalog has accepted that.
-    pub async fn release(
-        &self,
-        catalog: &dyn CatalogPort,
-        link: &Link,
-        promotions: &mut [Promotion],
-    ) -> bool {
+    /// Releases the held mirrors if all are ready.
+    pub async fn release(&self, catalog: &dyn CatalogPort, link: &Link, promotions: &mut [Promotion]) {
         let outcome = self.submit_release(catalog, link, promotions).await;
         let is_released = outcome.is_ok();
         set_remark(&self.registry, &self.link, TASK, outcome.err());
         if is_released {
             promotions.iter_mut().for_each(|promotion| promotion.is_held = false);
         }
-        is_released
     }
 
     /// The error says what the operation waits for.

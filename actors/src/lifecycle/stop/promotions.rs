@@ -99,27 +99,19 @@ impl PromotionLoop {
         self.confirm_brokers(link, promotions).await;
         self.check_group_sync(promotions);
         keep_together(promotions, may_release);
-        let confirmed_at = Instant::now();
+        let mut confirmed_at = Instant::now();
         self.sync_before_fence(promotions).await;
-        let is_large = self.context.clusters.is_large();
-        if !is_large {
-            self.renew_confirmations(link, promotions, confirmed_at).await;
-        }
-        keep_together(promotions, may_release);
-        if !is_large || may_release {
+        if let Some(hold) = hold {
+            // The confirmation of a large link would age again before its first fence.
+            if !self.context.clusters.is_large() {
+                confirmed_at = self.renew_confirmations(link, promotions, confirmed_at).await;
+            }
+            keep_together(promotions, may_release);
             self.renew_readings(promotions).await;
-        }
-        // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
-        if let Some(hold) = hold
-            && hold.release(&*self.context.catalog, link, promotions).await
-            && !is_large
-        {
-            self.renew_readings(promotions).await;
+            // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
+            hold.release(&*self.context.catalog, link, promotions).await;
         }
         keep_together(promotions, false);
-        if !is_large {
-            return self.fence_fresh(promotions).await;
-        }
         // One reading of a large link would age before it is evaluated, and its fences would exceed the time limit of
         // one submission.
         for chunk in split_into_chunks(promotions) {
@@ -129,12 +121,19 @@ impl PromotionLoop {
         }
     }
 
-    /// A partition leader may have lost its controller during a long sync.
-    async fn renew_confirmations(&self, link: &Link, promotions: &mut [Promotion], confirmed_at: Instant) {
-        if confirmed_at.elapsed() > CONFIRMATION_AGE_MAX {
-            self.read_log_ends(promotions).await;
-            self.confirm_brokers(link, promotions).await;
+    /// A partition leader may have lost its controller during a long sync. Returns the time of the last confirmation.
+    async fn renew_confirmations(
+        &self,
+        link: &Link,
+        promotions: &mut [Promotion],
+        confirmed_at: Instant,
+    ) -> Instant {
+        if confirmed_at.elapsed() <= CONFIRMATION_AGE_MAX {
+            return confirmed_at;
         }
+        self.read_log_ends(promotions).await;
+        self.confirm_brokers(link, promotions).await;
+        Instant::now()
     }
 
     fn is_outdated(&self, promotion: &Promotion) -> bool {
