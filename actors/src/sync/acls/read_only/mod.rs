@@ -1,6 +1,6 @@
 //! Closes the mirrors of a link with `mirror.read.only` to other writers, and opens them again (ADR 23).
 //!
-//! A mirror is first closed during its set-up, or before its write block ends. [`task`] follows later grants, and
+//! A mirror is first closed during its set-up, or before its write block ends. `task` follows later grants, and
 //! deletes the ACLs that are no longer needed. `plan` decides whom to deny.
 
 mod plan;

@@ -7,7 +7,7 @@
 //! - A broker that has producer state for the mirror's producer id accepts each batch once, and only in
 //!   order. The state expires based on the newest record timestamp of the last batch. A queue is *guarded*
 //!   while that timestamp is recent.
-//! - A guarded queue may have up to [`IN_FLIGHT_MAX`] batches in flight. An unguarded queue may have one, and
+//! - A guarded queue may have up to `IN_FLIGHT_MAX` batches in flight. An unguarded queue may have one, and
 //!   none while an earlier request can still arrive (`in_flight_expires_at`).
 //! - A new mirror, at offset 0 and without producer state, does not have to wait. An earlier request can only
 //!   be a copy of its first batch with the same sequence. The broker deduplicates that copy as long as the
