@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -14,9 +15,10 @@ use tests::kafka::secured::{SCRAM_USER, SecuredKafka};
 use tests::load::{Load, LoadConfig, create_topic};
 use tests::lockstep::mirror::wait_caught_up;
 use tests::lockstep::node::{CliOutput, Node};
-use tests::poll_until;
+use tests::support::process::Process;
 use tests::support::scenario::Scenario;
 use tests::verify::wire::RawReader;
+use tests::{poll_until, wait_until};
 
 const LINK: &str = "east-west";
 const WEST: &str = "west";
@@ -48,10 +50,9 @@ const VALUES: usize = 200;
 /// Every record contains this text, and the output must never show it.
 const CONFIDENTIAL: &str = "confidential";
 
-/// The partitions under load take about three seconds each.
-const SLOW_BYTES_PER_SECOND: &str = "700000";
-/// The timeout for a cluster that does not respond.
-const TIMEOUT: &str = "3s";
+/// This run takes about four seconds for each partition under load, however many records the load has written. It gives
+/// up on a cluster after three seconds.
+const SLOW_RUN: &str = "--last 500 --max-bytes-per-second 150000 --timeout 3s";
 /// This limit exceeds the timeout, because prefetched records are compared first.
 const SILENT_LIMIT: Duration = Duration::from_secs(15);
 
@@ -80,7 +81,7 @@ fn verify_confirms_equal_topics_and_reports_the_first_difference() {
         check_foreign_record(&node, &east, &west)?;
         check_ledger(&node, &east, &west)?;
         check_wrong_password(&node, &password)?;
-        check_unresponsive_broker(&node, &mut west)?;
+        check_unresponsive_broker(&node, &mut west, directory)?;
         node.sigterm()
     });
 }
@@ -251,31 +252,36 @@ fn check_wrong_password(node: &Node, password: &Path) -> Result<()> {
 }
 
 /// Checks that `verify` exits and gives the reason if a broker stops responding midway.
-fn check_unresponsive_broker(node: &Node, west: &mut SecuredKafka) -> Result<()> {
-    let started = Instant::now();
-    verify(node, &[ORDERS])?;
-    // After twice the measured time, the next run has started even on a busy machine.
-    let begun = started.elapsed() * 2 + Duration::from_secs(1);
-    let started = Instant::now();
-    let output = std::thread::scope(|threads| {
-        let slow = ["--max-bytes-per-second", SLOW_BYTES_PER_SECOND, "--timeout", TIMEOUT, ORDERS];
-        let verify = threads.spawn(move || verify(node, &slow));
-        std::thread::sleep(begun);
-        west.cluster.pause(1)?;
-        let said = verify.join().map_err(|_| anyhow::anyhow!("the thread of verify panicked"))?;
-        west.cluster.resume(1)?;
-        said
+fn check_unresponsive_broker(node: &Node, west: &mut SecuredKafka, directory: &Path) -> Result<()> {
+    let report = directory.join("unfinished-report");
+    let mut verify = start_slow_run(node, &report, &directory.join("screen"))?;
+    wait_until("verify has finished the first partition", CATCH_UP_LIMIT, || {
+        let shown = fs::read_to_string(verify.log())?;
+        ensure!(shown.contains("partition 1: equal up to"), "{shown:?}");
+        Ok(())
     })?;
-    eprintln!("silent after {begun:?}: {}", output.stderr.trim());
-    ensure!(output.status.code() == Some(1), "{output:?}");
-    ensure!(
-        output.stderr.contains("the destination cluster did not respond to a request for "),
-        "{}",
-        output.stderr
-    );
-    ensure!(output.stdout.contains("equal") && output.stdout.contains("UNFINISHED"), "{}", output.stdout);
-    ensure!(started.elapsed() < begun + SILENT_LIMIT, "ended only after {:?}", started.elapsed());
+    west.cluster.pause(1)?;
+    let status = verify.wait(SILENT_LIMIT)?;
+    west.cluster.resume(1)?;
+
+    let shown = fs::read_to_string(verify.log())?;
+    ensure!(status.code() == Some(1), "{status}: {shown:?}");
+    ensure!(shown.contains("the destination cluster did not respond to a request for "), "{shown:?}");
+    let report = fs::read_to_string(report)?;
+    ensure!(report.contains("equal") && report.contains("UNFINISHED"), "{report}");
     Ok(())
+}
+
+/// Starts `verify` with its stderr on a pseudo-terminal, because it shows its progress only there.
+fn start_slow_run(node: &Node, report: &Path, screen: &Path) -> Result<Process> {
+    let line = format!(
+        r#"stty cols 300 rows 24; exec "$BINARY" verify {ORDERS} --link {LINK} {SLOW_RUN} >"$REPORT""#
+    );
+    let mut command = Command::new("script");
+    command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
+    command.envs([("BINARY", node.binary()), ("REPORT", report)]);
+    command.envs([("LOCKSTEP_URL", &*node.url()), ("TERM", "xterm"), ("SHELL", "/bin/sh")]);
+    Process::spawn("verify", command, screen)
 }
 
 fn verify(node: &Node, arguments: &[&str]) -> Result<CliOutput> {
