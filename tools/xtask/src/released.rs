@@ -10,7 +10,7 @@ use harness::workspace_root;
 use crate::{checkouts, exec, nextest};
 
 /// The commits of all releases, oldest first.
-pub const COMMITS: [&str; 3] = ["b033b91", "e6761b88", "45663d1b"];
+pub const COMMITS: [&str; 4] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"];
 /// The test module that needs the released binaries.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
 /// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.

@@ -49,7 +49,7 @@ fn from_releases_since(level: u32, name: &str, body: impl Fn(&Scenario, &Release
 
 struct Release {
     binary: PathBuf,
-    /// The build's command level. [`Release::check_fleet_level`] confirms it.
+    /// The build's command level. [`Release::check_fleet_level`] confirms it if it is below [`LEVEL`].
     level: u32,
 }
 
@@ -63,13 +63,18 @@ impl Release {
             Some("0.1.0") if run(&["relay", "--help"])?.status.success() => 18,
             Some("0.1.0") => 17,
             Some("0.2.0") => 19,
+            Some("0.3.0") => 20,
             _ => bail!("the command level of {version:?} is unknown. Add it to `Release::new`"),
         };
         Ok(Release { binary, level })
     }
 
-    /// Checks that the member's fleet has reached [`LEVEL`], and therefore refuses a new node of this release.
+    /// Checks that the member's fleet has reached [`LEVEL`], and therefore refuses a new node of an older level.
     fn check_fleet_level(&self, member: &Node, parent: &Path) -> Result<()> {
+        if self.level == LEVEL {
+            eprintln!("This release has the command level {LEVEL} too, so the fleet has no node to refuse.");
+            return Ok(());
+        }
         let (token, address) = (member.cli(&["node", "token"])?, member.peer_address().to_string());
         let mut node = Node::prepare(self.binary.clone(), "outdated", parent)?;
         // A node is ready before it has joined, so the start may succeed although the fleet refuses the node.

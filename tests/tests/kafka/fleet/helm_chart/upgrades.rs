@@ -61,7 +61,7 @@ fn upgrades_keep_the_fleet() {
 #[test]
 fn the_released_charts_upgrade_with_their_values() {
     with_kubernetes("chart-releases", |plane| {
-        for commit in ["b033b91", "e6761b88", "45663d1b"] {
+        for commit in ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"] {
             let mut archive = Command::new("git");
             archive.current_dir(workspace_root()).args(["archive", "--prefix=lockstep/", "--output"]);
             stdout(
