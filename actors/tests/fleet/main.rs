@@ -19,6 +19,7 @@ mod prefix_readers;
 mod preparation;
 mod recovery;
 mod redpanda_configs;
+mod restores;
 mod seeded;
 mod slow_sources;
 mod supervision;

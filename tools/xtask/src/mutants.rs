@@ -1,5 +1,5 @@
 //! `cargo xtask sim mutants`: plants known bugs in a copy of the workspace and checks that the simulation
-//! catches each of them.
+//! catches each of them, or the test that `sim/README.md` lists for it.
 //!
 //! The bugs are the patches in `sim/mutants/`. One build contains all of them, and an environment variable
 //! switches one on. A unit test fails when a patch no longer applies.
@@ -27,7 +27,7 @@ const NONE: &str = "";
 /// Seeds from here on run a broker profile or a relay. No lower seed reaches a bug that is listed with one of them.
 const FIRST_RESERVED_SEED: u64 = 9_000_000_000;
 
-/// Plant each bug of sim/mutants in a copy of the last commit, and check that an invariant catches it
+/// Plant each bug of sim/mutants in a copy of the last commit, and check that an invariant or its test catches it
 #[derive(Debug, clap::Parser)]
 #[command(bin_name = "cargo xtask sim mutants")]
 pub struct Arguments {
@@ -42,23 +42,38 @@ pub struct Arguments {
 }
 
 /// # Errors
-/// Fails if no invariant catches one of the bugs, or if a patch does not apply.
+/// Fails if one of the bugs is not caught, or if a patch does not apply.
 pub fn run(arguments: &Arguments) -> Result<()> {
     let Arguments { names: ref named, seed: first, count } = *arguments;
     let patches = patches()?;
     let chosen = choose(known_bugs(&patches)?, named)?;
-    let listed = listed_seeds()?;
-    let binary = build(&patches)?;
+    let mut tests = listed_tests()?;
+    tests.retain(|name, _| chosen.contains(name));
+    let simulated: Vec<_> = chosen.into_iter().filter(|name| !tests.contains_key(name)).collect();
     let mut missed = 0;
-    for name in chosen {
+    if !simulated.is_empty() {
+        missed += simulate(&build(&patches)?, simulated, first, count)?;
+    }
+    if !tests.is_empty() {
+        missed += in_patched_copy(&patches, |copy| run_tests(copy, &tests))?;
+    }
+    ensure!(missed == 0, "{missed} bugs were not caught");
+    Ok(())
+}
+
+/// Returns the number of these bugs that no invariant catches.
+fn simulate(binary: &Path, names: Vec<String>, first: Option<u64>, count: u64) -> Result<u32> {
+    let listed = listed_seeds()?;
+    let mut missed = 0;
+    for name in names {
         let known = listed.get(&name).copied().filter(|_| first.is_none());
-        let by_known = known.map(|seed| search(&binary, &name, seed, 1)).transpose()?.flatten();
+        let by_known = known.map(|seed| search(binary, &name, seed, 1)).transpose()?.flatten();
         let from = first.or(known.filter(|seed| *seed >= FIRST_RESERVED_SEED)).unwrap_or(1);
         let found = match by_known.filter(FailedSeed::is_by_invariant) {
             Some(found) => Some(found),
-            None => search(&binary, &name, from, count)?,
+            None => search(binary, &name, from, count)?,
         };
-        let without = found.as_ref().map(|found| run_one(&binary, NONE, found.seed)).transpose()?.flatten();
+        let without = found.as_ref().map(|found| run_one(binary, NONE, found.seed)).transpose()?.flatten();
         missed += u32::from(!found.as_ref().is_some_and(FailedSeed::is_by_invariant) || without.is_some());
         let outcome = match (found, without) {
             (None, _) => format!("NOT caught by {count} seeds from {from} on"),
@@ -69,20 +84,63 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         };
         println!("{name}: {outcome}");
     }
-    ensure!(missed == 0, "{missed} bugs were not caught");
+    Ok(missed)
+}
+
+/// Returns the number of bugs whose test does not both pass without the bug and fail with it.
+fn run_tests(copy: &Path, tests: &BTreeMap<String, String>) -> Result<u32> {
+    let mut missed = 0;
+    for (name, test) in tests {
+        let run_with = |bug: &str| {
+            let mut command = cargo_in(copy, &["test"]);
+            exec::capture(command.args(test.split(' ')).env(SWITCH, bug)).map(|(_, output)| output)
+        };
+        let outcome = match check_test(&run_with(NONE)?, &run_with(name)?) {
+            Ok(()) => format!("caught by cargo test {test}"),
+            Err(why) => {
+                missed += 1;
+                format!("NOT caught: {why}")
+            }
+        };
+        println!("{name}: {outcome}");
+    }
+    Ok(missed)
+}
+
+/// Reads the results from the output, because cargo also succeeds if no test has the name.
+fn check_test(without_bug: &str, with_bug: &str) -> Result<()> {
+    ensure!(without_bug.contains("ok. 1 passed"), "its test does not pass without the bug: {without_bug}");
+    ensure!(with_bug.contains("0 passed; 1 failed"), "its test does not fail");
     Ok(())
+}
+
+fn read_readme() -> Result<String> {
+    let page = workspace_root().join("sim").join("README.md");
+    fs::read_to_string(&page).with_context(|| format!("read {}", page.display()))
+}
+
+/// Returns the arguments of `cargo test` for each bug that `sim/README.md` lists with a test.
+fn listed_tests() -> Result<BTreeMap<String, String>> {
+    let row = |line: &str| {
+        let cells: Vec<&str> = line.split('|').map(str::trim).collect();
+        let [_, name, _, test, _] = cells[..] else { return None };
+        Some((unquote(name)?, unquote(test)?))
+    };
+    Ok(read_readme()?.lines().filter_map(row).collect())
+}
+
+fn unquote(cell: &str) -> Option<String> {
+    Some(cell.strip_prefix('`')?.strip_suffix('`')?.to_owned())
 }
 
 /// Returns the seed that `sim/README.md` lists for each bug.
 fn listed_seeds() -> Result<BTreeMap<String, u64>> {
-    let page = workspace_root().join("sim").join("README.md");
-    let text = fs::read_to_string(&page).with_context(|| format!("read {}", page.display()))?;
     let row = |line: &str| {
         let cells: Vec<&str> = line.split('|').map(str::trim).collect();
         let [_, name, _, _, seed, _] = cells[..] else { return None };
-        Some((name.strip_prefix('`')?.strip_suffix('`')?.to_owned(), seed.parse().ok()?))
+        Some((unquote(name)?, seed.parse().ok()?))
     };
-    Ok(text.lines().filter_map(row).collect())
+    Ok(read_readme()?.lines().filter_map(row).collect())
 }
 
 fn choose(all: BTreeSet<String>, named: &[String]) -> Result<BTreeSet<String>> {
@@ -130,20 +188,27 @@ fn build(patches: &[PathBuf]) -> Result<PathBuf> {
     if binary.exists() && fs::read_to_string(&made_of).is_ok_and(|last| last == sources) {
         return Ok(binary);
     }
-    // Uncommitted changes are left out.
-    let copy = checkouts::check_out("HEAD", &checkouts::folder(FOLDER))?;
-    git(&copy, &["checkout", "--quiet", "--", "."])?;
-    apply(&copy, patches, &[])?;
-    let target = checkouts::folder(FOLDER);
-    let built = exec::run(
-        exec::cargo(&["build", "--package", "sim", "--profile", Profile::Optimised.name()])
-            .current_dir(&copy)
-            .env("CARGO_TARGET_DIR", &target),
-    );
-    git(&copy, &["checkout", "--quiet", "--", "."])?;
+    let arguments = ["build", "--package", "sim", "--profile", Profile::Optimised.name()];
+    let built = in_patched_copy(patches, |copy| exec::run(&mut cargo_in(copy, &arguments)));
     built.context("the known bugs do not build")?;
     fs::write(&made_of, sources).with_context(|| format!("write {}", made_of.display()))?;
     Ok(binary)
+}
+
+/// Does `work` in a copy of the last commit that has all bugs. Uncommitted changes are left out.
+fn in_patched_copy<T>(patches: &[PathBuf], work: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+    let copy = checkouts::check_out("HEAD", &checkouts::folder(FOLDER))?;
+    git(&copy, &["checkout", "--quiet", "--", "."])?;
+    apply(&copy, patches, &[])?;
+    let result = work(&copy);
+    git(&copy, &["checkout", "--quiet", "--", "."])?;
+    result
+}
+
+fn cargo_in(copy: &Path, arguments: &[&str]) -> Command {
+    let mut command = exec::cargo(arguments);
+    command.current_dir(copy).env("CARGO_TARGET_DIR", checkouts::folder(FOLDER));
+    command
 }
 
 /// Returns the git hashes of the simulation's sources in the last commit, and of the current patches.
@@ -241,9 +306,22 @@ mod tests {
         let patches = patches().expect("patches");
         let known = known_bugs(&patches).expect("each has a name");
         apply(&workspace_root(), &patches, &["--check"]).expect("the patches apply");
-        let listed = listed_seeds().expect("the table");
-        let unlisted: Vec<_> = known.iter().filter(|name| !listed.contains_key(*name)).collect();
-        assert!(unlisted.is_empty(), "sim/README.md has no seed for {unlisted:?}");
+        let seeds = listed_seeds().expect("the table of seeds");
+        let tests = listed_tests().expect("the table of tests");
+        let is_listed = |name: &String| seeds.contains_key(name) || tests.contains_key(name);
+        let unlisted: Vec<_> = known.iter().filter(|name| !is_listed(name)).collect();
+        assert!(unlisted.is_empty(), "sim/README.md has no seed or test for {unlisted:?}");
+    }
+
+    #[test]
+    fn a_test_catches_a_bug_only_if_the_bug_alone_fails_it() {
+        let passed = "test result: ok. 1 passed; 0 failed; 0 ignored";
+        let failed = "test result: FAILED. 0 passed; 1 failed; 0 ignored";
+        let missing = "test result: ok. 0 passed; 0 failed; 0 ignored";
+        assert!(check_test(passed, failed).is_ok());
+        for (without_bug, with_bug) in [(passed, passed), (failed, failed), (missing, missing)] {
+            assert!(check_test(without_bug, with_bug).is_err(), "{without_bug}, {with_bug}");
+        }
     }
 
     #[test]

@@ -428,6 +428,19 @@ mod tests {
     }
 
     #[test]
+    fn the_count_of_one_topic_is_no_consent_for_another() {
+        let counted_offsets = BTreeMap::from([("exported".to_owned(), vec![[0, 0, 7, 9]])]);
+        let deletions = [TopicDeletion {
+            mirror_topic_name: "t".into(),
+            source_topic_name: "t".into(),
+            offsets: 2,
+            partitions: Vec::new(),
+        }];
+        let consent = Consent { discard: false, counted_offsets: &counted_offsets };
+        assert!(consent.check(&deletions, OperationKind::Failback, "east").is_err());
+    }
+
+    #[test]
     fn consent_covers_only_the_counted_offsets() {
         let counted_offsets = BTreeMap::from([("t".to_owned(), vec![[10, 20, 70, 90]])]);
         let body = FailBackLink { counted_offsets, ..FailBackLink::default() };
