@@ -1,6 +1,11 @@
-//! The pace at which `--wait` asks for the progress of a stop.
+//! The loop in which `--wait` follows the stop of some mirrors, or an operation on a whole link.
 
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crate::failure::Failure;
+use crate::output::print_message;
+use crate::terminal::progress::ProgressBar;
 
 /// Producers may be blocked until the command returns.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -11,4 +16,61 @@ const PAUSE_PER_POLL_TIME: u32 = 4;
 /// Returns the pause after a poll that took this long.
 pub fn pause_after(poll_time: Duration) -> Duration {
     (poll_time * PAUSE_PER_POLL_TIME).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+/// Work that runs in the fleet, as the last poll has shown it.
+pub trait Awaited {
+    /// Asks a node for the progress.
+    fn refresh(&mut self) -> Result<(), Failure>;
+
+    fn has_ended(&self) -> bool;
+
+    fn show_progress(&mut self, bar: &mut ProgressBar);
+}
+
+pub struct Poller {
+    started: Instant,
+    limit: Duration,
+    poll_time: Duration,
+    is_in_outage: bool,
+}
+
+impl Poller {
+    pub fn start(limit: Duration) -> Self {
+        Self { started: Instant::now(), limit, poll_time: Duration::ZERO, is_in_outage: false }
+    }
+
+    /// Polls until the work has ended or the time limit has passed.
+    pub fn follow(&mut self, work: &mut impl Awaited, bar: &mut ProgressBar) -> Result<(), Failure> {
+        while !work.has_ended() && !self.remaining().is_zero() {
+            work.show_progress(bar);
+            self.pause();
+            self.poll(work)?;
+        }
+        Ok(())
+    }
+
+    /// Polls once. The work continues through an outage of the nodes, so an outage is reported once and is no error.
+    pub fn poll(&mut self, work: &mut impl Awaited) -> Result<(), Failure> {
+        let polled_at = Instant::now();
+        let result = work.refresh();
+        self.poll_time = polled_at.elapsed();
+        let was_in_outage = std::mem::replace(&mut self.is_in_outage, result.is_err());
+        match result {
+            Err(why) if !why.is_transient => return Err(why),
+            Err(why) if !was_in_outage => {
+                print_message(&format!("cannot check the progress, retrying: {}", why.message));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub fn pause(&self) {
+        thread::sleep(pause_after(self.poll_time));
+    }
+
+    pub fn remaining(&self) -> Duration {
+        self.limit.saturating_sub(self.started.elapsed())
+    }
 }

@@ -1,7 +1,6 @@
 //! The `--wait` of promotions, failovers, reversals and restores.
 
 use std::collections::BTreeMap;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use api_model::MirrorRow;
@@ -12,7 +11,7 @@ use super::shared_lines::{Kind, OWN_LINES_MAX, TopicLine, share};
 use super::stop::{StartedStops, abbreviated_list, stopped_line, with_transition_errors};
 use super::{Client, Failure, print_message};
 use crate::client::LinkName;
-use crate::poll::pause_after;
+use crate::poll::{Awaited, Poller};
 use crate::protection;
 use crate::terminal::progress::{ProgressBar, QUIET_TIME, Share};
 
@@ -48,44 +47,19 @@ pub fn wait_for(
     limit: Duration,
     reporting: Reporting,
 ) -> Result<usize, Failure> {
-    let deadline = Instant::now() + limit;
-    let waiting = started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect();
-    let mut stops = Stops { waiting, reporting, ..Stops::default() };
-    let mut reported = stops.reasons();
-    let mut next_report = Instant::now() + if reporting.is_verbose { Duration::ZERO } else { QUIET_TIME };
-    let mut last_outage = None;
+    let mut poller = Poller::start(limit);
     let mut bar = ProgressBar::for_stop(reporting.is_verbose);
-    loop {
-        let polled_at = Instant::now();
-        let outage = stops.poll(client, link, started).err().map(|why| why.message);
-        if let Some(why) = outage.filter(|why| last_outage.as_ref() != Some(why)) {
-            print_message(&format!("cannot check the progress, retrying: {why}"));
-            last_outage = Some(why);
-        }
-        let has_ended = stops.waiting.is_empty() || Instant::now() >= deadline;
-        if has_ended || started.len() <= OWN_LINES_MAX {
-            stops.print_results();
-        }
-        if has_ended {
-            return stops.outcome(started, limit).map(|()| stops.writable);
-        }
-        if Instant::now() >= next_report && stops.reasons() != reported {
-            (reported, next_report) = (stops.reasons(), Instant::now() + REPORT_AFTER);
-            for line in reported.iter().take(OWN_LINES_MAX) {
-                print_message(&printable(&format!("{} is waiting for {}", line.subject(), line.text())));
-            }
-        }
-        let (done, total) = ((started.len() - stops.waiting.len()) as i64, started.len() as i64);
-        bar.show_or_log(
-            (total > 1).then_some(Share { done, total }),
-            &format!("{done} of {total} topics finished"),
-        );
-        thread::sleep(pause_after(polled_at.elapsed()));
-    }
+    let mut stops = AwaitedStops::new(client, link, started, reporting);
+    poller.poll(&mut stops)?;
+    poller.follow(&mut stops, &mut bar)?;
+    stops.print_results();
+    stops.outcome(limit).map(|()| stops.writable)
 }
 
-#[derive(Default)]
-struct Stops {
+struct AwaitedStops<'a> {
+    client: &'a Client,
+    link: &'a LinkName,
+    started: &'a StartedStops,
     /// What each unfinished topic waits for.
     waiting: BTreeMap<String, String>,
     /// The results that have not been printed yet.
@@ -95,11 +69,15 @@ struct Stops {
     failures: usize,
     writable: usize,
     reporting: Reporting,
+    /// The reasons of the last report.
+    reported: Vec<TopicLine>,
+    next_report: Instant,
 }
 
-impl Stops {
-    /// Checks each waiting topic. Fails only during an outage, through which the stops continue.
-    fn poll(&mut self, client: &Client, link: &LinkName, started: &StartedStops) -> Result<(), Failure> {
+impl Awaited for AwaitedStops<'_> {
+    /// Checks each waiting topic. Fails only during an outage.
+    fn refresh(&mut self) -> Result<(), Failure> {
+        let Self { client, link, started, .. } = *self;
         for (topic, reversed) in started {
             let Some(reason) = self.waiting.get_mut(topic) else { continue };
             let row = client.mirror(link, topic);
@@ -132,6 +110,49 @@ impl Stops {
         Ok(())
     }
 
+    fn has_ended(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    fn show_progress(&mut self, bar: &mut ProgressBar) {
+        if self.started.len() <= OWN_LINES_MAX {
+            self.print_results();
+        }
+        if Instant::now() >= self.next_report && self.reasons() != self.reported {
+            self.reported = self.reasons();
+            self.next_report = Instant::now() + REPORT_AFTER;
+            for line in self.reported.iter().take(OWN_LINES_MAX) {
+                print_message(&printable(&format!("{} is waiting for {}", line.subject(), line.text())));
+            }
+        }
+        let total = self.started.len() as i64;
+        let done = total - self.waiting.len() as i64;
+        bar.show_or_log(
+            (total > 1).then_some(Share { done, total }),
+            &format!("{done} of {total} topics finished"),
+        );
+    }
+}
+
+impl<'a> AwaitedStops<'a> {
+    fn new(client: &'a Client, link: &'a LinkName, started: &'a StartedStops, reporting: Reporting) -> Self {
+        let mut stops = Self {
+            client,
+            link,
+            started,
+            waiting: started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect(),
+            done: Vec::new(),
+            failed: Vec::new(),
+            failures: 0,
+            writable: 0,
+            reporting,
+            reported: Vec::new(),
+            next_report: Instant::now() + if reporting.is_verbose { Duration::ZERO } else { QUIET_TIME },
+        };
+        stops.reported = stops.reasons();
+        stops
+    }
+
     fn reasons(&self) -> Vec<TopicLine> {
         share(
             self.waiting
@@ -148,13 +169,13 @@ impl Stops {
         share(self.failed.drain(..)).iter().for_each(|line| print_message(&printable(&line.error())));
     }
 
-    fn outcome(&self, started: &StartedStops, limit: Duration) -> Result<(), Failure> {
-        let total = started.len();
+    fn outcome(&self, limit: Duration) -> Result<(), Failure> {
+        let total = self.started.len();
         let message = match (self.waiting.len(), self.failures) {
             (0, 0) => return Ok(()),
             (0, failures) => format!("{failures} of {total} mirror topics failed"),
             (waiting, _) => {
-                let is_reversal = started.values().any(Option::is_some);
+                let is_reversal = self.started.values().any(Option::is_some);
                 let goal = if is_reversal { "mirrored in the reverse direction" } else { "STOPPED" };
                 let named: Vec<String> = self
                     .reasons()

@@ -68,6 +68,13 @@ fn a_wait_outlasts_a_lost_node_and_ignores_a_stale_one() {
 }
 
 #[test]
+fn a_wait_ends_at_its_limit_also_during_an_outage() {
+    let lost = || Err(Failure::new("no node").transient());
+    let last = wait::follow(row(2, "RUNNING"), Duration::from_millis(1), ProgressBar::start(), lost);
+    assert_eq!(last.expect("the last known row").operation, row(2, "RUNNING").operation);
+}
+
+#[test]
 fn the_success_of_a_later_operation_does_not_count() {
     wait::follow(row(2, "RUNNING"), Duration::MAX, ProgressBar::start(), || Ok(Some(row(3, "DONE"))))
         .expect_err("replaced");

@@ -1,14 +1,12 @@
 //! The `--wait` of an operation on a whole link.
 
-use std::thread;
 use std::time::{Duration, Instant};
 
 use api_model::{LinkOperationRow, OperationState, SchemaSyncState};
 
 use crate::client::Received;
 use crate::failure::Failure;
-use crate::output::print_message;
-use crate::poll::pause_after;
+use crate::poll::{Awaited, Poller};
 use crate::terminal::progress::{ProgressBar, Share};
 
 /// The time to wait for the release of the schema registry, once the mirrors have stopped.
@@ -18,45 +16,18 @@ type Row = Received<LinkOperationRow>;
 
 /// Polls until the operation has ended or `limit` has passed, and returns its last known row.
 pub fn follow(
-    mut row: Row,
+    row: Row,
     limit: Duration,
     mut bar: ProgressBar,
-    mut fetch: impl FnMut() -> Result<Option<Row>, Failure>,
+    fetch: impl FnMut() -> Result<Option<Row>, Failure>,
 ) -> Result<Row, Failure> {
-    let (started, number) = (Instant::now(), row.operation.number);
-    let mut is_in_outage = false;
-    let mut poll_time = Duration::ZERO;
-    while row.operation.state == OperationState::Running
-        && !row.awaits_preparation
-        && started.elapsed() < limit
-    {
-        let done = row.topics_total.saturating_sub(row.topics_pending);
-        let reason = row.waiting_for.as_ref().map(|what| format!("; waiting for {what}")).unwrap_or_default();
-        let share = Share { done: done as i64, total: row.topics_total as i64 };
-        bar.show_or_log(Some(share), &format!("{done} of {} topics finished{reason}", share.total));
-        thread::sleep(pause_after(poll_time));
-        let polled_at = Instant::now();
-        let fetched = fetch();
-        poll_time = polled_at.elapsed();
-        match fetched {
-            Ok(Some(latest)) if latest.operation.number == number => (row, is_in_outage) = (latest, false),
-            Ok(Some(latest)) if latest.operation.number > number => {
-                let message = format!("a later operation ({}) has replaced this one", latest.operation.kind);
-                return Err(Failure::new(message).hint("run 'lockstep link describe' to see its state"));
-            }
-            // A node that has just restarted may not have applied the operation yet.
-            Ok(_) => {}
-            Err(why) if !why.is_transient => return Err(why),
-            Err(_) if is_in_outage => {}
-            Err(why) => {
-                print_message(&format!("cannot check the progress, retrying: {}", why.message));
-                is_in_outage = true;
-            }
-        }
-    }
-    let deadline = Instant::now() + RELEASE_WAIT.min(limit.saturating_sub(started.elapsed()));
+    let mut poller = Poller::start(limit);
+    let mut operation = AwaitedOperation { row, fetch };
+    poller.follow(&mut operation, &mut bar)?;
+    let AwaitedOperation { mut row, mut fetch } = operation;
+    let deadline = Instant::now() + RELEASE_WAIT.min(poller.remaining());
     while is_releasing(&row) && Instant::now() < deadline {
-        thread::sleep(pause_after(poll_time));
+        poller.pause();
         match fetch() {
             Ok(Some(latest)) if latest.operation == row.operation => row = latest,
             // The operation has ended, and its result says that the registry is not writable yet.
@@ -64,6 +35,39 @@ pub fn follow(
         }
     }
     Ok(row)
+}
+
+struct AwaitedOperation<F> {
+    row: Row,
+    fetch: F,
+}
+
+impl<F: FnMut() -> Result<Option<Row>, Failure>> Awaited for AwaitedOperation<F> {
+    fn refresh(&mut self) -> Result<(), Failure> {
+        let number = self.row.operation.number;
+        match (self.fetch)()? {
+            Some(latest) if latest.operation.number == number => self.row = latest,
+            Some(latest) if latest.operation.number > number => {
+                let message = format!("a later operation ({}) has replaced this one", latest.operation.kind);
+                return Err(Failure::new(message).hint("run 'lockstep link describe' to see its state"));
+            }
+            // A node that has just restarted may not have applied the operation yet.
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn has_ended(&self) -> bool {
+        self.row.operation.state != OperationState::Running || self.row.awaits_preparation
+    }
+
+    fn show_progress(&mut self, bar: &mut ProgressBar) {
+        let row = &self.row;
+        let done = row.topics_total.saturating_sub(row.topics_pending);
+        let reason = row.waiting_for.as_ref().map(|what| format!("; waiting for {what}")).unwrap_or_default();
+        let share = Share { done: done as i64, total: row.topics_total as i64 };
+        bar.show_or_log(Some(share), &format!("{done} of {} topics finished{reason}", share.total));
+    }
 }
 
 fn is_releasing(row: &LinkOperationRow) -> bool {
