@@ -56,7 +56,7 @@ fn removal_error(catalog: &Catalog, snapshot: &FleetSnapshot, authority: &Author
     check_removable(catalog, snapshot, &authority.certificate, 1).err().map(|error| error.message)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_authority_is_created_listed_and_removed_without_exposing_its_key() {
     let node = TestNode::start().await;
     let early = node.post(AUTHORITIES, Value::Null).await;
@@ -121,7 +121,7 @@ async fn an_authority_is_created_listed_and_removed_without_exposing_its_key() {
     assert_eq!(node.get(AUTHORITIES).await.body["data"].as_array().expect("rows").len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn rotation_is_rejected_with_an_external_authority() {
     let node = TestNode::start().await;
     let directory = tempfile::tempdir().expect("a directory");

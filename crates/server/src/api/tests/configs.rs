@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::clusters::read_grant;
 use super::{LINKS, Reply, TestNode};
 
 const CONFIGS: &str = "/kafka/v3/clusters/west/links/east-west/configs";
@@ -23,7 +24,7 @@ fn row(reply: &Reply) -> (&Value, &Value, &Value) {
     (&reply.body["value"], &reply.body["source"], &reply.body["read_only"])
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_key_is_set_read_and_reset() {
     let node = TestNode::with_mirror().await;
     let path = format!("{CONFIGS}/replica.fetch.wait.max.ms");
@@ -39,7 +40,7 @@ async fn one_key_is_set_read_and_reset() {
     assert_eq!(row(&node.get(&format!("{CONFIGS}/source.cluster")).await).2, &json!(true));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_alter_is_atomic() {
     let node = TestNode::with_mirror().await;
     let changes = json!([
@@ -81,7 +82,7 @@ async fn an_alter_is_atomic() {
     assert_eq!(explicit_configs(&node), ["availability.check.ms=2000", "metadata.max.age.ms=1000"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_invalid_alter_is_rejected_with_the_name_of_its_key() {
     let node = TestNode::with_mirror().await;
     let before = node.catalog();
@@ -112,7 +113,7 @@ async fn an_invalid_alter_is_rejected_with_the_name_of_its_key() {
     assert_eq!(node.catalog(), before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_links_source_is_probed_before_its_client_keys_change() {
     let node = TestNode::with_mirror().await;
     let body = json!({"configs": [{"name": "bootstrap.servers", "value": "north:9092"}]});
@@ -122,7 +123,8 @@ async fn a_links_source_is_probed_before_its_client_keys_change() {
         async |value: &str, query: &str| node.put(&format!("{path}{query}"), json!({ "value": value })).await;
     let other = "bootstrap.servers: the brokers belong to Kafka cluster 'id-south', not 'id-north'";
     assert_eq!(set("south:9092", "").await.error(), (400, 40_002, other));
-    let unreachable = "bootstrap.servers: cluster 'source' cannot be used: connection refused";
+    let unreachable =
+        "bootstrap.servers: cluster 'source' cannot be used: cannot connect to away:1: connection refused";
     assert_eq!(set("away:1", "").await.error(), (400, 40_002, unreachable));
     assert_eq!(node.get(&path).await.body["value"], "north:9092");
     assert_eq!(set("north-2:9092", "").await.status, 204);
@@ -133,7 +135,7 @@ async fn a_links_source_is_probed_before_its_client_keys_change() {
     assert_eq!(node.delete(&path).await.error(), (400, 40_002, gone));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_probed_before_its_client_keys_change() {
     let node = TestNode::with_mirror().await;
     let set = |name: &str, value: &str| json!({"configs": [{"name": name, "value": value}]});
@@ -144,7 +146,8 @@ async fn a_cluster_is_probed_before_its_client_keys_change() {
     let (status, code, message) = refused.error();
     assert_eq!((status, code), (400, 40_002));
     assert!(message.starts_with(other) && message.contains("'lockstep cluster delete east'"), "{message}");
-    let unreachable = "bootstrap.servers: cluster 'east' cannot be used: connection refused";
+    let unreachable =
+        "bootstrap.servers: cluster 'east' cannot be used: cannot connect to away:1: connection refused";
     assert_eq!(
         node.patch(EAST, set("bootstrap.servers", "away:1")).await.error(),
         (400, 40_002, unreachable)
@@ -172,12 +175,24 @@ async fn a_cluster_is_probed_before_its_client_keys_change() {
     assert_eq!(node.patch("/lockstep/v1/clusters/nope", set("client.id", "x")).await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_of_acl_keys_previews_the_acl_changes() {
     let node = TestNode::with_mirror().await;
-    let mode = || json!([{"name": "acl.sync.mode", "value": "mirror"}]);
+    node.east().with(|state| state.acls = Some([read_grant("User:app")].into()));
+    node.west().with(|state| state.acls = Some([read_grant("User:stale")].into()));
+    let mode = || {
+        json!([
+                {"name": "acl.sync.enable", "value": "true"},
+                {"name": "acl.filters", "value": settings::acl_filters::EXAMPLE},
+                {"name": "acl.sync.mode", "value": "mirror"},
+        ])
+    };
     let dry_run = alter(&node, "?validate_only=true", mode()).await;
-    assert_eq!((dry_run.status, &dry_run.body["warnings"]), (200, &json!(["what mirror would do"])));
+    let changes = json!([
+        "AclSync would delete ALLOW User:stale READ on TOPIC LITERAL 'orders' from *",
+        "AclSync would create ALLOW User:app READ on TOPIC LITERAL 'orders' from *",
+    ]);
+    assert_eq!((dry_run.status, &dry_run.body["warnings"]), (200, &changes), "{dry_run:?}");
     assert!(explicit_configs(&node).is_empty());
     assert_eq!(alter(&node, "", mode()).await.body["warnings"], Value::Null);
     let others = json!([{"name": "metadata.max.age.ms", "value": "1000"}]);

@@ -32,7 +32,7 @@ impl TestNode {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_address_serves_only_its_cluster() {
     let node = TestNode::with_mirror().await;
     let listed = node.get_as_terraform("/confluent/id-west/kafka/v3/clusters").await.body;
@@ -52,12 +52,13 @@ async fn an_address_serves_only_its_cluster() {
     assert_eq!(node.link().mirrors.len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_are_whole_and_unknown_numbers_are_minus_one() {
     let node = TestNode::with_mirror().await;
-    for number in 0..200 {
-        node.post(MIRRORS, json!({"source_topic_name": format!("topic-{number}")})).await;
-    }
+    let topics: Vec<String> = (0..200).map(|number| format!("topic-{number}")).collect();
+    topics.iter().for_each(|topic| node.east().add_empty_topic(topic));
+    let mirrors: Value = topics.iter().map(|topic| json!({"source_topic_name": topic})).collect();
+    node.post("/lockstep/v1/clusters/west/links/east-west/mirrors:create", json!({"mirrors": mirrors})).await;
     let root = node.get(MIRRORS).await.body;
     assert_eq!((root["data"].as_array().unwrap().len(), &root["metadata"]["next"]), (201, &Value::Null));
     assert_eq!(root["data"][0]["mirror_lags"][0]["lag"], Value::Null);
@@ -74,7 +75,7 @@ async fn lists_are_whole_and_unknown_numbers_are_minus_one() {
     assert_eq!(link["category_counts"], json!([{"state_category": "PENDING", "count": 201}]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn settings_read_back_as_they_were_sent_until_they_change() {
     let node = TestNode::with_mirror().await;
     let link = format!("{WEST}/links/east-west");
@@ -96,7 +97,7 @@ async fn settings_read_back_as_they_were_sent_until_they_change() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_half_of_a_bidirectional_link_has_its_own_request() {
     let node = TestNode::with_mirror().await;
     let half = |remote: &str, mode: &str| {
@@ -128,13 +129,15 @@ async fn each_half_of_a_bidirectional_link_has_its_own_request() {
     assert_eq!((&other["cluster_link_id"], &other["source_cluster"]), (&id, &json!("west")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_restore_is_requested_at_the_cluster_that_is_cut() {
     let node = TestNode::with_mirror().await;
+    node.east().add_topic("more");
     node.post(MIRRORS, json!({"source_topic_name": "more", "mirror_topic_name": "copy"})).await;
-    node.add_running("copy").await;
+    node.mark_running("copy").await;
     node.post(&format!("{MIRRORS}:failover"), json!({"mirror_topic_names": ["copy"]})).await;
     node.complete_stop("copy").await;
+    node.diverge("more", "copy");
     let created =
         node.post(&format!("{EAST}/links?link_name=back"), json!({"source_cluster_id": "id-west"})).await;
     assert_eq!(created.status, 204);
@@ -161,7 +164,7 @@ async fn a_restore_is_requested_at_the_cluster_that_is_cut() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_mirror_topic_is_deleted_and_in_any_status() {
     let node = TestNode::with_mirror().await;
     let refused = node.delete(&format!("{EAST}/topics/orders")).await;
@@ -169,6 +172,7 @@ async fn only_a_mirror_topic_is_deleted_and_in_any_status() {
     for topic in ["promoted", "failed-over", "kept"] {
         node.add_running(topic).await;
     }
+    node.west().deny_deletion("kept");
     node.post(&format!("{MIRRORS}:promote"), json!({"mirror_topic_names": ["promoted"]})).await;
     node.post(&format!("{MIRRORS}:failover"), json!({"mirror_topic_names": ["failed-over"]})).await;
     for topic in ["orders", "promoted"] {
@@ -179,9 +183,12 @@ async fn only_a_mirror_topic_is_deleted_and_in_any_status() {
     let kept = node.delete(&format!("{WEST}/topics/kept")).await;
     assert!(kept.status == 409 && kept.error().2.contains("grant DELETE"), "{kept:?}");
     assert!(node.link().mirrors.is_empty());
+    for (topic, exists) in [("promoted", false), ("failed-over", false), ("kept", true)] {
+        assert_eq!(node.west().topic_id(topic).is_some(), exists, "{topic}");
+    }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_root_accepts_the_fields_of_their_requests() {
     let node = TestNode::with_mirror().await;
     let create = format!("{LINKS}?link_name=second&validate_only=true");
@@ -204,22 +211,30 @@ async fn the_root_accepts_the_fields_of_their_requests() {
     assert!(node.link().configs.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_warnings_about_a_new_mirror_are_headers() {
     let node = TestNode::with_mirror().await;
+    node.east().add_tiered_topic("tiered");
     for validate_only in [true, false] {
         let path = format!("{WEST}/links/east-west/mirrors?validate_only={validate_only}");
         let reply = node.post_as_terraform(&path, &json!({"source_topic_name": "tiered"})).await;
-        assert!(reply.status == 204 && reply.headers["warning"] == "299 - \"it is tiered\"", "{reply:?}");
+        assert_eq!(reply.status, 204, "{reply:?}");
+        let warning = reply.headers["warning"].to_str().unwrap();
+        assert!(
+            warning.starts_with("299 - \"the source topic uses tiered storage") && warning.ends_with('"'),
+            "{warning}"
+        );
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn terraform_must_name_a_mirror_with_a_prefix() {
     let node = TestNode::with_mirror().await;
     let link =
         json!({"source_cluster_id": "id-west", "configs": entries(&[("cluster.link.prefix", "west.")])});
     assert_eq!(node.post(&format!("{EAST}/links?link_name=back"), link).await.status, 204);
+    node.west().add_topic("a");
+    node.west().add_topic("b");
     let path = format!("{EAST}/links/back/mirrors");
     let refused = node.post_as_terraform(&path, &json!({"source_topic_name": "a"})).await;
     assert_eq!(refused.status, 400);
@@ -230,7 +245,7 @@ async fn terraform_must_name_a_mirror_with_a_prefix() {
     assert_eq!(node.post(&path, json!({"source_topic_name": "b"})).await.status, 204, "another client");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn terraform_gets_a_refused_action_as_an_error_status() {
     let node = TestNode::with_mirror().await;
     let path = format!("{WEST}/links/east-west/mirrors:promote");

@@ -35,7 +35,7 @@ async fn sealed() -> TestNode {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failover_lands_on_the_cut_only_if_it_covers_all_mirrors() {
     for (topics, lands) in [(&TOPICS[..], true), (&TOPICS[..1], false)] {
         let node = sealed().await;
@@ -52,9 +52,13 @@ async fn a_failover_lands_on_the_cut_only_if_it_covers_all_mirrors() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_forced_deletion_lands_on_the_cut_and_names_the_staging_topics_that_remain() {
     let node = sealed().await;
+    for topic in TOPICS {
+        node.west().add_empty_topic(&format!("staged-{topic}"));
+    }
+    node.west().deny_deletion("staged-orders");
     let link = node.link();
     let stops = async {
         let mut watch = node.api.consensus.watch();
@@ -80,4 +84,6 @@ async fn a_forced_deletion_lands_on_the_cut_and_names_the_staging_topics_that_re
     let (reply, ()) = tokio::join!(node.delete(&path), stops);
     assert_eq!(reply.body["protection"]["cut"]["consistent"], true, "{reply:?}");
     assert!(reply.body["warnings"].to_string().contains("'staged-orders' may remain"), "{reply:?}");
+    assert!(!reply.body["warnings"].to_string().contains("staged-payments"), "{reply:?}");
+    assert_eq!(node.west().topic_id("staged-payments"), None);
 }

@@ -13,6 +13,7 @@ use operations::error::ApiError;
 use runtime::clock::WallClock;
 use serde_json::{Value, json};
 
+use super::clusters::Network;
 use super::{CLUSTERS, LINKS, MIRRORS, TestNode};
 use crate::api::extract::{BODY_BYTES_MAX, LARGE_BODY_BYTES_MAX};
 
@@ -32,7 +33,7 @@ fn source() -> Value {
     json!([{"name": "source.cluster", "value": "east"}])
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_invalid_body_is_rejected_with_the_name_of_the_field() {
     let node = TestNode::start().await;
     for (body, message) in [
@@ -68,7 +69,7 @@ async fn an_invalid_body_is_rejected_with_the_name_of_the_field() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn http_errors_use_the_same_error_body() {
     let node = TestNode::start().await;
     let reply = node.post_text(CLUSTERS, "text/plain", "{}".into()).await;
@@ -103,7 +104,7 @@ async fn http_errors_use_the_same_error_body() {
     assert!((status, code) == (400, 40_002) && message.starts_with("path: "), "{message}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_and_invalid_query_parameters_are_rejected() {
     let node = TestNode::with_mirror().await;
     for (path, message) in [
@@ -127,18 +128,18 @@ async fn unknown_and_invalid_query_parameters_are_rejected() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cluster_errors_give_the_cause() {
     let node = TestNode::with_mirror().await;
     let cases = [
         (
-            json!({"name": "a b", "configs": bootstrap("c:1")}),
+            json!({"name": "a b", "configs": bootstrap("north:1")}),
             400,
             40_002,
             "name: must be 1 to 200 of the characters a-z A-Z 0-9 . _ -",
         ),
         (
-            json!({"name": "-", "configs": bootstrap("c:1")}),
+            json!({"name": "-", "configs": bootstrap("north:1")}),
             400,
             40_002,
             "name: '-' is reserved; choose another name",
@@ -153,21 +154,26 @@ async fn cluster_errors_give_the_cause() {
             json!({"name": "c", "configs": bootstrap("away:1")}),
             400,
             40_002,
-            "bootstrap.servers: cluster 'c' cannot be used: connection refused",
+            "bootstrap.servers: cluster 'c' cannot be used: cannot connect to away:1: connection refused",
         ),
         (
-            json!({"name": "c", "configs": bootstrap("c:1"), "cluster_id": "other"}),
+            json!({"name": "c", "configs": bootstrap("north:1"), "cluster_id": "other"}),
             400,
             40_002,
-            "cluster_id: the brokers belong to Kafka cluster 'id-c', not 'other'",
+            "cluster_id: the brokers belong to Kafka cluster 'id-north', not 'other'",
         ),
-        (json!({"name": "east", "configs": bootstrap("c:1")}), 409, 40_902, "cluster 'east' already exists"),
+        (
+            json!({"name": "east", "configs": bootstrap("north:1")}),
+            409,
+            40_902,
+            "cluster 'east' already exists",
+        ),
     ];
     for (body, status, code, message) in cases {
         assert_rejected(&node, CLUSTERS, body, status, code, message).await;
     }
     let without_probe = format!("{CLUSTERS}?validate_cluster=false");
-    let body = json!({"name": "c", "configs": bootstrap("c:1")});
+    let body = json!({"name": "c", "configs": bootstrap("north:1")});
     assert_rejected(
         &node,
         &without_probe,
@@ -183,7 +189,7 @@ async fn cluster_errors_give_the_cause() {
     assert_eq!(used.error(), (409, 409, message));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn link_errors_give_the_cause() {
     let node = TestNode::with_mirror().await;
     let named = format!("{LINKS}?link_name=l");
@@ -203,7 +209,8 @@ async fn link_errors_give_the_cause() {
     let unregistered = "source.cluster: cluster 'south' is not registered; register it first";
     let body = json!({"configs": [{"name": "source.cluster", "value": "south"}]});
     assert_rejected(&node, &named, body, 400, 40_002, unregistered).await;
-    let unreachable = "bootstrap.servers: cluster 'source' cannot be used: connection refused";
+    let unreachable =
+        "bootstrap.servers: cluster 'source' cannot be used: cannot connect to away:1: connection refused";
     assert_rejected(&node, &named, json!({"configs": bootstrap("away:1")}), 400, 40_002, unreachable).await;
     let same = "source_cluster_id: source and destination are the same Kafka cluster (id-west)";
     assert_rejected(&node, &named, json!({"configs": bootstrap("west:1")}), 400, 40_002, same).await;
@@ -228,9 +235,11 @@ async fn link_errors_give_the_cause() {
     assert_eq!(node.delete(&format!("{LINKS}/east-west")).await.error(), (409, 409, message));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn mirror_errors_give_the_cause() {
     let node = TestNode::with_mirror().await;
+    node.east().add_topic("full");
+    node.west().add_topic("full");
     let topic_rule = "source_topic_name: must be a Kafka topic name: 1 to 249 of the characters \
                       a-z A-Z 0-9 . _ -, and neither '.' nor '..'";
     for (body, status, code, message) in [
@@ -258,17 +267,19 @@ async fn mirror_errors_give_the_cause() {
             json!({"source_topic_name": "full"}),
             409,
             40_902,
-            "topic 'full' exists on cluster 'west': it isn't empty",
-        ),
-        (
-            json!({"source_topic_name": "away"}),
-            503,
-            503,
-            "the source of link 'east-west' cannot be used: connection refused",
+            "topic 'full' exists on cluster 'west': it is not empty (partition 0 ends at offset 7); choose another \
+             name for the mirror, or leave the topic out; if it holds the source's records, adopt it with \
+             'mirror create --adopt'",
         ),
     ] {
         assert_rejected(&node, MIRRORS, body.clone(), status, code, message).await;
         assert_rejected(&node, &format!("{MIRRORS}?validate_only=true"), body, status, code, message).await;
+    }
+    node.east().set_network(Network::Refuses);
+    let message =
+        "the source of link 'east-west' cannot be used: cannot connect to east:9092: connection refused";
+    for path in [MIRRORS.to_owned(), format!("{MIRRORS}?validate_only=true")] {
+        assert_rejected(&node, &path, json!({"source_topic_name": "t"}), 503, 503, message).await;
     }
     let message = "link 'east-west' has no mirror topic 'nope'";
     assert_eq!(node.get(&format!("{MIRRORS}/nope")).await.error(), (404, 40_403, message));
@@ -280,7 +291,7 @@ async fn mirror_errors_give_the_cause() {
     assert_eq!(node.get(&format!("{MIRRORS}/orders")).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn actions_need_topics() {
     let node = TestNode::with_mirror().await;
     let pause = format!("{MIRRORS}:pause");
@@ -307,7 +318,7 @@ fn the_error_code_distinguishes_not_applied_from_in_doubt() {
     assert_eq!([SubmitError::Deadline, SubmitError::Stopped].map(code), [IN_DOUBT; 2]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_consensus_changes_fail_with_503_and_reads_succeed() {
     let node = TestNode::with_mirror().await;
     node.api.consensus.shutdown().await;
@@ -326,7 +337,7 @@ async fn without_consensus_changes_fail_with_503_and_reads_succeed() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_the_member_readiness_check_waits_for_the_node_to_rejoin() {
     let node = TestNode::start().await;
     let message = "this node has started but has not rejoined its fleet yet";
@@ -337,7 +348,7 @@ async fn only_the_member_readiness_check_waits_for_the_node_to_rejoin() {
     assert_eq!(node.get("/readyz?member=true").await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn requests_with_counted_offsets_have_a_larger_body_limit() {
     let node = TestNode::start().await;
     for verb in ["failback", "revert"] {

@@ -31,7 +31,7 @@ async fn fail(node: &TestNode, topic: &str) {
     node.api.consensus.submit(Action::FailMirror { mirror, failure }).await.expect("failed");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn events_are_listed_newest_first_with_their_initiator() {
     let node = TestNode::with_mirror().await;
     node.mark_mirror_ready("orders").await;
@@ -66,7 +66,7 @@ async fn events_are_listed_newest_first_with_their_initiator() {
     assert_eq!(next.body["metadata"]["next"], Value::Null);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn state_time_follows_the_pause_and_resume_of_the_link() {
     let node = TestNode::with_mirror().await;
     node.mark_mirror_ready("orders").await;
@@ -99,10 +99,10 @@ async fn state_time_follows_the_pause_and_resume_of_the_link() {
     assert_eq!((&shown["mirror_status"], &shown["state_time_ms"]), (&json!("ACTIVE"), &event["time_ms"]));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn events_are_filtered_by_cluster_link_topic_and_node() {
     let node = TestNode::with_mirror().await;
-    node.post(MIRRORS, json!({"source_topic_name": "payments"})).await;
+    node.create_mirror("payments").await;
     node.post("/lockstep/v1/nodes/node-1:drain", Value::Null).await;
     for (query, count) in [
         ("topic=orders", 1),
@@ -124,10 +124,10 @@ async fn events_are_filtered_by_cluster_link_topic_and_node() {
     assert_eq!(reply.error(), (400, 40_002, "page_size: must be from 1 to 1000"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_topics_history_outlives_the_fleets_latest_events() {
     let node = TestNode::with_mirror().await;
-    node.post(MIRRORS, json!({"source_topic_name": "busy"})).await;
+    node.create_mirror("busy").await;
     let mut catalog = node.catalog();
     let busy = catalog.link_on("west", "east-west").expect("link").key(&"busy".into());
     for _ in 0..catalog::events::EVENTS_MAX {
@@ -148,7 +148,7 @@ async fn a_topics_history_outlives_the_fleets_latest_events() {
     assert_eq!(matching_events(&catalog, &query).len(), 1, "the topic's own history has its creation");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn past_failures_are_listed_as_transition_errors_on_request() {
     let node = TestNode::with_mirror().await;
     fail(&node, "orders").await;
@@ -163,7 +163,7 @@ async fn past_failures_are_listed_as_transition_errors_on_request() {
     assert!(errors[0]["time_ms"].as_i64() > Some(1_700_000_000_000), "when it was recorded: {errors:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn events_of_deleted_links_and_mirrors_are_still_listed() {
     let node = TestNode::with_mirror().await;
     assert_eq!(node.delete(&format!("{MIRRORS}/orders")).await.status, 200);

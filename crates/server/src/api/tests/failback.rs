@@ -1,7 +1,10 @@
 //! Tests failback: reversing a mirror, and restoring its former source.
 
+use broker::{ApiKey, Caller, Fault, Profile};
+use kafka_protocol::messages::CreateTopicsRequest;
 use serde_json::{Value, json};
 
+use super::clusters::PARTITIONS;
 use super::{MIRRORS, TestNode};
 
 const LINKS_TO_EAST: &str = "/kafka/v3/clusters/east/links";
@@ -17,6 +20,15 @@ impl TestNode {
             node.complete_stop(topic).await;
         }
         node
+    }
+
+    /// Makes the source's partitions hold the offsets 2 to 11, of which the stopped mirror keeps only 5 and 6.
+    pub(super) fn diverge(&self, source_topic: &str, mirror_topic: &str) {
+        for partition in 0..PARTITIONS {
+            self.east().write_until(source_topic, partition, 12);
+            self.east().trim(source_topic, partition, 2);
+            self.west().trim(mirror_topic, partition, 5);
+        }
     }
 
     async fn create_reverse_link(&self, name: &str) {
@@ -40,17 +52,25 @@ impl TestNode {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_former_source_is_tried_before_it_becomes_a_destination() {
     let node = TestNode::failed_over(&["orders"]).await;
-    node.create_reverse_link("untried").await;
+    node.create_reverse_link("west-east").await;
+    // A cluster that lacks one of Apache Kafka's requests is not used without a trial.
+    node.east().set_profile(Profile::default().without(&[ApiKey::DeleteRecords]));
+    let refusal = node.east().interceptors().add(|_: &Caller, _: &CreateTopicsRequest| Fault::Drop);
     for action in ["reverse-and-start-mirror", "truncate-and-restore"] {
         let row = node.request_failback(action, json!({}), "orders").await;
         assert!(row["error_message"].to_string().contains("must be tried"), "{row}");
     }
+    let is_tried = || node.catalog().capabilities_of("id-east").tried_at_ms.is_some();
+    assert!(!is_tried());
+    node.east().interceptors().remove(refusal);
+    let row = node.request_failback("reverse-and-start-mirror", json!({}), "orders").await;
+    assert!(row["error_message"].is_null() && is_tried(), "{row}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_idle_source_becomes_a_mirror_on_the_reverse_link() {
     let node = TestNode::failed_over(&["orders"]).await;
     let refused = node.request_failback("reverse-and-start-mirror", json!({}), "orders").await;
@@ -67,7 +87,7 @@ async fn an_idle_source_becomes_a_mirror_on_the_reverse_link() {
     assert_eq!(node.status_at_east("west-east", "orders").await, "PENDING_SETUP_FOR_RESTORE");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn one_of_several_reverse_links_must_be_selected() {
     let node = TestNode::failed_over(&["orders"]).await;
     for name in ["a", "b"] {
@@ -82,10 +102,13 @@ async fn one_of_several_reverse_links_must_be_selected() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_topic_has_its_own_result_row_in_name_order() {
     let node = TestNode::failed_over(&["more", "payments"]).await;
+    node.diverge("more", "more");
     node.create_reverse_link("west-east").await;
+    // The topic of `orders` exists, but its mirror has not finished the set-up.
+    node.west().add_topic("orders");
     let body = json!({"mirror_topic_names": ["payments", "orders", "unknown", "more"]});
     let reply = node.post(&format!("{MIRRORS}:reverse-and-start-mirror"), body).await;
     let rows = reply.body["data"].as_array().expect("rows").iter();
@@ -107,7 +130,7 @@ async fn each_topic_has_its_own_result_row_in_name_order() {
     assert_eq!(node.status_at_east("west-east", "payments").await, "PENDING_SETUP_FOR_RESTORE");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_running_mirror_can_be_reversed_but_not_restored() {
     let node = TestNode::with_mirror().await;
     node.add_running("payments").await;
@@ -121,9 +144,10 @@ async fn a_running_mirror_can_be_reversed_but_not_restored() {
     assert_eq!(mirror["reversed_mirror"], row["reversed_mirror"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_diverged_source_is_restored_only_if_it_matches_the_preview() {
     let node = TestNode::failed_over(&["more"]).await;
+    node.diverge("more", "more");
     node.create_reverse_link("west-east").await;
     let refused = node.request_failback("reverse-and-start-mirror", json!({}), "more").await;
     let message = refused["error_message"].as_str().expect("it has more");
@@ -141,7 +165,7 @@ async fn a_diverged_source_is_restored_only_if_it_matches_the_preview() {
         "/lockstep/v1/clusters/west/links/east-west/mirrors/more/divergent-records?partition=1&offset=11";
     let record = json!({
         "partition": 1, "offset": 11, "timestamp_ms": 1, "key": null, "value": "dg==",
-        "headers": [{"key": "h", "value": null}], "transactional": false,
+        "headers": [{"key": "h", "value": "eA=="}], "transactional": false,
     });
     assert_eq!(node.get(path).await.body, json!({"records": [record], "next_offset": 12}));
 
@@ -160,7 +184,7 @@ async fn a_diverged_source_is_restored_only_if_it_matches_the_preview() {
     assert_eq!(node.status_at_east("west-east", "more").await, "PENDING_RESTORE");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_running_mirror_is_neither_reverted_nor_exported() {
     let node = TestNode::failed_over(&["more"]).await;
     node.add_running("running").await;
@@ -174,4 +198,21 @@ async fn a_running_mirror_is_neither_reverted_nor_exported() {
         let reply = node.get(&format!("{link}/mirrors/{topic}/divergent-records?{query}")).await;
         assert_eq!(reply.status, status, "{reply:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_a_links_failback_counts_the_records_that_only_the_source_has() {
+    let node = TestNode::mirroring().await;
+    let operation = "/lockstep/v1/clusters/west/links/east-west/operation";
+    node.post(&format!("{operation}:failover"), json!({})).await;
+    node.wait_for(operation, |row| row["operation"]["state"] == "DONE").await;
+    let path = format!("{operation}:failback?validate_only=true");
+    let plan = node.post(&path, json!({})).await.body;
+    assert_eq!(plan["outcomes"][0]["outcome"], "REVERSED", "{plan:#}");
+    node.east().write_until("orders", 1, 10);
+    let plan = node.post(&path, json!({})).await.body;
+    assert_eq!(plan["outcomes"][0]["outcome"], "RESTORED", "{plan:#}");
+    assert_eq!(plan["deletions"][0]["offsets"], 3, "{plan:#}");
+    let refused = node.post(&format!("{operation}:failback"), json!({})).await;
+    assert!(refused.error().2.contains("would delete 3 offsets of topic 'orders'"), "{refused:?}");
 }

@@ -5,14 +5,14 @@ use std::time::Duration;
 use api_model::error::STILL_STOPPING;
 use catalog::command::Move;
 use catalog::stop::StoppedPartition;
-use catalog::{Action, Link, MirrorStatus, ProducerIdentity};
+use catalog::{Action, Link, MirrorStatus};
 use operations::actions::link_deletion::force_delete;
 use serde_json::json;
 
-use super::{LINKS, MIRRORS, TestNode};
+use super::clusters::RECORDS;
+use super::{LINKS, MIRRORS, PRODUCER, TestNode};
 
 const FORCED: &str = "/kafka/v3/clusters/west/links/east-west?force=true";
-const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 1, producer_epoch: 0 };
 
 impl TestNode {
     pub(super) fn link(&self) -> Link {
@@ -26,8 +26,13 @@ impl TestNode {
     /// Adds a mirror that is set up and assigned to this node.
     pub(super) async fn add_running(&self, topic: &str) {
         if topic != "orders" {
-            self.post(MIRRORS, json!({"source_topic_name": topic})).await;
+            self.create_mirror(topic).await;
         }
+        self.mark_running(topic).await;
+    }
+
+    /// Assigns an existing mirror to this node, and sets it up.
+    pub(super) async fn mark_running(&self, topic: &str) {
         let mirror = self.link().key(&topic.into());
         let node = self.api.consensus.node_id();
         let to = |partition| Move { mirror: mirror.clone(), partition, node, expected_epoch: None };
@@ -36,12 +41,13 @@ impl TestNode {
         self.mark_mirror_ready(topic).await;
     }
 
-    /// Waits until the mirror must stop, then reports the completed stop as the data plane would.
+    /// Waits until the mirror must stop, then fences it and reports the completed stop as the data plane would.
     pub(super) async fn complete_stop(&self, topic: &str) {
         while !self.link().mirrors[topic].is_fenced() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let end = StoppedPartition { records_end: 7, log_end: 8, source_end: None };
+        self.west().write_fence(topic, PRODUCER.producer_id);
+        let end = StoppedPartition { records_end: RECORDS, log_end: RECORDS + 1, source_end: None };
         let mirror = self.link().key(&topic.into());
         let epoch = self.catalog().mirror(&mirror).and_then(|m| Some(m.manager_assignment()?.epoch));
         let stopped = Action::MirrorStopped {
@@ -55,7 +61,7 @@ impl TestNode {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_link_is_deleted_after_its_mirrors_have_stopped() {
     let node = TestNode::with_mirror().await;
     for topic in ["orders", "payments"] {
@@ -81,7 +87,7 @@ async fn a_link_is_deleted_after_its_mirrors_have_stopped() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_timeout_keeps_the_link_and_names_the_unstopped_mirrors() {
     let node = TestNode::with_mirror().await;
     for topic in ["orders", "payments"] {
@@ -103,7 +109,7 @@ async fn a_timeout_keeps_the_link_and_names_the_unstopped_mirrors() {
 
 /// Without `abandon`, the mirror, its link and its cluster could never be deleted after the destination is
 /// lost.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failover_to_a_lost_destination_can_be_abandoned() {
     let node = TestNode::with_mirror().await;
     node.add_running("orders").await;
@@ -121,7 +127,7 @@ async fn a_failover_to_a_lost_destination_can_be_abandoned() {
     assert_eq!(node.delete(&format!("{LINKS}/east-west")).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_abandoning_its_mirrors_deletes_a_link_to_a_rebuilt_destination() {
     let node = TestNode::with_mirror().await;
     for (topic, action) in [("failing", "failover"), ("promoted", "promote"), ("paused", "pause")] {
@@ -148,7 +154,7 @@ async fn only_abandoning_its_mirrors_deletes_a_link_to_a_rebuilt_destination() {
     assert!(node.catalog().links.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_mirror_that_is_not_set_up_is_deleted_with_its_link() {
     let node = TestNode::with_mirror().await;
     let reply = node.delete(FORCED).await;
@@ -156,10 +162,10 @@ async fn a_mirror_that_is_not_set_up_is_deleted_with_its_link() {
     assert!(node.catalog().links.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_previews_a_forced_deletion() {
     let node = TestNode::with_mirror().await;
-    node.post(MIRRORS, json!({"source_topic_name": "payments"})).await;
+    node.create_mirror("payments").await;
     node.mark_mirror_ready("orders").await;
     let before = node.catalog();
     let reply = node.delete(&format!("{FORCED}&validate_only=true")).await;

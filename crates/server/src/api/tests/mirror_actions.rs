@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 
 use super::{MIRRORS, TestNode};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_topic_gets_its_own_result_in_order_and_a_dry_run_changes_nothing() {
     let node = TestNode::with_mirror().await;
     let names: Vec<String> = (0..30).map(|number| format!("topic-{number:02}")).collect();
     let is_mirror = |index: usize| !index.is_multiple_of(7);
     for (_, name) in names.iter().enumerate().filter(|(index, _)| is_mirror(*index)) {
-        assert_eq!(node.post(MIRRORS, json!({ "source_topic_name": name })).await.status, 201);
+        node.create_mirror(name).await;
         node.mark_mirror_ready(name).await;
     }
     let result = |(index, name)| json!([name, (!is_mirror(index)).then_some(40403)]);
@@ -29,7 +29,7 @@ async fn each_topic_gets_its_own_result_in_order_and_a_dry_run_changes_nothing()
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failover_takes_any_number_of_topics() {
     let node = TestNode::with_mirror().await;
     let names: Vec<String> = (0..2_500).map(|number| format!("topic-{number}")).collect();
@@ -37,10 +37,14 @@ async fn a_failover_takes_any_number_of_topics() {
     assert_eq!(reply.body["data"].as_array().map(Vec::len), Some(names.len()));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_mirror_of_a_set_is_created_or_refused_on_its_own() {
     let node = TestNode::with_mirror().await;
     let path = "/lockstep/v1/clusters/west/links/east-west/mirrors:create";
+    node.east().add_topic("a");
+    node.east().add_topic("empty");
+    node.west().add_empty_topic("empty");
+    node.east().add_tiered_topic("tiered");
     let names = ["orders", "a", "missing", "a", "empty", "tiered"];
     let body = json!({ "mirrors": names.map(|name| json!({ "source_topic_name": name })) });
     for (is_dry_run, mirrors) in [(true, 1), (false, 3)] {
@@ -49,7 +53,11 @@ async fn each_mirror_of_a_set_is_created_or_refused_on_its_own() {
         let codes: Value = rows.iter().map(|row| row["error_code"].clone()).collect();
         assert_eq!(codes, json!([40902, null, 40403, 40002, 40902, null]));
         assert_eq!(rows[4]["has_empty_topic"], true);
-        assert_eq!(rows[5]["warnings"], json!(["it is tiered"]));
+        let warnings = rows[5]["warnings"].as_array().expect("a list");
+        assert!(
+            warnings.len() == 1 && warnings[0].to_string().contains("uses tiered storage"),
+            "{warnings:?}"
+        );
         assert_eq!(node.catalog().link_on("west", "east-west").expect("the link").mirrors.len(), mirrors);
     }
     let malformed = json!({ "mirrors": [{"source_topic_name": "b"}, {"source_topic_name": "no name"}] });

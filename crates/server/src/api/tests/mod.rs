@@ -1,8 +1,11 @@
-//! In-process tests of the API. They use the real router, a real single-node Raft group and fake Kafka
-//! clusters.
+//! In-process tests of the API. They use the real router, a real single-node Raft group and embedded Kafka clusters.
+//! Connections are in memory, and time is virtual.
+//!
+//! Only [`TestNode::mirroring`] starts a data plane. Other tests take its steps themselves, such as a mirror's set-up.
 
 mod auth;
 mod authorities;
+mod clusters;
 mod config_defaults;
 mod configs;
 mod confluent;
@@ -22,326 +25,40 @@ mod selection;
 mod unfinished;
 mod waves;
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::time::Duration;
 
-use actors::lifecycle::preflight::failback::divergent::{ExportedRecord, ExportedRecordPage};
-use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan, FailbackRoute, Overlap};
-use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
-use actors::lifecycle::start_offset::SourceLog;
-use actors::sync::acls::prerequisites::AclSyncObstacle;
-use actors::sync::group_offsets::report::{InSyncOffset, OffsetReport, OffsetState, OutOfSyncOffset};
+use actors::supervisor::engine::Engine;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
-use catalog::command::{NewMirror, NodeDescription};
-use catalog::failback::{Failback, FailbackMode};
-use catalog::{Action, Catalog, Link, MirrorTopic, ProducerIdentity, TopicId};
+use catalog::command::NodeDescription;
+use catalog::{Action, Catalog, ProducerIdentity};
 use consensus::{Consensus, Options};
-use kafka::api::fetch::TopicPartition;
-use kafka::net::connection::Gate;
+use data_path::support::clock::{Clocks, Uptime};
 use operations::api::Api;
-use operations::api::preflight::{AclCheckFuture, AclPreviewFuture, PlansFuture, Preflight, PreflightFuture};
+use operations::api::preflight::LivePreflight;
 use operations::caller::Caller;
 use operations::status::StatusCollector;
 use runtime::clock::WallClock;
 use runtime::entropy::Entropy;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::time::{Instant, sleep};
 use tower::ServiceExt;
 
+use self::clusters::{Clusters, TestCluster};
 use super::auth::AccessControl;
 use super::router;
 use crate::metrics::Exporter;
 
-/// Fake clusters, identified by bootstrap address. Both `east:9092` and `east-2:9092` belong to Kafka cluster
-/// `id-east`. The host `away` is unreachable.
-#[derive(Default)]
-struct FakeClusters {
-    /// The fenced topics of deleted mirrors.
-    fenced: Mutex<Vec<String>>,
-}
-
-/// A network that refuses every connection.
-struct NoNetwork;
-
-impl kafka::client::Dial for NoNetwork {
-    fn dial(&self, _: Arc<str>) -> kafka::client::DialFuture {
-        Box::pin(async { Err(std::io::ErrorKind::ConnectionRefused.into()) })
-    }
-}
-
-impl Preflight for FakeClusters {
-    fn dial(&self) -> Arc<dyn kafka::client::Dial> {
-        Arc::new(NoNetwork)
-    }
-
-    fn probe<'a>(
-        &'a self,
-        name: &'a str,
-        configs: &'a BTreeMap<String, String>,
-    ) -> PreflightFuture<'a, ProbedCluster> {
-        let host = configs["bootstrap.servers"].split(':').next().unwrap_or_default().to_owned();
-        Box::pin(async move {
-            if host == "away" {
-                let cluster = format!("cluster '{name}'");
-                let message = "connection refused".into();
-                return Err(PreflightError::Unreachable { cluster, message });
-            }
-            let cluster = host.trim_end_matches("-2");
-            Ok(ProbedCluster {
-                cluster_id: format!("id-{cluster}"),
-                brokers: 1,
-                capabilities: Default::default(),
-            })
-        })
-    }
-
-    fn prepare_destination<'a>(
-        &'a self,
-        _: &'a dyn data_path::support::catalog_port::CatalogPort,
-        link: &'a Link,
-        _: i64,
-    ) -> PreflightFuture<'a, ()> {
-        let untried = PreflightError::Unreachable { cluster: "it".into(), message: "must be tried".into() };
-        Box::pin(async { if &*link.name == "untried" { Err(untried) } else { Ok(()) } })
-    }
-
-    fn plan<'a>(
-        &'a self,
-        _: &'a Catalog,
-        link: &'a Link,
-        request: &'a MirrorRequest,
-    ) -> PreflightFuture<'a, MirrorPlan> {
-        let cluster = format!("the source of link '{}'", link.name);
-        let log =
-            |(start_offset, end_offset, first_offset)| SourceLog { start_offset, end_offset, first_offset };
-        Box::pin(async move {
-            match request.source_topic.as_str() {
-                "missing" => {
-                    Err(PreflightError::TopicNotFound { topic: request.source_topic.clone(), cluster })
-                }
-                "away" => Err(PreflightError::Unreachable { cluster, message: "connection refused".into() }),
-                "full" => Err(PreflightError::TopicExists {
-                    topic: request.mirror_topic.clone(),
-                    cluster: "cluster 'west'".into(),
-                    message: "it isn't empty".into(),
-                }),
-                _ => Ok(MirrorPlan {
-                    source_topic: request.source_topic.clone(),
-                    source_topic_id: TopicId([7; 16]),
-                    mirror_topic: request.mirror_topic.clone(),
-                    partitions: 2,
-                    replication_factor: request.replication_factor,
-                    topic_configs: BTreeMap::from([("compression.type".into(), "producer".into())]),
-                    source_logs: [(0, 10, 0), (5, 25, 5)].map(log).into(),
-                    markers_max: 1_000_000,
-                    existing: (request.source_topic == "empty")
-                        .then_some(actors::lifecycle::preflight::ExistingTopic::Empty { ends: Vec::new() }),
-                    warnings: Vec::from_iter(
-                        (request.source_topic == "tiered").then(|| "it is tiered".into()),
-                    ),
-                    ..MirrorPlan::default()
-                }),
-            }
-        })
-    }
-
-    fn plan_all<'a>(
-        &'a self,
-        catalog: &'a Catalog,
-        link: &'a Link,
-        requests: &'a [MirrorRequest],
-    ) -> PreflightFuture<'a, Vec<Result<MirrorPlan, PreflightError>>> {
-        let plans =
-            futures_util::future::join_all(requests.iter().map(|request| self.plan(catalog, link, request)));
-        Box::pin(async { Ok(plans.await) })
-    }
-
-    fn failback<'a>(
-        &'a self,
-        _: &'a Catalog,
-        mirrors: Vec<FailbackRoute<'a>>,
-        FailbackOptions { mode, .. }: FailbackOptions,
-    ) -> PlansFuture<'a> {
-        Box::pin(async move { mirrors.into_iter().map(|route| Ok(failback_plan(route, mode))).collect() })
-    }
-
-    fn read_divergent_records<'a>(
-        &'a self,
-        _: &'a Catalog,
-        _: FailbackRoute<'a>,
-        _: u32,
-        offset: i64,
-    ) -> PreflightFuture<'a, ExportedRecordPage> {
-        let record = |offset| ExportedRecord {
-            offset,
-            timestamp_ms: 1,
-            key: None,
-            value: Some(b"v".to_vec()),
-            headers: vec![(b"h".to_vec(), None)],
-            transaction: None,
-        };
-        Box::pin(async move {
-            Ok(ExportedRecordPage {
-                records: (offset..12).map(record).collect(),
-                next_offset: 12,
-                high_watermark: 12,
-                partitions: 2,
-            })
-        })
-    }
-
-    fn delete_topic<'a>(
-        &'a self,
-        _: &'a Catalog,
-        _: &'a Link,
-        topic: &'a str,
-        topic_id: TopicId,
-    ) -> PreflightFuture<'a, ()> {
-        assert_eq!(topic_id, DESTINATION_TOPIC_ID, "the topic id must be that of the mirror topic");
-        Box::pin(async move { FakeClusters::delete(topic) })
-    }
-
-    fn restore_configs<'a>(
-        &'a self,
-        _: &'a Catalog,
-        _: &'a Link,
-        _: &'a MirrorTopic,
-    ) -> PreflightFuture<'a, ()> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn fence<'a>(
-        &'a self,
-        _: &'a Catalog,
-        _: &'a Link,
-        mirror: &'a MirrorTopic,
-        gate: Gate,
-    ) -> PreflightFuture<'a, ()> {
-        assert!(gate(), "the gate is open after the mirror is deleted");
-        self.fenced.lock().expect("no panic").push(mirror.name.to_string());
-        // Fencing fails for the same topics as deletion does.
-        let topic = mirror.name.to_string();
-        let cluster = "cluster 'west'".to_owned();
-        let fenced = match topic.starts_with("kept") {
-            true => Err(PreflightError::NotFenced { topic, cluster, message: "nobody answers".into() }),
-            false => Ok(()),
-        };
-        Box::pin(async { fenced })
-    }
-
-    /// Group `app` is ahead in partition 0 and has no committed offset in partition 1 yet.
-    fn compare_group_offsets<'a>(
-        &'a self,
-        _: &'a Catalog,
-        link: &'a Link,
-        _: &'a data_path::status::group_states::GroupStates,
-        _: i64,
-    ) -> PreflightFuture<'a, OffsetReport> {
-        let row = |partition, found, state| OutOfSyncOffset {
-            group: "app".into(),
-            mirror: TopicPartition { topic: "orders".into(), partition },
-            wanted: Some(5),
-            found,
-            state,
-        };
-        let errors = vec![format!("link {}", link.name)];
-        let out_of_step = vec![row(0, Some(9), OffsetState::Ahead), row(1, None, OffsetState::Pending)];
-        let mirror = TopicPartition { topic: "orders".into(), partition: 2 };
-        let commits_below_start = [("app".to_owned(), [(mirror.clone(), 3)].into())].into();
-        let in_sync = vec![InSyncOffset { group: "app".into(), mirror, offset: 7 }];
-        let report = OffsetReport {
-            groups: 3,
-            out_of_sync: out_of_step,
-            in_sync,
-            commits_below_start,
-            errors,
-            ..OffsetReport::default()
-        };
-        Box::pin(async move { Ok(report) })
-    }
-
-    fn reset_group<'a>(
-        &'a self,
-        _: &'a Catalog,
-        _: &'a Link,
-        group: &'a str,
-    ) -> PreflightFuture<'a, Vec<catalog::positions::PositionUpdate>> {
-        let group = group.to_owned();
-        let cluster = "cluster 'west'".to_owned();
-        Box::pin(async move {
-            if group == "live" { Err(PreflightError::GroupInUse { group, cluster }) } else { Ok(Vec::new()) }
-        })
-    }
-
-    fn check_acl_sync<'a>(&'a self, _: &'a Catalog, link: &'a Link) -> AclCheckFuture<'a> {
-        Box::pin(async {
-            match &*link.name {
-                "no-authorizer" => Err(AclSyncObstacle::NoAuthorizer { side: "source" }),
-                "certificate" => Err(AclSyncObstacle::Other("name the principal".into())),
-                _ => Ok(Vec::new()),
-            }
-        })
-    }
-
-    fn preview_acl_sync<'a>(&'a self, _: &'a Catalog, link: &'a Link) -> AclPreviewFuture<'a> {
-        let mode = link.configs.get("acl.sync.mode").cloned().unwrap_or_default();
-        Box::pin(async move { vec![format!("what {mode} would do")] })
-    }
-}
-
-impl FakeClusters {
-    /// Fails for topics whose names begin with `kept`.
-    fn delete(topic: &str) -> Result<(), PreflightError> {
-        if topic.starts_with("kept") {
-            let topic = topic.to_owned();
-            let cluster = "cluster 'west'".to_owned();
-            return Err(PreflightError::TopicNotDeleted {
-                topic,
-                cluster,
-                message: "grant DELETE on it".into(),
-            });
-        }
-        Ok(())
-    }
-}
-
-/// Returns a failback plan in which every source partition ends at offset 7, or at offset 12 if the topic's
-/// name begins with `more`.
-fn failback_plan(
-    FailbackRoute { link, stopped, back }: FailbackRoute<'_>,
-    mode: FailbackMode,
-) -> FailbackPlan {
-    let topic = &stopped.source_topic;
-    let ends = vec![if topic.starts_with("more") { 12 } else { 7 }; stopped.partitions.len()];
-    let mirror = NewMirror {
-        mirror: back.key(topic),
-        source_topic: stopped.name.clone(),
-        source_topic_id: DESTINATION_TOPIC_ID,
-        partitions: ends.len() as u32,
-        replication_factor: None,
-        configs: BTreeMap::new(),
-    };
-    let producer = stopped.producer;
-    let stopped = link.key(&stopped.name);
-    let overlaps = vec![Overlap { log_start: 2, mirrored: 5..7 }; ends.len()];
-    let requested =
-        Failback { stopped, producer, mode, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
-    FailbackPlan {
-        command: requested,
-        overlaps,
-        fill: Default::default(),
-        offsets: Default::default(),
-        config_warnings: Vec::new(),
-        growth: Default::default(),
-        copied_offsets: 0,
-    }
-}
+/// The virtual time after which a test gives up waiting for the data plane.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 struct TestNode {
     api: Api,
-    clusters: Arc<FakeClusters>,
+    clusters: Clusters,
     router: Router,
     _directory: TempDir,
 }
@@ -371,8 +88,11 @@ impl TestNode {
     /// Starts a node that records `level` as its command level.
     async fn start_at_level(level: u32) -> Self {
         let directory = tempfile::tempdir().expect("directory");
-        let consensus =
-            Consensus::bootstrap(Options::new(directory.path(), "node-1")).await.expect("consensus");
+        let now_ms = broker::system_clock();
+        let clusters = Clusters::new(&now_ms);
+        let clock = WallClock::new(move || now_ms());
+        let options = Options { clock: clock.clone(), ..Options::new(directory.path(), "node-1") };
+        let consensus = Consensus::bootstrap(options).await.expect("consensus");
         let description = NodeDescription {
             name: "node-1".into(),
             address: Some("a:1".into()),
@@ -382,12 +102,11 @@ impl TestNode {
         let start = Action::RecordStart { node: consensus.node_id(), description };
         consensus.submit(start).await.expect("started");
         let fleet = StatusCollector::new(consensus.node_id(), Arc::new(peers::NoPeers));
-        let clusters = Arc::new(FakeClusters::default());
         let api = Api {
             consensus,
-            preflight: clusters.clone(),
+            preflight: Arc::new(LivePreflight::new(Arc::new(clusters.clone()))),
             fleet,
-            clock: WallClock::system(),
+            clock,
             entropy: Entropy::system(),
             caller: Caller::unrestricted(),
             secrets: Default::default(),
@@ -401,28 +120,89 @@ impl TestNode {
         }
     }
 
-    /// Starts a node with the clusters `east` and `west`, the link `east-west` and the mirror topic `orders`.
-    async fn with_mirror() -> Self {
+    /// Starts a node with the clusters `east` and `west`, and the link `east-west`.
+    async fn with_link() -> Self {
         let node = Self::start().await;
         for name in ["east", "west"] {
             assert_eq!(node.create_cluster(name).await.status, 201);
         }
         assert_eq!(node.create_link("east-west").await.status, 201);
-        let created = node.post(MIRRORS, json!({"source_topic_name": "orders"})).await;
-        assert_eq!(created.status, 201, "{created:?}");
         node
     }
 
-    /// Marks the mirror as set up, as the data plane does after it has created the destination topic.
+    /// Starts a node with the link `east-west` and its mirror topic `orders`, which is not set up.
+    async fn with_mirror() -> Self {
+        let node = Self::with_link().await;
+        node.create_mirror("orders").await;
+        node
+    }
+
+    /// Starts a node whose data plane has caught up with the mirror topic `orders`.
+    async fn mirroring() -> Self {
+        let node = Self::with_mirror().await;
+        node.start_data_plane().await;
+        node.wait_for(&format!("{MIRRORS}/orders"), |mirror| {
+            mirror["protection"]["level"] == "PROTECTED" && mirror["protection"]["loss"]["offsets"] == 0
+        })
+        .await;
+        node
+    }
+
+    async fn start_data_plane(&self) {
+        let began = Instant::now();
+        let clocks = Clocks { wall: self.api.clock.clone(), uptime: Uptime::new(move || began.elapsed()) };
+        let dial = Arc::new(self.clusters.uncounted());
+        let peers = Arc::new(peers::NoPeers);
+        let engine = Engine::start(self.api.consensus.clone(), clocks, dial, peers, Default::default()).await;
+        let engine = engine.expect("the actors start");
+        assert!(self.api.fleet.registry.set(engine.status_registry().clone()).is_ok());
+        tokio::spawn(async move { engine.member().clone().run().await });
+    }
+
+    /// Repeats a GET request until its response's body fulfils the condition, and returns that body.
+    async fn wait_for(&self, path: &str, condition: impl Fn(&Value) -> bool) -> Value {
+        let deadline = Instant::now() + WAIT_MAX;
+        loop {
+            let body = self.get(path).await.body;
+            if condition(&body) {
+                return body;
+            }
+            assert!(Instant::now() < deadline, "{path} still returns {body:#}");
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn east(&self) -> &TestCluster {
+        self.clusters.east()
+    }
+
+    fn west(&self) -> &TestCluster {
+        self.clusters.west()
+    }
+
+    /// Creates a topic at the source, unless it exists, and its mirror on the link `east-west`.
+    async fn create_mirror(&self, topic: &str) {
+        self.east().add_topic(topic);
+        let created = self.post(MIRRORS, json!({"source_topic_name": topic})).await;
+        assert_eq!(created.status, 201, "{created:?}");
+    }
+
+    /// Creates the mirror's topic with the source's records and marks the mirror as set up, as the data plane does.
     async fn mark_mirror_ready(&self, topic: &str) {
-        let catalog = self.catalog();
-        let link = catalog.link_on("west", "east-west").expect("link");
+        self.west().add_topic(topic);
         let ready = Action::MirrorReady {
-            mirror: link.key(&topic.into()),
-            destination_topic_id: DESTINATION_TOPIC_ID,
-            producer: ProducerIdentity { producer_id: 1, producer_epoch: 0 },
+            mirror: self.link().key(&topic.into()),
+            destination_topic_id: self.west().topic_id(topic).expect("a topic"),
+            producer: PRODUCER,
         };
         self.api.consensus.submit(ready).await.expect("ready");
+    }
+
+    /// Makes the link `east-west` sync the offsets of all groups.
+    async fn sync_groups(&self) {
+        let body = json!({"selection": {"groups": ["*"]}});
+        let reply = self.put(&format!("{LINKS}/east-west/configs:alter"), body).await;
+        assert_eq!(reply.status, 200, "{reply:?}");
     }
 
     async fn create_cluster(&self, name: &str) -> Reply {
@@ -475,7 +255,8 @@ impl TestNode {
     }
 }
 
-const DESTINATION_TOPIC_ID: TopicId = TopicId([9; 16]);
+/// The producer of each mirror that [`TestNode::mark_mirror_ready`] has set up. No broker hands out this id.
+const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 1 << 40, producer_epoch: 0 };
 const CLUSTERS: &str = "/lockstep/v1/clusters";
 const LINKS: &str = "/kafka/v3/clusters/west/links";
 const MIRRORS: &str = "/kafka/v3/clusters/west/links/east-west/mirrors";

@@ -121,7 +121,7 @@ async fn description() -> Value {
     reply.body
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_description_matches_the_routes() {
     let description = description().await;
     let described: Vec<String> =
@@ -148,7 +148,7 @@ async fn the_description_matches_the_routes() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_description_is_valid() {
     let description = description().await;
     oas3::from_json(description.to_string()).expect("OpenAPI 3.1");
@@ -181,7 +181,7 @@ async fn the_description_is_valid() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn parameters_and_bodies_are_those_of_the_handlers() {
     let description = description().await;
     let create = &description["paths"]["/kafka/v3/clusters/{cluster}/links"]["post"];
@@ -194,7 +194,7 @@ async fn parameters_and_bodies_are_those_of_the_handlers() {
     assert_eq!(lag, &serde_json::json!(["integer", "null"]), "a lag may be unknown");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_node_serves_the_table_of_codes() {
     let reply = TestNode::start().await.get("/lockstep/v1/codes").await;
     let codes = reply.body["codes"].as_array().expect("a list");

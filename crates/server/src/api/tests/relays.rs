@@ -14,7 +14,7 @@ async fn give_relay(node: &TestNode, cluster: &str) -> Reply {
     node.patch(&format!("{CLUSTERS}/{cluster}"), configs(&[("connection.relay", "dc")])).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_is_shown_once_and_a_deleted_relay_stays_listed_while_it_is_used() {
     let node = TestNode::with_mirror().await;
     let created = node.post(RELAYS, json!({"name": "dc"})).await;
@@ -38,7 +38,7 @@ async fn a_token_is_shown_once_and_a_deleted_relay_stays_listed_while_it_is_used
     assert!(events.contains("RELAY_CREATED") && events.contains("RELAY_DELETED"), "{events}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn offsets_are_synced_back_neither_through_a_relay_nor_under_the_source_policy() {
     let node = TestNode::with_mirror().await;
     assert_eq!(give_relay(&node, "east").await.status, 200);
@@ -50,7 +50,7 @@ async fn offsets_are_synced_back_neither_through_a_relay_nor_under_the_source_po
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn nothing_that_would_write_through_a_relay_is_accepted() {
     let node = TestNode::with_mirror().await;
     assert_eq!(give_relay(&node, "east").await.status, 200);
@@ -72,7 +72,7 @@ async fn nothing_that_would_write_through_a_relay_is_accepted() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_modes_of_a_source_initiated_link_lead_to_a_relay() {
     let node = TestNode::with_mirror().await;
     let path = format!("{LINKS}?link_name=inbound");

@@ -1,12 +1,16 @@
 //! Tests successful operations on clusters, links, mirror topics and nodes.
 
+use std::time::Duration;
+
 use catalog::command::NodeDescription;
 use catalog::{Action, NodeId};
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
-use super::{CLUSTERS, LINKS, MIRRORS, TestNode};
+use super::clusters::Network;
+use super::{CLUSTERS, LINKS, MIRRORS, PRODUCER, TestNode};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_registered_listed_and_deleted() {
     let node = TestNode::start().await;
     let created = node.create_cluster("east").await;
@@ -32,7 +36,7 @@ async fn a_cluster_is_registered_listed_and_deleted() {
     assert_eq!(node.get("/lockstep/v1/clusters/east").await.status, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_link_has_an_id_a_source_and_a_configuration() {
     let node = TestNode::with_mirror().await;
     let link = node.get(&format!("{LINKS}/east-west?include_tasks=true")).await.body;
@@ -54,7 +58,7 @@ async fn a_link_has_an_id_a_source_and_a_configuration() {
     assert_eq!(value("metadata.max.age.ms"), (json!("5000"), json!("DEFAULT_CONFIG")));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn links_of_all_clusters_are_listed_under_a_dash() {
     let node = TestNode::with_mirror().await;
     assert_eq!(node.create_cluster("south").await.status, 201);
@@ -74,14 +78,22 @@ async fn links_of_all_clusters_are_listed_under_a_dash() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn validate_only_changes_nothing() {
     let node = TestNode::with_mirror().await;
+    node.east().add_topic("t");
+    node.east().write_until("t", 0, 10);
+    node.east().write_until("t", 1, 25);
+    node.east().trim("t", 1, 5);
     let before = node.catalog();
     let plan = node.post(&format!("{MIRRORS}?validate_only=true"), json!({"source_topic_name": "t"})).await;
     assert_eq!(plan.status, 200);
     assert_eq!((&plan.body["offsets_to_fill"], &plan.body["offsets_to_mirror"]), (&json!(5), &json!(30)));
-    assert_eq!(plan.body["configs"], json!([{"name": "compression.type", "value": "producer"}]));
+    let configs = plan.body["configs"].as_array().expect("a list");
+    for (name, value) in [("compression.type", "producer"), ("retention.ms", "-1")] {
+        assert!(configs.contains(&json!({"name": name, "value": value})), "{configs:?}");
+    }
+    assert_eq!(node.west().topic_id("t"), None);
     let link = json!({"configs": [{"name": "source.cluster", "value": "east"}]});
     assert_eq!(node.post(&format!("{LINKS}?link_name=l&validate_only=true"), link).await.status, 200);
     assert_eq!(node.delete(&format!("{MIRRORS}/orders?validate_only=true")).await.status, 200);
@@ -90,7 +102,7 @@ async fn validate_only_changes_nothing() {
     assert_eq!(node.catalog(), before);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_error_for_one_topic_does_not_affect_the_others() {
     let node = TestNode::with_mirror().await;
     let created =
@@ -122,7 +134,7 @@ async fn an_error_for_one_topic_does_not_affect_the_others() {
     assert_eq!(statuses, ["PENDING_MIRROR", "PENDING_MIRROR"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_link_can_be_deleted_after_its_last_mirror() {
     let node = TestNode::with_mirror().await;
     assert_eq!(node.delete(&format!("{MIRRORS}/orders")).await.status, 200);
@@ -132,39 +144,38 @@ async fn a_link_can_be_deleted_after_its_last_mirror() {
 }
 
 /// A node that does not respond may be cut off from the fleet and may not know that the mirror was deleted.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_deleted_mirrors_topic_is_fenced_if_a_node_does_not_respond() {
     let node = TestNode::with_mirror().await;
-    let fenced = || std::mem::take(&mut *node.clusters.fenced.lock().expect("no panic"));
-    let create_and_delete = async |is_ready: bool| {
-        if node.get(&format!("{MIRRORS}/orders")).await.status == 404 {
-            assert_eq!(node.post(MIRRORS, json!({"source_topic_name": "orders"})).await.status, 201);
-        }
+    let is_fenced_by_deletion = async |topic: &str, is_ready: bool| {
+        node.create_mirror(topic).await;
+        node.west().add_topic(topic);
         if is_ready {
-            node.mark_mirror_ready("orders").await;
+            node.mark_mirror_ready(topic).await;
         }
-        let reply = node.delete(&format!("{MIRRORS}/orders")).await;
-        assert_eq!((reply.status, &reply.body["error_code"]), (200, &Value::Null));
+        let reply = node.delete(&format!("{MIRRORS}/{topic}")).await;
+        assert_eq!((reply.status, &reply.body["error_code"]), (200, &Value::Null), "{reply:?}");
+        node.west().is_fenced(topic, PRODUCER.producer_id)
     };
-    create_and_delete(true).await;
-    assert!(fenced().is_empty(), "all nodes confirm that they have stopped");
+    assert!(!is_fenced_by_deletion("confirmed", true).await, "all nodes confirm that they have stopped");
     let name = "node-2".into();
     let address = Some("b:1".into());
     let version = "1".into();
     let description = NodeDescription { name, address, level: catalog::fleet::LEVEL, version };
     let admit = Action::AdmitNode { node: NodeId(2), description, token: None };
     node.api.consensus.submit(admit).await.expect("admitted");
-    create_and_delete(true).await;
-    assert_eq!(fenced(), ["orders"]);
-    create_and_delete(false).await;
-    assert!(fenced().is_empty(), "nothing was ever written to it");
-    assert_eq!(node.post(MIRRORS, json!({"source_topic_name": "kept"})).await.status, 201);
-    node.mark_mirror_ready("kept").await;
-    let body = node.delete(&format!("{MIRRORS}/kept")).await.body;
-    assert_eq!(body["error_message"], "topic 'kept' on cluster 'west' is not fenced: nobody answers");
+    assert!(is_fenced_by_deletion("unconfirmed", true).await);
+    assert!(!is_fenced_by_deletion("pending", false).await, "nothing was ever written to it");
+    node.mark_mirror_ready("orders").await;
+    node.west().set_network(Network::Refuses);
+    let body = node.delete(&format!("{MIRRORS}/orders")).await.body;
+    assert!(body["error_message"].to_string().contains("topic 'orders' is not fenced yet"), "{body}");
+    node.west().set_network(Network::Open);
+    sleep(Duration::from_secs(10)).await;
+    assert!(node.west().is_fenced("orders", PRODUCER.producer_id), "fencing outlasts the request");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn delete_topic_deletes_the_topic_or_reports_why_it_remains() {
     let node = TestNode::with_mirror().await;
     let kept = json!({"source_topic_name": "orders", "mirror_topic_name": "kept"});
@@ -172,6 +183,7 @@ async fn delete_topic_deletes_the_topic_or_reports_why_it_remains() {
     for topic in ["orders", "kept"] {
         node.mark_mirror_ready(topic).await;
     }
+    node.west().deny_deletion("kept");
     let outcome = |reply: &super::Reply| {
         let body = &reply.body;
         (
@@ -187,7 +199,9 @@ async fn delete_topic_deletes_the_topic_or_reports_why_it_remains() {
     let deleted = node.delete(&format!("{MIRRORS}/orders?delete_topic=true")).await;
     assert_eq!(outcome(&deleted), (200, true, Value::Null, Value::Null));
     let stays = node.delete(&format!("{MIRRORS}/kept?delete_topic=true")).await;
-    let message = json!("topic 'kept' was not deleted from cluster 'west': grant DELETE on it");
+    let message = json!(
+        "topic 'kept' was not deleted from cluster 'west': grant DELETE on it, or delete it with Kafka's tools"
+    );
     assert_eq!(outcome(&stays), (200, false, json!(409), message));
     for topic in ["orders", "kept"] {
         assert_eq!(
@@ -195,10 +209,11 @@ async fn delete_topic_deletes_the_topic_or_reports_why_it_remains() {
             404,
             "the mirror of {topic} is deleted"
         );
+        assert_eq!(node.west().topic_id(topic).is_some(), topic == "kept");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_is_described_and_invalid_drains_and_removals_are_rejected() {
     let node = TestNode::with_mirror().await;
     const NODES: &str = "/lockstep/v1/nodes";
@@ -217,7 +232,7 @@ async fn a_node_is_described_and_invalid_drains_and_removals_are_rejected() {
     assert!(last.error().2.contains("is the last of its fleet"), "{last:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_join_token_is_created_and_its_lifetime_is_validated() {
     let node = TestNode::start().await;
     for wrong in [0, 700_000] {
@@ -231,7 +246,7 @@ async fn a_join_token_is_created_and_its_lifetime_is_validated() {
     assert_eq!(stored.secret, token.secret);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn assignments_are_listed_and_filtered() {
     let node = TestNode::with_mirror().await;
     let owned = catalog::command::Move {
@@ -256,7 +271,7 @@ async fn assignments_are_listed_and_filtered() {
     assert_eq!(node.get("/lockstep/v1/assignments?node=nobody").await.error().0, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_without_fleet_metrics_leaves_the_topics_health_to_a_reachable_raft_leader() {
     use crate::metrics::gauges::{NodeFacts, render};
     let node = TestNode::with_mirror().await;
@@ -279,7 +294,7 @@ async fn a_node_without_fleet_metrics_leaves_the_topics_health_to_a_reachable_ra
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_fleet_and_its_gauges_are_shown() {
     let node = TestNode::with_mirror().await;
     let fleet = node.get("/lockstep/v1/fleet").await.body;

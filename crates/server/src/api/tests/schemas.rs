@@ -36,7 +36,7 @@ fn assert_has(body: &Value, text: &str) {
     assert!(body.to_string().contains(text), "{body}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_sync_needs_two_different_registries_and_keeps_them() {
     let node = with_registries().await;
     for (url, refusal) in [
@@ -54,7 +54,7 @@ async fn the_sync_needs_two_different_registries_and_keeps_them() {
     assert_eq!(set(&node, "east", URL, "").await.status, 409);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_turns_the_sync_on_for_one_link_in_each_context() {
     let node = with_registries().await;
     for (name, configs, is_on) in [
@@ -71,7 +71,7 @@ async fn all_turns_the_sync_on_for_one_link_in_each_context() {
     assert_has(&switch(&node, "second", "true").await.body["message"], "link 'first' already syncs");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_forced_deletion_leaves_a_registry_unreleased_and_it_says_so() {
     let node = with_registries().await;
     create_all(&node, "l&validate_link=false", &[]).await;
@@ -88,7 +88,7 @@ async fn only_a_forced_deletion_leaves_a_registry_unreleased_and_it_says_so() {
     assert!(node.catalog().link_on("west", "l").is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_credentials_of_a_registry_are_neither_stored_nor_shown_as_text() {
     let node = with_registries().await;
     for (key, value) in [
@@ -103,7 +103,7 @@ async fn the_credentials_of_a_registry_are_neither_stored_nor_shown_as_text() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_fleet_with_an_older_node_ignores_a_registry() {
     let node = TestNode::start_at_level(18).await;
     node.create_cluster("east").await;

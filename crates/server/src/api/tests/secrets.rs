@@ -1,4 +1,6 @@
 //! Tests of inline secrets and of the rotation of their key.
+//!
+//! The embedded brokers have no logins, so these requests name the cluster id and skip the probe.
 
 use catalog::command::NodeDescription;
 use catalog::{Action, NodeId};
@@ -23,12 +25,25 @@ fn login(name: &str, password: &str) -> Value {
 }
 
 async fn register(node: &TestNode, name: &str, password: &str) -> Reply {
-    node.post(CLUSTERS, json!({"name": name, "configs": login(name, password)})).await
+    node.create_unprobed_cluster(name, login(name, password), "").await
+}
+
+impl TestNode {
+    async fn create_unprobed_cluster(&self, name: &str, configs: Value, query: &str) -> Reply {
+        let body = json!({"name": name, "cluster_id": format!("id-{name}"), "configs": configs});
+        self.post(&format!("{CLUSTERS}?validate_cluster=false{query}"), body).await
+    }
+
+    /// Creates the link `l` from the cluster `id-east`.
+    async fn create_unprobed_link(&self, configs: Value) -> Reply {
+        let body = json!({"source_cluster_id": "id-east", "configs": configs});
+        self.post(&format!("{LINKS}?link_name=l&validate_link=false"), body).await
+    }
 }
 
 async fn set(node: &TestNode, name: &str, value: &str) -> Reply {
     let configs = json!([{"name": name, "value": value, "operation": "SET"}]);
-    node.patch(&format!("{CLUSTERS}/east"), json!({"configs": configs})).await
+    node.patch(&format!("{CLUSTERS}/east?validate_cluster=false"), json!({"configs": configs})).await
 }
 
 fn stored(node: &TestNode, cluster: &str) -> String {
@@ -40,17 +55,21 @@ fn resolved(node: &TestNode, text: &str) -> String {
     String::from_utf8(secret.reveal().to_vec()).unwrap()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_inline_secret_is_encrypted_and_never_returned() {
     let node = TestNode::start().await;
-    let body = json!({"name": "west", "configs": login("west", "hunter2")});
-    let validated = node.post(&format!("{CLUSTERS}?validate_only=true"), body).await;
+    let validated =
+        node.create_unprobed_cluster("west", login("west", "hunter2"), "&validate_only=true").await;
     assert_eq!((validated.status, node.catalog().secret_key), (200, None));
     let replies = [
         validated,
         register(&node, "west", "hunter2").await,
-        node.post(&format!("{LINKS}?link_name=l"), json!({"configs": login("east", "hunter2")})).await,
-        node.put(&format!("{LINKS}/l/configs/{PASSWORD}"), json!({"value": "hunter2-new"})).await,
+        node.create_unprobed_link(login("east", "hunter2")).await,
+        node.put(
+            &format!("{LINKS}/l/configs/{PASSWORD}?validate_link=false"),
+            json!({"value": "hunter2-new"}),
+        )
+        .await,
         node.get(&format!("{LINKS}/l/configs")).await,
         node.get(CLUSTERS).await,
         node.get("/lockstep/v1/events").await,
@@ -84,8 +103,8 @@ async fn use_token_url(node: &TestNode, url: &str) {
         ])
     };
     for reply in [
-        node.post(CLUSTERS, json!({"name": "west", "configs": configs("west")})).await,
-        node.post(&format!("{LINKS}?link_name=l"), json!({"configs": configs("east")})).await,
+        node.create_unprobed_cluster("west", configs("west"), "").await,
+        node.create_unprobed_link(configs("east")).await,
     ] {
         assert!(reply.status == 201 && !reply.body.to_string().contains("hunter2"), "{reply:?}");
     }
@@ -110,17 +129,18 @@ fn assert_url_is_encrypted(node: &TestNode) {
     assert_eq!(urls.count(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_url_with_a_query_is_a_secret() {
     let node = TestNode::start().await;
     use_token_url(&node, SECRET_URL).await;
-    let changed = node.put(&format!("{LINKS}/l/configs/client.id"), json!({"value": "x"})).await;
+    let changed =
+        node.put(&format!("{LINKS}/l/configs/client.id?validate_link=false"), json!({"value": "x"})).await;
     assert_eq!(changed.status, 204, "{changed:?}");
     assert_url_is_hidden(&node).await;
     assert_url_is_encrypted(&node);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_token_url_that_an_older_version_stored_is_hidden_at_once_and_encrypted_after_the_upgrade() {
     for level in [18, 19] {
         let node = TestNode::start_at_level(level).await;
@@ -155,7 +175,7 @@ async fn a_token_url_that_an_older_version_stored_is_hidden_at_once_and_encrypte
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_another_secret_changes_the_ciphertext() {
     let node = TestNode::start().await;
     register(&node, "east", "hunter2").await;
@@ -168,7 +188,7 @@ async fn only_another_secret_changes_the_ciphertext() {
     assert_eq!(resolved(&node, &stored(&node, "east")), "hunter3");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn neither_a_ciphertext_nor_the_placeholder_is_accepted() {
     let node = TestNode::start().await;
     register(&node, "east", "hunter2").await;
@@ -183,7 +203,7 @@ async fn neither_a_ciphertext_nor_the_placeholder_is_accepted() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn two_requests_that_need_the_first_key_both_succeed() {
     let node = TestNode::start().await;
     let (east, west) = tokio::join!(register(&node, "east", "one"), register(&node, "west", "two"));
@@ -196,7 +216,7 @@ async fn two_requests_that_need_the_first_key_both_succeed() {
     assert_eq!(node.get(KEYS).await.body["data"].as_array().unwrap().len(), 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rotation_keeps_running_clients_and_deletes_the_old_key() {
     let node = TestNode::start().await;
     register(&node, "east", "hunter2").await;
@@ -212,7 +232,7 @@ async fn a_rotation_keeps_running_clients_and_deletes_the_old_key() {
     assert_eq!(resolved(&node, &old_text), "hunter2", "a running link still connects");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_leader_finishes_an_interrupted_rotation() {
     let node = TestNode::start().await;
     register(&node, "east", "hunter2").await;
@@ -226,7 +246,7 @@ async fn the_leader_finishes_an_interrupted_rotation() {
     assert_eq!(resolved(&node, &stored(&node, "east")), "hunter2");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_inline_secret_needs_an_upgraded_fleet() {
     let node = TestNode::start_at_level(17).await;
     for reply in [register(&node, "east", "hunter2").await, node.post(KEYS, Value::Null).await] {
@@ -236,7 +256,7 @@ async fn an_inline_secret_needs_an_upgraded_fleet() {
     assert_eq!(register(&node, "east", "env:EAST_PASSWORD").await.status, 201);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_store_that_is_not_pem_needs_an_upgraded_fleet_under_any_name() {
     let directory = tempfile::tempdir().unwrap();
     let binary = directory.path().join("cacerts");
@@ -256,8 +276,7 @@ async fn a_store_that_is_not_pem_needs_an_upgraded_fleet_under_any_name() {
             {"name": "security.protocol", "value": "SSL"},
             {"name": "ssl.truststore.location", "value": path},
         ]);
-        let body = json!({"name": "east", "configs": configs});
-        let reply = node.post(&format!("{CLUSTERS}?validate_only=true"), body).await;
+        let reply = node.create_unprobed_cluster("east", configs, "&validate_only=true").await;
         assert_eq!(reply.status, status, "{path:?} {reply:?}");
     }
 }

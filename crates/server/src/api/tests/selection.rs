@@ -2,6 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use broker::{Caller, Fault};
+use kafka::ErrorCode;
+use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use serde_json::{Value, json};
 
 use super::{LINKS, TestNode};
@@ -25,7 +28,7 @@ fn selected(body: &Value) -> BTreeMap<String, String> {
     entries.iter().map(|entry| (text(&entry["name"]), text(&entry["value"]))).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_stores_what_its_dry_run_reports_unless_a_config_overrides_it() {
     let node = TestNode::with_mirror().await;
     let mut planned = selected(&create_all(&node, "l&validate_only=true", &[]).await);
@@ -40,24 +43,43 @@ async fn all_stores_what_its_dry_run_reports_unless_a_config_overrides_it() {
     assert_eq!(stored(&node, "l"), planned);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_a_new_link_names_the_topics_that_it_would_mirror() {
+    let node = TestNode::with_link().await;
+    node.east().add_topic("payments");
+    let plan = create_all(&node, "l&validate_only=true", &[]).await["plan"].take();
+    let mirrored = plan["mirrored"].as_array().expect("a list");
+    assert_eq!(
+        Vec::from_iter(mirrored.iter().map(|row| &row["mirror_topic_name"])),
+        ["payments"],
+        "{plan:#}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_missing_authorizer_leaves_the_acl_sync_out() {
-    for (link, query, configs, acl_keys, warning) in [
-        ("no-authorizer", "", &[][..], 0, "no authorizer"),
-        ("no-authorizer", "", &[("acl.sync.enable", "true")], 2, "no authorizer"),
-        ("no-authorizer", "&validate_link=false", &[], 2, "not checked"),
-        ("certificate", "", &[], 2, "name the principal"),
+    for (has_authorizer, query, configs, acl_keys, warning) in [
+        (false, "", &[][..], 0, "the source has no authorizer"),
+        (false, "", &[("acl.sync.enable", "true")], 2, "the source has no authorizer"),
+        (false, "&validate_link=false", &[], 2, "not checked"),
+        (true, "", &[], 2, "cannot copy anything yet"),
     ] {
         let node = TestNode::with_mirror().await;
-        let created = create_all(&node, &format!("{link}{query}"), configs).await;
+        node.east().with(|state| state.acls = has_authorizer.then(Default::default));
+        let denied =
+            DescribeAclsResponse::default().with_error_code(ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0);
+        node.west()
+            .interceptors()
+            .add(move |_: &Caller, _: &DescribeAclsRequest| Fault::Answer(denied.clone()));
+        let created = create_all(&node, &format!("l{query}"), configs).await;
         assert!(created["warnings"].to_string().contains(warning), "{created}");
-        let stored = stored(&node, link);
+        let stored = stored(&node, "l");
         assert_eq!(stored.keys().filter(|key| key.starts_with("acl.")).count(), acl_keys, "{created}");
         assert_eq!(selected(&created).len() + configs.len(), stored.len());
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_alter_returns_the_configs_that_its_selection_has_set() {
     let node = TestNode::with_mirror().await;
     let body = json!({"selection": {"groups": ["app-*"]}});
@@ -66,7 +88,7 @@ async fn an_alter_returns_the_configs_that_its_selection_has_set() {
     assert_eq!(stored(&node, "east-west")["consumer.offset.sync.enable"], "true");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_warns_about_one_cut_for_every_topic() {
     let node = TestNode::with_mirror().await;
     let created = create_all(&node, "l", &[("failover.consistency", "transactional")]).await;
@@ -74,7 +96,7 @@ async fn all_warns_about_one_cut_for_every_topic() {
     assert_eq!(stored(&node, "l")["failover.consistency"], "transactional");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_transactional_link_follows_purges_unless_it_declines() {
     const KEY: &str = "repartition.purge.sync.enable";
     let node = TestNode::with_mirror().await;

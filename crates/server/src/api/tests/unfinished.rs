@@ -56,7 +56,7 @@ async fn fail_over(node: &TestNode, query: &str) -> Value {
     node.post(&format!("{OPERATION}:failover{query}"), json!({})).await.body
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_view_names_a_refusal() {
     let node = with_refusals().await;
     let operation = node.get(OPERATION).await.body;
@@ -77,7 +77,7 @@ async fn every_view_names_a_refusal() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_operation_runs_until_nothing_is_owed() {
     let node = with_refusals().await;
     assert_eq!(fail_over(&node, "?validate_only=true").await["operation"]["state"], "FAILED");
@@ -98,7 +98,7 @@ async fn a_repeated_operation_runs_until_nothing_is_owed() {
     assert_eq!(node.get(OPERATION).await.body["operation"]["state"], "DONE");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_repeated_stop_of_one_mirror_retries_its_steps() {
     for verb in ["promote", "failover"] {
         let node = with_refusals().await;

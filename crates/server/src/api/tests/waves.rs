@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::TestNode;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_wave_with_an_empty_or_misspelt_selection_changes_nothing() {
     let node = TestNode::with_mirror().await;
     node.mark_mirror_ready("orders").await;

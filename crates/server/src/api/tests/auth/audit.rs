@@ -114,10 +114,13 @@ impl AuditedNode {
             ("sasl.username", "dummy-user"),
             ("sasl.password", PASSWORD),
         ]);
-        let north = json!({"name": "north", "configs": configs});
-        self.change(&format!("POST {CLUSTERS}"), north, &["CLUSTER_CREATED"]).await;
+        // The embedded brokers have no logins, so these two requests skip the probe.
+        let north = json!({"name": "north", "cluster_id": "id-north", "configs": configs});
+        self.change(&format!("POST {CLUSTERS}?validate_cluster=false"), north, &["CLUSTER_CREATED"]).await;
         let next = json!({"configs": entries(&[("sasl.password", "dummy-password-2")])});
-        let (_, event) = self.change(&format!("PATCH {CLUSTERS}/north"), next, &["CLUSTER_UPDATED"]).await;
+        let (_, event) = self
+            .change(&format!("PATCH {CLUSTERS}/north?validate_cluster=false"), next, &["CLUSTER_UPDATED"])
+            .await;
         assert_eq!(
             (&event["cluster"], &event["changed_configs"]),
             (&json!("north"), &json!(["sasl.password"]))
@@ -285,18 +288,22 @@ fn belongs_to(sent: &str, route: &str) -> bool {
         && sent.zip(route).all(|(sent, route)| sent == route || route.starts_with('{'))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_changing_route_leaves_an_event_and_a_log_line_with_the_key() {
     let node = TestNode::with_mirror().await;
     for topic in ["orders", "started", "paused"] {
         node.add_running(topic).await;
     }
+    for topic in ["set", "brief", "root", "other", "again"] {
+        node.east().add_topic(topic);
+    }
+    node.sync_groups().await;
     let mut audited = AuditedNode::new(node);
     audited.change_clusters().await;
     audited.change_links().await;
     audited.change_mirrors().await;
     audited.replace_a_copy().await;
-    // A recovery needs a broker, so its test on Kafka checks the event.
+    // A recovery needs the record of another fleet, so its test on Kafka checks the event.
     audited.checked.push(format!("POST {CLUSTERS}/west/recovery-records:recover"));
     let token_secret = audited.change_fleet().await;
 
@@ -315,7 +322,7 @@ async fn every_changing_route_leaves_an_event_and_a_log_line_with_the_key() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_dry_run_leaves_no_trace_and_events_can_be_selected_by_key() {
     let mut audited = AuditedNode::new(TestNode::with_mirror().await);
     let body = json!({"mirror_topic_names": ["orders"]});
@@ -328,7 +335,7 @@ async fn a_dry_run_leaves_no_trace_and_events_can_be_selected_by_key() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn with_an_older_member_only_the_log_has_the_key() {
     let node = TestNode::start_at_level(17).await;
     let audited = AuditedNode::new(node);
@@ -341,7 +348,7 @@ async fn with_an_older_member_only_the_log_has_the_key() {
     assert!(audited.events(0).await.is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_is_recorded_and_a_flood_adds_few_commands_and_lines() {
     let audited = AuditedNode::new(TestNode::with_mirror().await);
     let keyed = &audited.keyed;

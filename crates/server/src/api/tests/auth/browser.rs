@@ -20,7 +20,7 @@ async fn is_refused(node: &TestNode, route: &str, host: &str, name: &str, value:
     status == 403
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_browser_needs_a_local_host_and_the_same_origin() {
     let node = TestNode::start().await;
     for (route, host, (name, value), expected) in [
@@ -49,7 +49,7 @@ async fn a_browser_needs_a_local_host_and_the_same_origin() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn allowed_hosts_and_insecure_admit_more_hosts() {
     let mut node = TestNode::start().await;
     node.use_flags(&["--insecure", "--allowed-hosts", "proxy.example,https://tool.example:8443/"]);
@@ -67,7 +67,7 @@ async fn allowed_hosts_and_insecure_admit_more_hosts() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn with_keys_any_host_is_accepted_but_no_foreign_origin() {
     let keyed = KeyedNode::new(TestNode::start().await);
     assert!(!is_refused(&keyed.node, CHANGE, "node.example", "origin", "https://node.example").await);

@@ -11,12 +11,13 @@ async fn two_destinations() -> KeyedNode {
     assert_eq!(node.create_cluster("north").await.status, 201);
     let configs = json!({"configs": entries(&[("source.cluster", "east")])});
     assert_eq!(node.post("/kafka/v3/clusters/north/links?link_name=hidden-link", configs).await.status, 201);
+    node.east().add_topic("hidden-topic");
     let topic = json!({"source_topic_name": "hidden-topic"});
     assert_eq!(node.post("/kafka/v3/clusters/north/links/hidden-link/mirrors", topic).await.status, 201);
     KeyedNode::new(node)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_contain_only_the_clusters_of_the_key() {
     let node = two_destinations().await;
     for route in [
@@ -41,7 +42,7 @@ async fn lists_contain_only_the_clusters_of_the_key() {
     assert_eq!(["clusters", "links", "mirror_topics"].map(|count| fleet[count].as_u64()), [Some(1); 3]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_recognized_by_name_and_by_id() {
     let node = two_destinations().await;
     for key in ["west-admin", "both-operator"] {
@@ -67,7 +68,7 @@ async fn a_cluster_is_recognized_by_name_and_by_id() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn writing_to_the_source_or_reading_its_records_needs_both_clusters() {
     let node = two_destinations().await;
     let topics = json!({"mirror_topic_names": ["orders"]});
@@ -93,7 +94,7 @@ async fn writing_to_the_source_or_reading_its_records_needs_both_clusters() {
     assert_eq!(node.call("west-admin", &format!("POST {MIRRORS}:pause"), topics).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limited_admin_cannot_make_a_node_read_its_files_or_variables() {
     let node = two_destinations().await;
     let update = "PATCH /lockstep/v1/clusters/west";
@@ -131,7 +132,7 @@ async fn a_limited_admin_cannot_make_a_node_read_its_files_or_variables() {
     assert_eq!(node.call("west-admin", update, address).await.status, 200);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limited_admin_cannot_make_an_aws_login_fall_back_to_the_identity_of_a_node() {
     let node = two_destinations().await;
     let update = "PATCH /lockstep/v1/clusters/west?validate_cluster=false";
@@ -147,7 +148,7 @@ async fn a_limited_admin_cannot_make_an_aws_login_fall_back_to_the_identity_of_a
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_doctor_prints_a_variable_for_a_source_outside_the_limit() {
     let node = two_destinations().await;
     let route = "GET /lockstep/v1/clusters/north/links/hidden-link/doctor";
@@ -161,7 +162,7 @@ async fn the_doctor_prints_a_variable_for_a_source_outside_the_limit() {
 }
 
 /// A relay leads into another site, whose other brokers may belong to other teams.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_limited_key_neither_sees_nor_uses_other_relays() {
     let node = two_destinations().await;
     assert_eq!(node.call("admin", "POST /lockstep/v1/relays", json!({"name": "dc"})).await.status, 201);

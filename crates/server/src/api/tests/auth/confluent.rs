@@ -7,7 +7,7 @@ use super::{KeyedNode, entries, request};
 
 const WEST: &str = "/confluent/west/kafka/v3/clusters/id-west";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_route_refuses_the_callers_that_the_root_refuses() {
     let node = KeyedNode::new(TestNode::with_mirror().await);
     let description = node.send(request("GET /openapi.json")).await.body;
@@ -43,7 +43,7 @@ async fn every_route_refuses_the_callers_that_the_root_refuses() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn handlers_check_the_body_and_the_source_and_record_the_key() {
     let node = KeyedNode::new(TestNode::with_mirror().await);
     let create = format!("POST {WEST}/links?link_name=inline");

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::super::TestNode;
 use super::{KeyedNode, request};
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_files_need_no_key_and_carry_the_policy() {
     let node = KeyedNode::new(TestNode::start().await);
     for (path, media_type) in [
@@ -23,7 +23,7 @@ async fn the_files_need_no_key_and_carry_the_policy() {
     assert_eq!(node.send(request("POST /")).await.status, 401);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_console_gets_no_challenge_that_opens_a_password_prompt() {
     let node = KeyedNode::new(TestNode::start().await);
     let reply = node.send(request("GET /lockstep/v1/session").header("x-lockstep-console", "1")).await;
@@ -32,7 +32,7 @@ async fn the_console_gets_no_challenge_that_opens_a_password_prompt() {
     assert_eq!(challenges, ["Bearer realm=\"Lockstep\""]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unreported_lag_is_unknown_and_other_clusters_are_left_out() {
     let node = KeyedNode::new(TestNode::with_mirror().await);
     let unknown =

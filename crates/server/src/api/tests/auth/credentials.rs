@@ -11,7 +11,7 @@ use super::{KeyedNode, access_control, from_host, key, request, signed, with_wro
 
 const SESSION: &str = "GET /lockstep/v1/session";
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_key_is_accepted_as_basic_and_as_bearer() {
     let node = KeyedNode::new(TestNode::start().await);
     let (_, whole) = key("west-admin");
@@ -29,14 +29,14 @@ async fn a_key_is_accepted_as_basic_and_as_bearer() {
     assert_eq!(misnamed.headers.get_all("www-authenticate").iter().count(), 2);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_keys_the_header_is_ignored_and_the_caller_is_an_admin() {
     let node = TestNode::start().await;
     let reply = node.send(with_wrong_key(request(SESSION)).body(axum::body::Body::empty())).await;
     assert_eq!(reply.body, json!({"name": null, "role": "admin", "clusters": null}));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_response_has_the_security_headers() {
     let node = KeyedNode::new(TestNode::start().await);
     for request in [request("GET /healthz"), request(SESSION), signed(request("GET /unknown"), "viewer")] {
@@ -46,7 +46,7 @@ async fn every_response_has_the_security_headers() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_change_to_the_file_applies_to_the_next_request() {
     let node = KeyedNode::new(TestNode::start().await);
     assert_eq!(node.status("admin", SESSION).await, 200);
@@ -76,7 +76,7 @@ fn a_node_does_not_start_with_a_missing_or_invalid_file() {
     assert!(error().contains("line 2: must be") && !error().contains("hunter2"), "{}", error());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_wrong_keys_are_limited_and_only_for_their_address() {
     let node = KeyedNode::new(TestNode::start().await);
     for _ in 0..30 {

@@ -34,7 +34,7 @@ async fn operations(node: &KeyedNode) -> Vec<(String, String, Value)> {
     operations
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_route_needs_its_role_before_validation_and_look_ups() {
     let node = KeyedNode::new(TestNode::start().await);
     let lists = [PUBLIC, VIEWER, OPERATOR, ADMIN];
@@ -68,7 +68,7 @@ async fn every_route_needs_its_role_before_validation_and_look_ups() {
     assert!(unseen.is_empty(), "the description lacks {unseen:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn unknown_paths_and_methods_need_a_key_too() {
     let node = KeyedNode::new(TestNode::start().await);
     for (route, status) in
@@ -79,7 +79,7 @@ async fn unknown_paths_and_methods_need_a_key_too() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_operator_changes_link_settings_but_no_address_or_credential() {
     let node = KeyedNode::new(TestNode::with_mirror().await);
     let create = |name: &str| format!("POST {LINKS}?link_name={name}");
@@ -110,7 +110,7 @@ async fn an_operator_changes_link_settings_but_no_address_or_credential() {
     assert_eq!(setting.status, 204);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_change_is_an_event_with_the_name_of_the_key() {
     let node = KeyedNode::new(TestNode::start().await);
     assert_eq!(node.status("viewer", "POST /lockstep/v1/join-tokens").await, 403);

@@ -14,7 +14,7 @@ async fn limited(name: &str, sources: &str) -> KeyedNode {
     node
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_link_needs_a_source_of_the_key_however_the_request_names_it() {
     let root = format!("POST {LINKS}?link_name=new&validate_only=true");
     let unprobed = format!("{root}&validate_link=false");
@@ -43,7 +43,7 @@ async fn a_new_link_needs_a_source_of_the_key_however_the_request_names_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_route_of_a_link_from_another_source_is_refused() {
     let node = limited("west-admin", "north").await;
     let description = serde_json::to_value(crate::api::openapi::describe()).unwrap();
@@ -70,7 +70,7 @@ async fn every_route_of_a_link_from_another_source_is_refused() {
     assert_eq!(node.status("west-admin", &format!("GET {LINKS}/missing")).await, 404);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn lists_contain_only_the_links_from_the_sources_of_the_key() {
     for (source, is_listed) in [("east", true), ("north", false)] {
         let node = limited("west-admin", source).await;
@@ -94,13 +94,14 @@ async fn lists_contain_only_the_links_from_the_sources_of_the_key() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_opposite_direction_needs_the_destination_as_a_source() {
     let topics = json!({"mirror_topic_names": ["orders"]});
     let both_ways =
         json!({"configs": entries(&[("source.cluster", "east"), ("link.mode", "bidirectional")])});
     for (sources, is_refused) in [("east", true), ("east,west", false)] {
         let node = limited("both-operator", sources).await;
+        node.node.east().add_topic("payments");
         let mirror = json!({"source_topic_name": "payments"});
         assert_eq!(node.call("both-operator", &format!("POST {MIRRORS}"), mirror).await.status, 201);
         for (route, body) in [
