@@ -10,6 +10,7 @@ use broker::{Cluster, Endpoint, Marker, Settings, TopicConfigs};
 use bytes::{Bytes, BytesMut};
 use catalog::command::{NewLink, NewMirror};
 use catalog::{Action, LinkId, MirrorKey, TopicId};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::support::clock::{Clocks, Uptime};
 use kafka::client::{Dial, DialFuture};
 use kafka::record::batch;
@@ -133,6 +134,12 @@ impl Clusters {
     pub fn dial(&self) -> Arc<dyn Dial> {
         let clusters = BTreeMap::from([("east", self.east.clone()), ("west", self.west.clone())]);
         Arc::new(Dialler { clusters, delay: self.delay })
+    }
+
+    /// Returns the clients of one API request.
+    #[allow(dead_code, reason = "each test binary uses only some of these items")]
+    pub fn clients(&self) -> LinkClients {
+        LinkClients::new(self.dial())
     }
 
     /// Returns the commands that create the two clusters, the link and the mirror.

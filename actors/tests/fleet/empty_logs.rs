@@ -70,8 +70,8 @@ async fn create(world: &TestFleet, adopt: bool) -> Result<MirrorPlan, String> {
     };
     let catalog = world.consensus.catalog();
     let link = &catalog.links[&mirror().link];
-    let plan = MirrorPlanner::new(world.dial())
-        .plan(&catalog, link, &request)
+    let plan = MirrorPlanner::default()
+        .plan(&world.clients(), &catalog, link, &request)
         .await
         .map_err(|error| error.to_string())?;
     world.consensus.apply(plan.clone().into_action(link)).expect("accepted");

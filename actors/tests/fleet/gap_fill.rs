@@ -100,7 +100,7 @@ async fn the_configs_can_be_restored_after_a_deletion() {
     let catalog = world.consensus.catalog();
     let link = &catalog.links[&mirror().link];
     world.consensus.apply(Action::DeleteMirror { mirror: mirror() }).expect("accepted");
-    after_delete::restore_configs(world.dial(), &catalog, link, &link.mirrors[TOPIC])
+    after_delete::restore_configs(&world.clients(), &catalog, link, &link.mirrors[TOPIC])
         .await
         .expect("restored");
     assert_eq!(configs(&world), ["0.5", WEEK_MS]);
@@ -144,8 +144,8 @@ async fn a_dry_run_estimates_transaction_gaps_from_a_sample() {
         adopt: false,
         estimates_gaps: true,
     };
-    let plan = preflight::MirrorPlanner::new(world.dial())
-        .plan(&catalog, &catalog.links[&mirror().link], &request)
+    let plan = preflight::MirrorPlanner::default()
+        .plan(&world.clients(), &catalog, &catalog.links[&mirror().link], &request)
         .await;
     let estimate = plan.expect("a plan").gaps.expect("an estimate");
     assert!((11_500..12_500).contains(&estimate.gaps), "{estimate:?}");

@@ -30,8 +30,8 @@ async fn planning_a_mirror_takes_less_than_two_seconds() {
         estimates_gaps: false,
     };
     let begun = Instant::now();
-    let plan = preflight::MirrorPlanner::new(world.dial())
-        .plan(&catalog, link, &request)
+    let plan = preflight::MirrorPlanner::default()
+        .plan(&world.clients(), &catalog, link, &request)
         .await
         .expect("a valid plan");
     assert_eq!(plan.source_logs.len(), PARTITIONS as usize);

@@ -179,7 +179,7 @@ async fn auto_create_and_the_set_up_share_requests() {
 
 /// Plans a mirror of each name at the same time, and returns the errors.
 async fn plan_all(world: &TestFleet, names: impl Iterator<Item = String>) -> Vec<PreflightError> {
-    let (planner, catalog) = (MirrorPlanner::new(world.dial()), world.consensus.catalog());
+    let (planner, catalog) = (MirrorPlanner::default(), world.consensus.catalog());
     let plan = async |name: String| {
         let request = MirrorRequest {
             source_topic: name.clone(),
@@ -189,7 +189,7 @@ async fn plan_all(world: &TestFleet, names: impl Iterator<Item = String>) -> Vec
             adopt: false,
             estimates_gaps: false,
         };
-        planner.plan(&catalog, &catalog.links[&mirror().link], &request).await.err()
+        planner.plan(&world.clients(), &catalog, &catalog.links[&mirror().link], &request).await.err()
     };
     join_all(names.map(plan)).await.into_iter().flatten().collect()
 }

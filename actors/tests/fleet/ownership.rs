@@ -247,9 +247,9 @@ async fn an_operator_commits_no_offset_through_a_fleet_that_has_not_noticed_the_
     let every_group = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
     link.configs.insert("consumer.offset.sync.enable".into(), "true".into());
     link.configs.insert("consumer.offset.group.filters".into(), every_group.into());
-    reset(world.dial(), &catalog, &link, "app").await.expect("the owner commits");
+    reset(&world.clients(), &catalog, &link, "app").await.expect("the owner commits");
     store::take_over(&other_fleet(&world), &link.id, now_ms(&world)).await.expect("taken");
-    let error = reset(world.dial(), &catalog, &link, "app").await.expect_err("the link is taken");
+    let error = reset(&world.clients(), &catalog, &link, "app").await.expect_err("the link is taken");
     assert!(error.to_string().contains("was not sent"), "{error}");
 }
 

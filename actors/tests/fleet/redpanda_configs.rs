@@ -45,8 +45,8 @@ async fn assert_gets_all_configs(world: &TestFleet) {
         adopt: false,
         estimates_gaps: false,
     };
-    let plan = preflight::MirrorPlanner::new(world.dial())
-        .plan(&catalog, &catalog.links[&mirror().link], &request)
+    let plan = preflight::MirrorPlanner::default()
+        .plan(&world.clients(), &catalog, &catalog.links[&mirror().link], &request)
         .await;
     assert_eq!(plan.expect("a valid plan").left_out, []);
 }

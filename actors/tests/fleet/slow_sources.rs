@@ -117,8 +117,10 @@ async fn a_promotion_that_waits_for_a_removed_tail_names_the_write_that_ends_it(
     };
     let catalog = world.consensus.catalog();
     let link = &catalog.links[&mirror().link];
-    let plan =
-        preflight::MirrorPlanner::new(world.dial()).plan(&catalog, link, &request).await.expect("a plan");
+    let plan = preflight::MirrorPlanner::default()
+        .plan(&world.clients(), &catalog, link, &request)
+        .await
+        .expect("a plan");
     assert!(plan.warnings.iter().any(|text| text.contains("schema registry")), "{:?}", plan.warnings);
     world.consensus.apply(plan.into_action(link)).expect("accepted");
     sleep(20 * SECOND).await;

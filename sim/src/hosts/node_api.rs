@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use axum::serve::Listener;
 use consensus::Consensus;
+use data_path::clusters::link_clients::LinkClients;
 use kafka::client::Dial;
 use operations::api::Api;
-use operations::api::preflight::LivePreflight;
 use operations::caller::Caller;
 use operations::status::StatusCollector;
 use runtime::clock::WallClock;
@@ -64,7 +64,8 @@ pub fn api_state(
     let (clock, rng) = (clock.clone(), rng.clone());
     Api {
         consensus: consensus.clone(),
-        preflight: Arc::new(LivePreflight::new(dial)),
+        clients: LinkClients::new(dial),
+        planner: Arc::default(),
         fleet: fleet.clone(),
         clock: WallClock::new(move || clock.wall_ms()),
         entropy: Entropy::new(move |bytes| rng.with(|rng| bytes.fill_with(|| rng.next() as u8))),

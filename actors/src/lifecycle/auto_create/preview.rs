@@ -1,16 +1,14 @@
 //! Finds out what auto-create would do for a new link. It takes the task's steps, and changes nothing.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use catalog::{Catalog, Link};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::config::auto_create::select_topics;
-use data_path::config::client::client_configs;
 use data_path::support::concurrency::together;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::log_dirs;
-use kafka::client::Dial;
 use kafka::{Client, ErrorCode, Metadata};
 use settings::filters::Filters;
 use settings::tool_topics;
@@ -46,7 +44,7 @@ pub struct Preview {
 /// # Errors
 /// Says why the source's topics could not be listed.
 pub fn read<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     filters: &'a Filters,
@@ -54,9 +52,7 @@ pub fn read<'a>(
 ) -> BoxFuture<'a, Result<Preview, String>> {
     Box::pin(async move {
         let (source, destination) =
-            client_configs(catalog, link).map_err(|error| PreflightError::from(error).to_string())?;
-        let source = &Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
-        let destination = &Client::for_cluster(destination, dial, link.destination_cluster_id.clone());
+            &clients.both(catalog, link).map_err(|error| PreflightError::from(error).to_string())?;
         let listed = timeout_at(deadline, TopicList::read_once(source, filters)).await;
         let listed = listed.map_err(|_| TIMED_OUT)?.map_err(|error| error.to_string())?;
         let mut preview = Preview::by_names(catalog, link, filters, &listed);

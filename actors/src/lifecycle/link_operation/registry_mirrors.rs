@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use catalog::schemas::SchemaPhase;
 use catalog::{Action, Catalog, Link, MirrorTopic};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::registry_topic;
 
 use super::OperationRunner;
@@ -56,8 +57,8 @@ impl OperationRunner {
                 continue;
             };
             if !mirror.replaced_configs.is_empty() {
-                let restored =
-                    after_delete::restore_configs(self.dial.clone(), &applied.catalog, link, mirror).await;
+                let clients = LinkClients::new(self.dial.clone());
+                let restored = after_delete::restore_configs(&clients, &applied.catalog, link, mirror).await;
                 restored.map_err(|error| error.to_string())?;
             }
             self.catalog

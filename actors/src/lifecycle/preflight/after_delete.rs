@@ -1,15 +1,14 @@
 //! Deletes or fences the destination topic, or restores its configs, after its mirror was removed from the catalog.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::topic_id;
 use data_path::config::topic::cleaning;
 use futures_util::future::BoxFuture;
 use kafka::ErrorCode;
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::client::Dial;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -25,14 +24,14 @@ const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// Returns [`PreflightError::TopicNotDeleted`], or [`PreflightError::Invalid`] if the link's client configs
 /// are invalid.
 pub fn delete_topic<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     topic: &'a str,
     topic_id: TopicId,
 ) -> BoxFuture<'a, Result<(), PreflightError>> {
     Box::pin(async move {
-        let destination = super::destination_client(dial, catalog, link)?;
+        let destination = clients.destination_for_changes(catalog, link)?;
         let not_deleted = |message: String| {
             let (topic, cluster) = (topic.to_owned(), format!("cluster '{}'", link.destination));
             PreflightError::TopicNotDeleted { topic, cluster, message }
@@ -59,14 +58,14 @@ pub fn delete_topic<'a>(
 /// Returns [`PreflightError::NotFenced`], or [`PreflightError::Invalid`] if the link's client configs are
 /// invalid.
 pub fn fence<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     mirror: &'a MirrorTopic,
     (gate, limit): (Gate, Duration),
 ) -> BoxFuture<'a, Result<(), PreflightError>> {
     Box::pin(async move {
-        let destination = super::destination_client(dial, catalog, link)?;
+        let destination = clients.destination_for_changes(catalog, link)?;
         let key = link.key(&mirror.name);
         let until = Instant::now() + limit;
         let mut attempts = FenceRetryState::new(catalog.capabilities_of(&link.destination_cluster_id));
@@ -92,13 +91,13 @@ pub fn fence<'a>(
 /// # Errors
 /// Returns the reason why the configs could not be read or set.
 pub fn restore_configs<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     mirror: &'a MirrorTopic,
 ) -> BoxFuture<'a, Result<(), PreflightError>> {
     Box::pin(async move {
-        let (destination, topic) = (super::destination_client(dial, catalog, link)?, &*mirror.name);
+        let (destination, topic) = (clients.destination_for_changes(catalog, link)?, &*mirror.name);
         let cluster = format!("cluster '{}'", link.destination);
         let read = async {
             let actual = topics::topic_configs(&destination, topic).await?;

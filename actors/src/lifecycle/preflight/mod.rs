@@ -25,11 +25,9 @@ pub mod wave;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{Capabilities, Catalog, Link};
+use catalog::Capabilities;
 use data_path::clusters::capabilities::read_identified;
-use data_path::clusters::ownership::guarded_destination;
 pub use data_path::clusters::preflight_error::PreflightError;
-use data_path::config::client::client_configs;
 use data_path::config::topic::{HELD, overrides, retention};
 use futures_util::future::BoxFuture;
 use kafka::api::topics::{self, ConfigValue};
@@ -102,19 +100,6 @@ pub fn probe_cluster<'a>(
         let capabilities = capabilities.map_err(|e| unreachable(&cluster, &e))?;
         Ok(ProbedCluster { cluster_id, brokers: metadata.brokers.len(), capabilities })
     })
-}
-
-/// Returns a new client for a link's destination. It changes nothing unless this fleet owns the link.
-///
-/// # Errors
-/// Returns an error if the link's client configs are invalid.
-pub fn destination_client(
-    dial: Arc<dyn Dial>,
-    catalog: &Catalog,
-    link: &Link,
-) -> Result<Client, PreflightError> {
-    let (_, destination) = client_configs(catalog, link)?;
-    Ok(guarded_destination(link, destination, dial))
 }
 
 fn unreachable(cluster: &str, error: &Error) -> PreflightError {

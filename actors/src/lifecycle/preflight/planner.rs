@@ -1,16 +1,17 @@
-//! Plans mirrors at a user's request. Concurrent plans for one link share their clients, and thereby their requests.
+//! Plans mirrors at a user's request. Concurrent plans for one link use the clients of the first, and thereby share
+//! their requests.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use catalog::{Catalog, Link, LinkId};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::readers::SharedSurvey;
 use data_path::config::client::client_configs;
 use data_path::config::topic::is_compacted;
 use data_path::support::concurrency::{join_unordered, together};
 use futures_util::future::BoxFuture;
-use kafka::client::Dial;
-use kafka::{Client, ClientConfig};
+use kafka::{Client, ClientConfig, ConfigError};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -22,9 +23,9 @@ const THROTTLED_SET_MAX: usize = 100;
 /// No further estimate of gaps starts after this time. A plan without one assumes that markers are slow.
 const ESTIMATES_TIME_MAX: Duration = Duration::from_secs(10);
 
+#[derive(Default)]
 pub struct MirrorPlanner {
-    dial: Arc<dyn Dial>,
-    /// The connections close with the last plan that uses them.
+    /// An entry ends with the last plan that uses it.
     in_use: Mutex<Vec<Weak<PlanClients>>>,
 }
 
@@ -39,21 +40,18 @@ struct PlanClients {
 }
 
 impl MirrorPlanner {
-    pub fn new(dial: Arc<dyn Dial>) -> Self {
-        Self { dial, in_use: Mutex::default() }
-    }
-
     /// Plans one mirror topic on a link. It checks the source and the destination and changes neither.
     ///
     /// # Errors
     /// Returns a [`PreflightError`] that says why the mirror cannot be created.
     pub async fn plan(
         &self,
+        clients: &LinkClients,
         catalog: &Catalog,
         link: &Link,
         request: &MirrorRequest,
     ) -> Result<MirrorPlan, PreflightError> {
-        self.plan_all(catalog, link, std::slice::from_ref(request), None).await?.remove(0)
+        self.plan_all(clients, catalog, link, std::slice::from_ref(request), None).await?.remove(0)
     }
 
     /// Plans a set of mirrors, and returns the results in the order of `requests`.
@@ -62,13 +60,14 @@ impl MirrorPlanner {
     /// Fails if the link's client configs are invalid.
     pub fn plan_all<'a>(
         &'a self,
+        clients: &'a LinkClients,
         catalog: &'a Catalog,
         link: &'a Link,
         requests: &'a [MirrorRequest],
         deadline: Option<Instant>,
     ) -> BoxFuture<'a, Result<Vec<Result<MirrorPlan, PreflightError>>, PreflightError>> {
         Box::pin(async move {
-            let clients = self.clients(link, client_configs(catalog, link)?);
+            let clients = self.share(clients, catalog, link)?;
             let PlanClients { source, destination, readers: survey, .. } = &*clients;
             let planner = NewMirrors { source, destination, catalog, link, deadline };
             let mut plans = planner.plan(requests).await;
@@ -98,28 +97,34 @@ impl MirrorPlanner {
         })
     }
 
-    fn clients(&self, link: &Link, configs: (ClientConfig, ClientConfig)) -> Arc<PlanClients> {
+    /// Returns the clients of a running plan for this link, or else offers `own` to the plans that follow.
+    fn share(
+        &self,
+        own: &LinkClients,
+        catalog: &Catalog,
+        link: &Link,
+    ) -> Result<Arc<PlanClients>, ConfigError> {
+        let configs = client_configs(catalog, link)?;
         let mut in_use = self.in_use.lock();
         in_use.retain(|clients| clients.strong_count() > 0);
         let known = in_use
             .iter()
             .filter_map(Weak::upgrade)
             .find(|known| known.link == link.id && known.configs == configs);
-        known.unwrap_or_else(|| {
-            let client = |config: &ClientConfig, id: &Arc<str>| {
-                Client::for_cluster(config.clone(), self.dial.clone(), id.clone())
-            };
-            let clients = Arc::new(PlanClients {
-                link: link.id.clone(),
-                source: client(&configs.0, &link.source_cluster_id),
-                destination: client(&configs.1, &link.destination_cluster_id),
-                configs,
-                readers: SharedSurvey::default(),
-                samplers: Mutex::default(),
-            });
-            in_use.push(Arc::downgrade(&clients));
-            clients
-        })
+        if let Some(known) = known {
+            return Ok(known);
+        }
+        let (source, destination) = own.both(catalog, link)?;
+        let clients = Arc::new(PlanClients {
+            link: link.id.clone(),
+            configs,
+            source,
+            destination,
+            readers: SharedSurvey::default(),
+            samplers: Mutex::default(),
+        });
+        in_use.push(Arc::downgrade(&clients));
+        Ok(clients)
     }
 }
 

@@ -1,13 +1,11 @@
 //! Checks whether the ACL sync could run on a new link. The check writes nothing.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use catalog::{Catalog, Link};
-use data_path::config::client;
+use data_path::clusters::link_clients::LinkClients;
 use futures_util::future::BoxFuture;
-use kafka::client::Dial;
-use kafka::{Client, Error, ErrorCode};
+use kafka::{Error, ErrorCode};
 
 use super::preview::preview;
 use super::read::{read, request_error};
@@ -28,7 +26,7 @@ pub enum AclSyncObstacle {
 /// # Errors
 /// Returns the obstacle. A missing authorizer comes before any other.
 pub fn check<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
 ) -> BoxFuture<'a, Result<Vec<String>, AclSyncObstacle>> {
@@ -36,10 +34,8 @@ pub fn check<'a>(
         if AclSettings::of(&link.configs).is_none() {
             return Ok(Vec::new());
         }
-        let (source, destination) = client::client_configs(catalog, link)
-            .map_err(|error| AclSyncObstacle::Other(error.to_string()))?;
-        let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
-        let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
+        let (source, destination) =
+            clients.both(catalog, link).map_err(|error| AclSyncObstacle::Other(error.to_string()))?;
         let mut first_error = None;
         for (side, client) in [("source", &source), ("destination", &destination)] {
             let Err(error) = read(client, &Scope::DeniesAnd(BTreeSet::new()), 0).await else { continue };
@@ -53,6 +49,6 @@ pub fn check<'a>(
         if let Some(error) = first_error {
             return Err(AclSyncObstacle::Other(error.message));
         }
-        Ok(preview(dial, catalog, link).await.map_err(AclSyncObstacle::Other)?.findings.warnings())
+        Ok(preview(clients, catalog, link).await.map_err(AclSyncObstacle::Other)?.findings.warnings())
     })
 }

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use catalog::{Catalog, Link};
-use data_path::config::client;
+use data_path::clusters::link_clients::LinkClients;
 use data_path::status::registry::TaskError;
 use futures_util::future::BoxFuture;
-use kafka::Client;
 use kafka::api::acls::Permission;
 use kafka::client::Dial;
 
@@ -37,18 +36,15 @@ pub struct AclPreview {
 /// # Errors
 /// Returns a message if a cluster's ACLs or Lockstep's principals cannot be determined.
 pub fn preview<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
 ) -> BoxFuture<'a, Result<AclPreview, String>> {
     Box::pin(async move {
         let Some(settings) = AclSettings::of(&link.configs) else { return Ok(AclPreview::default()) };
-        let (source, destination) =
-            client::client_configs(catalog, link).map_err(|error| error.to_string())?;
-        let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
-        let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
+        let (source, destination) = clients.both(catalog, link).map_err(|error| error.to_string())?;
         let clusters = Clusters { source: &source, destination: &destination };
-        let planned = Box::pin(plan_now(&dial, clusters, catalog, link, &settings)).await;
+        let planned = Box::pin(plan_now(&clients.dial(), clusters, catalog, link, &settings)).await;
         let (_, mut plan) = planned.map_err(|error| error.message)?;
         let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
         let described = describe(&plan, settings.mode);

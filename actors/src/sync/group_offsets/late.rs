@@ -3,23 +3,23 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api_model::{LateOffsetRow, LateOffsets, LateOutcome};
 use catalog::positions::{GROUP_ID_BYTES_MAX, PositionUpdate, SavedPosition};
 use catalog::{Catalog, Link, MirrorTopic};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
 use futures_util::future::BoxFuture;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
-use kafka::client::{Client, Dial};
+use kafka::client::Client;
 
 use super::affected::consumers_among;
 use super::ledger::{fingerprint, recorded_author};
 use super::ordered::lagging_mirror;
 use super::plan::{self, Author, Targets};
 use super::read::{self, Side, Wanted};
-use super::report::{clients, unreachable};
+use super::report::unreachable;
 use super::reset::{destination_error, fetch};
 
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ pub struct LateSync {
 /// # Errors
 /// Returns an error if the group has members at the destination, or if a cluster does not respond.
 pub fn sync<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     group: &'a str,
@@ -42,7 +42,8 @@ pub fn sync<'a>(
 ) -> BoxFuture<'a, Result<LateSync, PreflightError>> {
     Box::pin(async move {
         let source_group = id_at_source(link, group)?;
-        let (source, destination) = clients(dial, catalog, link)?;
+        let source = clients.source(catalog, link)?;
+        let destination = clients.destination_for_changes(catalog, link)?;
         let mut result = LateOffsets::default();
         let targets = read_targets(&source, &destination, link, source_group, &mut result.problems).await;
         let targets = targets.map_err(|message| unreachable(link, message))?;

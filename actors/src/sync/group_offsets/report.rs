@@ -7,16 +7,14 @@ use std::sync::Arc;
 use catalog::positions::SavedPosition;
 use catalog::risks::RiskKind;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
-use data_path::clusters::ownership::guarded_destination;
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::preflight_error::PreflightError;
-use data_path::config::client::client_configs;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::Subject;
 use data_path::status::registry::TaskView;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
-use kafka::client::{Client, Dial};
 use settings::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::ledger::recorded_author;
@@ -108,7 +106,7 @@ impl OffsetState {
 /// # Errors
 /// Returns an error if a cluster does not respond, or if the link does not sync offsets.
 pub fn compare<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     owners: &'a GroupStates,
@@ -116,7 +114,7 @@ pub fn compare<'a>(
 ) -> BoxFuture<'a, Result<OffsetReport, PreflightError>> {
     Box::pin(async move {
         let settings = settings(link)?;
-        let (source, destination) = clients(dial, catalog, link)?;
+        let (source, destination) = clients.both(catalog, link)?;
         let mirrors = mirrors(link);
         let verified = read::verify_topics(&source, &destination, &mirrors).await;
         let (source_brokers, brokers, mirrors, errors) =
@@ -310,16 +308,6 @@ pub(super) fn settings(link: &Link) -> Result<OffsetSettings, PreflightError> {
         field: OFFSET_SYNC_ENABLE.name.into(),
         message: format!("link '{}' does not sync group offsets; set this key to true", link.name),
     })
-}
-
-pub(super) fn clients(
-    dial: Arc<dyn Dial>,
-    catalog: &Catalog,
-    link: &Link,
-) -> Result<(Client, Client), PreflightError> {
-    let (source, destination) = client_configs(catalog, link)?;
-    let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
-    Ok((source, guarded_destination(link, destination, dial)))
 }
 
 /// Returns the mirrors to compare. Paused, failed and pending mirrors are included, because their offsets may

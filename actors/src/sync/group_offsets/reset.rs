@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
-use kafka::client::{Client, Dial, coordinator};
+use kafka::client::{Client, coordinator};
 use kafka::{Connection, Error, ErrorCode};
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 
@@ -18,7 +19,7 @@ use super::commit::IN_USE;
 use super::ledger::{fingerprint, recorded_author};
 use super::plan::{self, Author, Targets};
 use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
-use super::report::{clients, mirrors, settings, unreachable};
+use super::report::{mirrors, settings, unreachable};
 
 /// The offset that brokers return for a partition without a commit. Committing it removes a position, and needs
 /// neither the DELETE permission nor a broker with OffsetDelete.
@@ -35,7 +36,7 @@ pub const NO_OFFSET: i64 = -1;
 /// Returns an error if the group has members at the destination, the link does not sync the group, or a
 /// cluster does not respond.
 pub fn reset<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     link: &'a Link,
     group: &'a str,
@@ -55,7 +56,8 @@ pub fn reset<'a>(
             };
             return Err(PreflightError::Invalid { field: "consumer_group_id".into(), message });
         };
-        let (source, destination) = clients(dial, catalog, link)?;
+        let source = clients.source(catalog, link)?;
+        let destination = clients.destination_for_changes(catalog, link)?;
         let mut mirrors = mirrors(link);
         mirrors.retain(|mirror| !mirror.is_fenced());
         let failed = |error| destination_error(link, group, &error);

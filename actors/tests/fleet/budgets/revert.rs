@@ -31,7 +31,7 @@ pub async fn plan(world: &TestFleet) -> Vec<FailbackPlan> {
 pub async fn try_plan(world: &TestFleet) -> Vec<Result<FailbackPlan, String>> {
     let catalog = world.consensus.catalog();
     let link = catalog.links[&mirror().link].clone();
-    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, &link).expect("valid");
+    let planner = FailbackPlanner::new(&world.clients(), &catalog, &link, &link).expect("valid");
     let stopped: Vec<&MirrorTopic> =
         link.mirrors.values().map(Arc::as_ref).filter(|mirror| mirror.is_fenced()).collect();
     planner.choose(&stopped).await.into_iter().map(|plan| plan.map_err(|error| error.to_string())).collect()
@@ -201,7 +201,7 @@ async fn a_revert_works_in_bulk_and_its_plan_names_the_writers() {
     world.topics().step_by(2).for_each(|topic| world.append(&world.west, &topic));
     let catalog = world.consensus.catalog();
     let link = world.link();
-    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, &link).expect("valid");
+    let planner = FailbackPlanner::new(&world.clients(), &catalog, &link, &link).expect("valid");
     let topics = Vec::from_iter(link.mirrors.keys().cloned());
     assert_eq!(planner.writers_warning(&topics).await, None);
     let write = async {

@@ -10,6 +10,7 @@ use catalog::command::NewLink;
 use catalog::link_operation::{OperationRequest, ReverseLink};
 use catalog::risks::RiskKind;
 use catalog::{Action, Command, LinkId, MirrorStatus, MirrorTopic};
+use data_path::clusters::link_clients::LinkClients;
 use kafka_protocol::messages as m;
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +43,8 @@ async fn request_failback(world: &LinkFleet) -> Vec<PlannedTopic> {
     catalog.apply(Command { at_ms: 0, action: Action::CreateLink(reverse_link()) }).expect("accepted");
     let link = world.link();
     let back = &catalog.links[&reverse_link().id];
-    let planner = FailbackPlanner::new(world.counted_dial(), &catalog, &link, back).expect("valid");
+    let planner =
+        FailbackPlanner::new(&LinkClients::new(world.counted_dial()), &catalog, &link, back).expect("valid");
     let mirrors: Vec<&MirrorTopic> = link.mirrors.values().map(Arc::as_ref).collect();
     let mut plans = Vec::new();
     for set in mirrors.chunks(SET_MAX) {
@@ -259,9 +261,11 @@ async fn a_troubled_topic_and_a_long_adoption_check_delay_no_other_mirror() {
         .topics()
         .map(|name| MirrorRequest { adopt: true, ..MirrorRequest::plain(&name, &name) })
         .collect();
-    let planner = MirrorPlanner::new(world.dial());
-    let plans =
-        planner.plan_all(&world.consensus.catalog(), &world.link(), &requests, None).await.expect("valid");
+    let planner = MirrorPlanner::default();
+    let plans = planner
+        .plan_all(&world.clients(), &world.consensus.catalog(), &world.link(), &requests, None)
+        .await
+        .expect("valid");
     fill(&topic(1));
     world.east.with(|state| {
         state.delete_topic(&topic(2));
@@ -282,7 +286,7 @@ async fn a_failback_warns_of_a_new_mirror_under_a_write_pattern_of_the_former_so
     catalog.apply(Command { at_ms: 0, action: Action::CreateLink(reverse_link()) }).expect("accepted");
     let link = world.link();
     let back = &catalog.links[&reverse_link().id];
-    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, back).expect("valid");
+    let planner = FailbackPlanner::new(&world.clients(), &catalog, &link, back).expect("valid");
     let topics = ["topic-local".to_owned(), "uncovered".to_owned()];
     world.east.with(|state| state.acls.get_or_insert_default().insert(write_pattern("User:ANONYMOUS")));
     assert_eq!(planner.access_warning(&topics).await, None, "Lockstep needs its own grant");
@@ -308,7 +312,7 @@ async fn a_failed_over_copy_of_a_deleted_topic_is_mirrored_back_or_reported() {
     catalog.apply(Command { at_ms: 0, action: Action::CreateLink(reverse_link()) }).expect("accepted");
     let link = world.link();
     let back = &catalog.links[&reverse_link().id];
-    let planner = FailbackPlanner::new(world.dial(), &catalog, &link, back).expect("valid");
+    let planner = FailbackPlanner::new(&world.clients(), &catalog, &link, back).expect("valid");
     let mut mirrors: Vec<&MirrorTopic> = link.mirrors.values().map(Arc::as_ref).collect();
     let mut plans = Vec::from_iter(planner.left_out(&mirrors, &[]).await.into_values());
     assert_eq!(Vec::from_iter(plans.iter().map(|plan| &*plan.name)), [&*recreated]);

@@ -109,7 +109,7 @@ async fn a_late_group_moves_forward_but_not_over_its_own_commit_or_the_mirrored_
         // The saves of the other mirrors must not drop the records of the wave.
         sleep(20 * SECOND).await;
         let link = world.link();
-        let synced = late::sync(world.dial(), &world.consensus.catalog(), &link, GROUP, is_dry_run)
+        let synced = late::sync(&world.clients(), &world.consensus.catalog(), &link, GROUP, is_dry_run)
             .await
             .expect("synced");
         let found = [0, 1].map(|number| committed(&world.west, GROUP, &topic(number)));
@@ -152,8 +152,9 @@ async fn a_late_group_of_an_ordered_link_waits_for_its_results() {
     world.commit(&world.east, GROUP, &topic(0), 8);
     for is_mirrored in [false, true] {
         let link = world.link();
-        let synced =
-            late::sync(world.dial(), &world.consensus.catalog(), &link, GROUP, false).await.expect("read");
+        let synced = late::sync(&world.clients(), &world.consensus.catalog(), &link, GROUP, false)
+            .await
+            .expect("read");
         assert_eq!(synced.result.problems.is_empty(), is_mirrored, "{synced:?}");
         assert_eq!(committed(&world.west, GROUP, &topic(0)) == Some(8), is_mirrored, "{synced:?}");
         sleep(40 * SECOND).await;

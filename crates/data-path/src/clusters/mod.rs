@@ -14,7 +14,7 @@
 //! - `registry_topic` recognises the storage of a schema registry, and `mirror_maker_topic` that of MirrorMaker 2.
 //! - `recovery_store` keeps a link's recovery record, and `ownership` holds its changes back once another fleet has it.
 //! - `source_probe` lets stops wait for a lost source only once.
-//! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
+//! - `link_clients` holds the clients of one API request, and `preflight_error` is the error of its checks.
 
 pub(crate) mod broker_limits;
 pub mod capabilities;
@@ -22,6 +22,7 @@ pub mod chained_source;
 pub mod gap_sample;
 pub mod high_watermarks;
 pub mod kept_copy;
+pub mod link_clients;
 pub mod link_clusters;
 pub mod log;
 pub mod log_offsets;

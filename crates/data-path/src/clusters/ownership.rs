@@ -155,7 +155,7 @@ impl Ownership {
 }
 
 /// Returns the client with which one API request makes its changes at a link's destination.
-pub fn guarded_destination(link: &Link, config: ClientConfig, dial: Arc<dyn Dial>) -> Client {
+pub(super) fn guarded_destination(link: &Link, config: ClientConfig, dial: Arc<dyn Dial>) -> Client {
     let created = Instant::now();
     let dials = LinkDials::new(link, &config, dial, Uptime::new(move || created.elapsed()));
     Client::for_cluster(config, dials.destination, link.destination_cluster_id.clone())

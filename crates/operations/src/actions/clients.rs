@@ -9,7 +9,6 @@ use api_model::{ClientComparison, ClientDifference};
 use assessment::protection::{Facts, is_stop_final};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
-use data_path::config::client::client_configs;
 use futures_util::future::BoxFuture;
 use kafka::api::users;
 use kafka::{Client, Error, ErrorCode};
@@ -87,12 +86,9 @@ pub fn compare<'a>(
     limit: Duration,
 ) -> BoxFuture<'a, (ClientComparison, Option<String>)> {
     Box::pin(async move {
-        let Ok((source, destination)) = client_configs(catalog, link) else {
+        let Ok((source, destination)) = api.clients.both(catalog, link) else {
             return (not_compared("a cluster's configs are invalid"), None);
         };
-        let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
-        let destination =
-            Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
         let bootstrap = destination.bootstrap();
         let tools = KafkaTools { cluster: &link.destination, bootstrap: Some(&bootstrap) };
         let may_list = link.source.as_ref().is_none_or(|name| api.caller.has_cluster(catalog, name));
@@ -100,7 +96,7 @@ pub fn compare<'a>(
         let access = async {
             AclSettings::of(&link.configs)?;
             let prediction =
-                after_move::predict(api.preflight.dial(), &source, &destination, catalog, link, mirrors);
+                after_move::predict(api.clients.dial(), &source, &destination, catalog, link, mirrors);
             Some(within(limit, prediction).await)
         };
         let (logins, quotas, access) = tokio::join!(

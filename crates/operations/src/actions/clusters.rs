@@ -35,8 +35,7 @@ pub fn create(
         api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
         let ChangeOptions { validate_only, should_probe } = options;
         let (cluster_id, probed) = if should_probe {
-            let info =
-                api.preflight.probe(&body.name, &checked.configs).await.map_err(ApiError::from_probe)?;
+            let info = api.probe(&body.name, &checked.configs).await.map_err(ApiError::from_probe)?;
             check_cluster_id("cluster_id", body.cluster_id.as_deref(), &info.cluster_id)?;
             (info.cluster_id, Some(info.capabilities))
         } else {
@@ -91,8 +90,7 @@ pub fn update<'a>(
         let mut replacement = None;
         let mut probed = None;
         if should_probe {
-            let info =
-                api.preflight.probe(&cluster.name, &checked.configs).await.map_err(ApiError::from_probe)?;
+            let info = api.probe(&cluster.name, &checked.configs).await.map_err(ApiError::from_probe)?;
             if is_rebuilt && info.cluster_id != *cluster.cluster_id {
                 let action = rebuilt_cluster::replacement(&applied.catalog, cluster, &info.cluster_id)?;
                 api.submit(action.clone(), true).await?;
@@ -208,7 +206,7 @@ async fn probe_all(
 async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resource<ClusterRow> {
     let probe = async {
         let _permit = permits.acquire().await;
-        api.preflight.probe(&cluster.name, &cluster.configs).await
+        api.probe(&cluster.name, &cluster.configs).await
     };
     let mut probed = None;
     let (state, message) = match tokio::time::timeout(PROBE_TIMEOUT, probe).await {

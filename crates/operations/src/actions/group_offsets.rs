@@ -4,8 +4,8 @@
 //! commits at the destination. A reset makes the task sync that group again.
 
 use actors::lifecycle::preflight::PreflightError;
-use actors::sync::group_offsets::report::OffsetReport;
-use actors::sync::group_offsets::{late, moved};
+use actors::sync::group_offsets::report::{self, OffsetReport};
+use actors::sync::group_offsets::{late, moved, reset};
 use api_model::LateOffsets;
 use catalog::audit::Change;
 use catalog::events::LinkName;
@@ -13,6 +13,7 @@ use catalog::positions::UPDATES_MAX;
 use catalog::risks::RISK_CHANGES_MAX;
 use catalog::{Action, Catalog, Feature, Link};
 
+use crate::api::preflight::{CHECK_TIMEOUT, destination_of, either_cluster_of, within};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 
@@ -20,7 +21,8 @@ use crate::error::{ApiError, ApiResult};
 pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResult<()> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
-    let positions = api.preflight.reset_group(&applied.catalog, link, group).await?;
+    let positions = reset::reset(&api.clients, &applied.catalog, link, group);
+    let positions = within(CHECK_TIMEOUT, destination_of(link), positions).await?;
     for changes in moved::acknowledge(link, group).chunks(RISK_CHANGES_MAX) {
         api.submit(Action::RecordRisks { link: link.id.clone(), changes: changes.to_vec() }, false).await?;
     }
@@ -52,11 +54,11 @@ pub async fn sync_late(
         ));
     }
     if validate_only {
-        return Ok(late::sync(api.preflight.dial(), catalog, link, group, true).await?.result);
+        return Ok(late::sync(&api.clients, catalog, link, group, true).await?.result);
     }
     // This entry comes first, so that a node without a majority commits nothing.
     api.record_change(Change::LateGroupSynced { link: LinkName::of(link), group: group.into() }).await?;
-    let synced = late::sync(api.preflight.dial(), catalog, link, group, false).await?;
+    let synced = late::sync(&api.clients, catalog, link, group, false).await?;
     for updates in synced.positions.chunks(UPDATES_MAX) {
         api.submit(Action::SavePositions { link: link.id.clone(), updates: updates.to_vec() }, false).await?;
     }
@@ -71,5 +73,6 @@ pub async fn sync_late(
 pub async fn compare(api: &Api, catalog: &Catalog, link: &Link) -> Result<OffsetReport, PreflightError> {
     let mut snapshot = api.fleet.links(catalog, catalog.links.get(&link.id).into_iter()).await;
     let owners = snapshot.links.remove(&link.id).and_then(|link| link.group_states).unwrap_or_default();
-    api.preflight.compare_group_offsets(catalog, link, &owners, api.clock.now_ms()).await
+    let comparison = report::compare(&api.clients, catalog, link, &owners, api.clock.now_ms());
+    within(CHECK_TIMEOUT, either_cluster_of(link), comparison).await
 }

@@ -12,9 +12,7 @@ use catalog::deleted_topics::DeletionStep;
 use catalog::{Feature, Link};
 use consensus::Applied;
 use data_path::config::auto_create::superseded_copies;
-use data_path::config::client::client_configs;
 use futures_util::future::try_join_all;
-use kafka::Client;
 use kafka::client::confirm::topics::Presence;
 use tokio::time::timeout;
 
@@ -84,8 +82,7 @@ pub(super) async fn await_retirements(api: &Api, link: &Link, snapshot: &FleetSn
     if mirrors.is_empty() || !applied.catalog.supports(Feature::DeletedTopics) {
         return false;
     }
-    let Ok((source, _)) = client_configs(&applied.catalog, link) else { return false };
-    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+    let Ok(source) = api.clients.source(&applied.catalog, link) else { return false };
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
     let Ok(Ok(metadata)) = timeout(PROBE_TIMEOUT, source.metadata(Some(&names))).await else { return false };
     if !mirrors

@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use actors::sync::acls::preview::preview;
 use api_model::error::InvalidRequest;
 use api_model::states::ConfigSource;
 use api_model::{ConfigChange, LinkConfigRow, Resource, Selection};
-use catalog::{Action, Link};
+use catalog::{Action, Catalog, Link};
 use futures_util::future::BoxFuture;
 use settings::link_keys;
 use settings::validate::{self, Dialect, lookup, spelling};
 
 use super::clusters::check_cluster_id;
 use super::{ChangeOptions, links, schema_sync, selection};
+use crate::api::preflight::{CHECK_TIMEOUT, no_response};
 use crate::api::{Api, alter, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views;
@@ -59,7 +61,7 @@ pub fn change<'a>(
             .iter()
             .any(|change| validate::is_client_key(&change.name) && !lookup::is_registry_key(&change.name));
         if changes_client_keys && options.should_probe {
-            let info = api.preflight.probe("source", &checked.configs).await.map_err(ApiError::from_probe)?;
+            let info = api.probe("source", &checked.configs).await.map_err(ApiError::from_probe)?;
             check_cluster_id("bootstrap.servers", Some(&link.source_cluster_id), &info.cluster_id)?;
         }
         api.encrypt_secrets(&mut checked.configs, &link.configs, options.validate_only).await?;
@@ -87,7 +89,7 @@ pub fn change<'a>(
         if options.validate_only
             && changes.iter().any(|change| link_keys::ACL_SYNC_KEYS.contains(&change.name))
         {
-            checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
+            checked.warnings.extend(preview_acl_sync(api, &applied.catalog, &altered).await);
         }
         if altered.is_read_only() && !link.is_read_only() {
             let topics = altered.mirrors.keys().filter(|topic| altered.may_close(topic)).cloned().collect();
@@ -97,6 +99,16 @@ pub fn change<'a>(
         }
         Ok(AlteredLink { link: altered, changes, warnings: checked.warnings })
     })
+}
+
+/// Returns one line for each change that the ACL sync would make with the link's configs, or a line that explains why
+/// the preview failed.
+async fn preview_acl_sync(api: &Api, catalog: &Catalog, link: &Link) -> Vec<String> {
+    let previewed = tokio::time::timeout(CHECK_TIMEOUT, preview(&api.clients, catalog, link)).await;
+    match previewed.unwrap_or_else(|_| Err(no_response(CHECK_TIMEOUT))) {
+        Ok(preview) => preview.lines,
+        Err(error) => vec![format!("cannot preview the changes of AclSync: {error}")],
+    }
 }
 
 /// Works like [`change`] for one key, but refuses a key that has no effect.

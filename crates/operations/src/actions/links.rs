@@ -288,7 +288,7 @@ async fn registered_source(
     check_cluster_id(field, given, &source.cluster_id)?;
     let mut probed = None;
     if should_probe {
-        let info = api.preflight.probe(&source.name, &source.configs).await;
+        let info = api.probe(&source.name, &source.configs).await;
         let facts = info.map_err(|e| ApiError::invalid(validate::SOURCE_CLUSTER, e))?;
         check_cluster_id(validate::SOURCE_CLUSTER, Some(&source.cluster_id), &facts.cluster_id)?;
         probed = Some(facts.capabilities);
@@ -304,7 +304,7 @@ async fn inline_source(
     should_probe: bool,
 ) -> ApiResult<LinkSource> {
     if should_probe {
-        let info = api.preflight.probe("source", configs).await.map_err(ApiError::from_probe)?;
+        let info = api.probe("source", configs).await.map_err(ApiError::from_probe)?;
         check_cluster_id(field, given, &info.cluster_id)?;
         return Ok(LinkSource { cluster_id: info.cluster_id, name: None, probed: Some(info.capabilities) });
     }

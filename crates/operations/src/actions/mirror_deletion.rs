@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::lifecycle::preflight::{deleted_offsets, destination_client};
+use actors::lifecycle::preflight::{after_delete, deleted_offsets};
 use api_model::error::IN_DOUBT;
 use api_model::{DeletedMirror, Resource};
 use assessment::snapshot::FleetSnapshot;
@@ -23,7 +23,7 @@ use tokio::time::{Instant, timeout};
 
 use super::mirrors::{find_mirror, row};
 use crate::api::Api;
-use crate::api::preflight::FENCE_TIMEOUT;
+use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
 use crate::error::{ApiError, ApiResult};
 use crate::views;
 
@@ -35,6 +35,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const STOP_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time that the request waits for the fence. Fencing continues in the background afterwards.
 const FENCE_WAIT: Duration = Duration::from_secs(12);
+/// The time for which fencing is retried. If the destination is unreachable for longer, the topic stays unfenced.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for restoring topic configs. It ends while the request that deletes the mirror still waits.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(8);
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -137,9 +141,9 @@ async fn lost_offsets(
     // Without a client, the deletion of the topic fails too.
     if deletes_topic
         && has_topic(mirror)
-        && let Ok(destination) = destination_client(api.preflight.dial(), catalog, link)
+        && let Ok(destination) = api.clients.destination_for_changes(catalog, link)
     {
-        let cluster = format!("cluster '{}'", link.destination);
+        let cluster = destination_of(link);
         warnings.extend(deleted_offsets::deletion_warning(&destination, &cluster, &mirror.name).await);
     }
     warnings
@@ -160,7 +164,9 @@ async fn delete_topic(api: &Api, catalog: &Catalog, link: &Link, mirror: &Mirror
         );
         return Err(ApiError::conflict(message));
     }
-    Ok(api.preflight.delete_topic(catalog, link, &mirror.name, mirror.destination_topic_id).await?)
+    let deletion =
+        after_delete::delete_topic(&api.clients, catalog, link, &mirror.name, mirror.destination_topic_id);
+    Ok(within(CHECK_TIMEOUT, destination_of(link), deletion).await?)
 }
 
 /// Waits until the mirror is deleted, then restores the configs that it changed for removing fillers. It also fences
@@ -198,7 +204,8 @@ async fn restore_configs(api: &Api, catalog: &Catalog, link: &Link, mirror: &Mir
     if mirror.replaced_configs.is_empty() {
         return Ok(());
     }
-    api.preflight.restore_configs(catalog, link, mirror).await.map_err(|error| {
+    let restore = after_delete::restore_configs(&api.clients, catalog, link, mirror);
+    within(RESTORE_TIMEOUT, destination_of(link), restore).await.map_err(|error| {
         let originals =
             mirror.replaced_configs.iter().map(|(key, config)| format!("{key}={}", config.original));
         let message = format!(
@@ -224,7 +231,8 @@ async fn fence(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) 
         started.elapsed() < FENCE_TIMEOUT
             && catalog_watch.borrow().catalog.mirror(&mirror_key).is_none_or(|next| next.adopted.is_some())
     };
-    let fenced = api.preflight.fence(catalog, link, mirror, Arc::new(gate)).await;
+    let fenced =
+        after_delete::fence(&api.clients, catalog, link, mirror, (Arc::new(gate), FENCE_TIMEOUT)).await;
     // Log the result, because the client may have disconnected.
     match &fenced {
         Ok(()) => tracing::info!(topic = %key.topic, "fenced the topic of a deleted mirror"),

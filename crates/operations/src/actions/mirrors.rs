@@ -1,6 +1,7 @@
 //! Creates, lists and describes mirror topics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError};
 use api_model::names::check_topic;
@@ -14,11 +15,16 @@ use catalog::command::NewMirror;
 use catalog::{Action, Catalog, Link, MirrorTopic, TopicId};
 use futures_util::future::{BoxFuture, join_all};
 use settings::validate;
+use tokio::time::Instant;
 
 use crate::api::paging::{self, PageQuery, SelectedPage};
+use crate::api::preflight::{CHECK_TIMEOUT, either_cluster_of, within};
 use crate::api::{ALL, Api, find_link, links_on};
 use crate::error::{ApiError, ApiResult};
 use crate::views::{self, events};
+
+/// The timeout for planning a set of new mirrors. The CLI waits ten minutes for that request.
+const SET_TIMEOUT: Duration = Duration::from_secs(480);
 
 /// The result of a request to create a mirror topic.
 pub enum Creation {
@@ -54,8 +60,10 @@ pub fn create<'a>(
         let link = find_link(&applied.catalog, cluster, link)?;
         let request = read_request(link, body, validate_only)?;
         check_name_is_free(api, &applied.catalog, link, &request)?;
-        api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
-        let mut plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
+        api.prepare_destination(link).await?;
+        let with_trial = api.catalog();
+        let plan = api.planner.plan(&api.clients, &with_trial.catalog, link, &request);
+        let mut plan = within(CHECK_TIMEOUT, either_cluster_of(link), plan).await?;
         if link.is_read_only() {
             let topics = BTreeSet::from([plan.mirror_topic.as_str().into()]);
             plan.warnings.extend(super::read_only::warnings(api, &applied.catalog, link, topics).await);
@@ -124,8 +132,10 @@ pub fn create_all<'a>(
                 Err(error) => set_error(row, error),
             }
         }
-        api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
-        let plans = api.preflight.plan_all(&api.catalog().catalog, link, &requests).await?;
+        api.prepare_destination(link).await?;
+        let deadline = Some(Instant::now() + SET_TIMEOUT);
+        let plans =
+            api.planner.plan_all(&api.clients, &api.catalog().catalog, link, &requests, deadline).await?;
         let mut submissions = Vec::new();
         for ((row, request), plan) in open.into_iter().zip(&requests).zip(plans) {
             match plan {

@@ -9,9 +9,7 @@ use assessment::snapshot::FleetSnapshot;
 use catalog::preparation::PreparationRequest;
 use catalog::risks::RiskKind;
 use catalog::{Action, Catalog, Link};
-use data_path::config::client::client_configs;
 use futures_util::future::BoxFuture;
-use kafka::Client;
 use tokio::time::Instant;
 
 use crate::api::{Api, find_link};
@@ -58,10 +56,7 @@ async fn has_unseen_topics(api: &Api, catalog: &Catalog, link: &Link) -> ApiResu
     if !link.auto_creates_mirrors() {
         return Ok(false);
     }
-    let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
-    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
-    let destination =
-        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    let (source, destination) = api.clients.both(catalog, link).map_err(PreflightError::from)?;
     let unseen = unseen_topics((&source, &destination), (catalog, link), Instant::now() + LIST_TIMEOUT).await;
     // The recorded risk names only its first topics, so the others are found again each time.
     let recorded = |kind| link.risks.get(&kind).map_or(0, |risk| risk.observed.topics.count);

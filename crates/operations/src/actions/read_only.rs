@@ -5,8 +5,6 @@ use std::time::Duration;
 use actors::sync::acls::read_only::{self, Topics};
 use api_model::text;
 use catalog::{Catalog, Link};
-use data_path::config::client::client_configs;
-use kafka::Client;
 
 use crate::api::Api;
 use crate::views::link_operation::NAMED_MAX;
@@ -16,12 +14,10 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Names those of the topics that the link could not close to other writers.
 pub(super) async fn warnings(api: &Api, catalog: &Catalog, link: &Link, topics: Topics) -> Vec<String> {
-    let destination = match client_configs(catalog, link) {
-        Ok((_, destination)) => destination,
+    let destination = match api.clients.destination(catalog, link) {
+        Ok(destination) => destination,
         Err(error) => return vec![format!("{} was not checked: {error}", Link::READ_ONLY_KEY)],
     };
-    let destination =
-        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
     read_only::preview(&destination, catalog, link, &topics).await
 }
 

@@ -10,7 +10,7 @@ use crate::shell::{flag, lockstep};
 
 /// Returns the Kafka cluster id that the brokers at the cluster's address report, if they respond in time.
 pub async fn reported_id(api: &Api, cluster: &Cluster) -> Option<String> {
-    let probe = api.preflight.probe(&cluster.name, &cluster.configs);
+    let probe = api.probe(&cluster.name, &cluster.configs);
     Some(tokio::time::timeout(PROBE_TIMEOUT, probe).await.ok()?.ok()?.cluster_id)
 }
 

@@ -160,7 +160,7 @@ fn target(link: &Link) -> String {
 
 /// A registry that fails now refuses nothing, so that the link's status keeps reporting the missing schemas.
 async fn probe_warnings(api: &Api, catalog: &Catalog, link: &Link, takes_over: bool) -> Vec<String> {
-    let problems = match registries::probe(api.preflight.dial(), catalog, link, takes_over).await {
+    let problems = match registries::probe(api.clients.dial(), catalog, link, takes_over).await {
         Ok(RegistryProbe { source, destination }) => [source.err(), destination.err()],
         Err(why) => [Some(why), None],
     };
@@ -173,7 +173,7 @@ async fn probe_warnings(api: &Api, catalog: &Catalog, link: &Link, takes_over: b
     let is_source_readable = problems[0].is_none();
     let mut warnings: Vec<_> = problems.into_iter().flatten().map(warning).collect();
     if is_source_readable {
-        warnings.extend(registries::preview(api.preflight.dial(), catalog, link).await);
+        warnings.extend(registries::preview(api.clients.dial(), catalog, link).await);
     }
     warnings
 }

@@ -3,16 +3,17 @@
 use std::time::Duration;
 
 use actors::lifecycle::auto_create::preview;
-use actors::sync::acls::prerequisites::AclSyncObstacle;
+use actors::sync::acls::prerequisites::{self, AclSyncObstacle};
 use api_model::{ConfigChange, ConfigOperation, CreateLinkRequest, LinkPlan, Selection, text};
 use catalog::{Catalog, Feature, Link};
 use data_path::config::auto_create::filters_of;
 use settings::filters::Filters;
 use settings::link_keys::{ACL_SYNC_ENABLE, ACL_SYNC_KEYS, AUTO_CREATE_FILTERS, PURGE_SYNC_ENABLE};
 use settings::selection::{self, SelectedConfigs};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::api::Api;
+use crate::api::preflight::{CHECK_TIMEOUT, no_response};
 use crate::error::ApiResult;
 use crate::views::fills::Preparing;
 use crate::views::link_operation::NAMED_MAX;
@@ -101,7 +102,8 @@ pub async fn check_acl_sync(
         }
         return;
     }
-    let obstacle = match api.preflight.check_acl_sync(catalog, link).await {
+    let checked = timeout(CHECK_TIMEOUT, prerequisites::check(&api.clients, catalog, link)).await;
+    let obstacle = match checked.unwrap_or_else(|_| Err(AclSyncObstacle::Other(no_response(CHECK_TIMEOUT)))) {
         Ok(warnings) => return selected.warnings.extend(warnings),
         Err(obstacle) => obstacle,
     };
@@ -123,7 +125,7 @@ pub async fn check_acl_sync(
 pub async fn plan(api: &Api, catalog: &Catalog, link: &Link, validate_only: bool) -> Option<LinkPlan> {
     let filters = filters_of(link).filter(|filters| !filters.is_empty())?;
     let deadline = Instant::now() + if validate_only { DRY_RUN_PLAN_TIMEOUT } else { PLAN_TIMEOUT };
-    Some(match preview::read(api.preflight.dial(), catalog, link, &filters, deadline).await {
+    Some(match preview::read(&api.clients, catalog, link, &filters, deadline).await {
         Ok(preview) => link_plan::row(&preview, Preparing::new(&link.name, link.is_preparing, validate_only)),
         Err(why) => link_plan::unknown(&why),
     })

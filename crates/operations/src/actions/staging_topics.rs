@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use actors::lifecycle::preflight::destination_client;
+use actors::lifecycle::preflight::PreflightError;
 use catalog::{Catalog, Link};
 use data_path::staging::topics::delete_staging_topic;
 use futures_util::future::join_all;
@@ -20,7 +20,10 @@ pub async fn delete(api: &Api, catalog: &Catalog, link: &Link) -> Vec<String> {
     if topics.is_empty() {
         return Vec::new();
     }
-    let client = &destination_client(api.preflight.dial(), catalog, link).map_err(|error| error.to_string());
+    let client = &api
+        .clients
+        .destination_for_changes(catalog, link)
+        .map_err(|error| PreflightError::from(error).to_string());
     let deadline = Instant::now() + TIMEOUT;
     let delete = |topic: std::sync::Arc<str>| async move {
         let deletion = async { delete_staging_topic(client.as_ref().map_err(String::clone)?, &topic).await };

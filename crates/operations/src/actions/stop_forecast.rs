@@ -13,10 +13,9 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use data_path::clusters::high_watermarks;
-use data_path::config::client::client_configs;
 use data_path::config::link_size::LinkSize;
+use kafka::Metadata;
 use kafka::api::fetch::TopicPartition;
-use kafka::{Client, Metadata};
 use tokio::time::{Instant, timeout_at};
 
 use crate::api::Api;
@@ -107,11 +106,8 @@ async fn expanded_patterns(
     limit: Duration,
 ) -> Vec<RiskChange> {
     // The link reports a config that is invalid.
-    let Ok((source, destination)) = client_configs(catalog, link) else { return Vec::new() };
-    let source = asks_source
-        .then(|| Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone()));
-    let destination =
-        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    let Ok((source, destination)) = api.clients.both(catalog, link) else { return Vec::new() };
+    let source = asks_source.then_some(source);
     let risks = patterns::forecast(source.as_ref(), &destination, catalog, link, mirrors, limit).await;
     risks.unwrap_or_else(|| not_checked(mirrors, "ACLs"))
 }
@@ -126,14 +122,11 @@ pub async fn observe(
     deadline: Instant,
 ) -> Observations {
     let unanswered = || compare_topics(link, mirrors, &Metadata::default());
-    let Ok((source, destination)) = client_configs(catalog, link) else { return unanswered() };
-    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+    let Ok((source, destination)) = api.clients.both(catalog, link) else { return unanswered() };
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
     let Ok(Ok(metadata)) = timeout_at(deadline, source.metadata(Some(&names))).await else {
         return unanswered();
     };
-    let destination =
-        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
     let mut observed = compare_topics(link, mirrors, &metadata);
     let mut idle = Vec::new();
     for mirror in

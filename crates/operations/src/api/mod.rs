@@ -1,6 +1,6 @@
 //! The state that all operations share, and the steps that many of them take.
 //!
-//! - `preflight` gives the operations their access to brokers.
+//! - `preflight` has the checks against brokers that several operations run.
 //! - `audit` proposes changes in the name of the caller.
 //! - `config_level`, `alter` and `paging` validate requests.
 //! - `secrets` encrypts and hides the secrets in configs.
@@ -12,21 +12,22 @@ pub(crate) mod alter;
 pub mod audit;
 pub(crate) mod config_level;
 pub mod paging;
-pub mod preflight;
+pub(crate) mod preflight;
 pub(crate) mod secrets;
 
 use std::sync::Arc;
 
+use actors::lifecycle::preflight::MirrorPlanner;
 use api_model::LostMajority;
 use catalog::audit::Change;
 use catalog::{Action, Catalog, Cluster, Command, Link, Outcome};
 use consensus::{Consensus, SubmitError};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::status::registry::StatusRegistry;
 use runtime::clock::WallClock;
 use runtime::entropy::Entropy;
 
 use self::audit::AuditLog;
-use self::preflight::Preflight;
 use crate::caller::Caller;
 use crate::error::{ApiError, ApiResult};
 use crate::secrets::SecretStore;
@@ -35,22 +36,30 @@ use crate::status::StatusCollector;
 /// The path segment that selects all clusters or all links.
 pub const ALL: &str = "-";
 
-/// The state that all operations share, and the caller of one request. It is cheap to clone.
+/// The state that all operations share, and the caller and the Kafka clients of one request. It is cheap to clone.
 #[derive(Clone)]
 pub struct Api {
     pub consensus: Consensus,
-    pub preflight: Arc<dyn Preflight>,
+    /// The Kafka clients of the current request.
+    pub clients: LinkClients,
+    /// Lets the concurrent requests for new mirrors of a link share their plans' reads.
+    pub planner: Arc<MirrorPlanner>,
     /// Collects the runtime status from the fleet's nodes.
     pub fleet: StatusCollector,
     pub clock: WallClock,
     pub entropy: Entropy,
-    /// The caller of the current request. The server replaces it for each request.
+    /// The caller of the current request.
     pub caller: Caller,
     pub secrets: SecretStore,
     pub audit: AuditLog,
 }
 
 impl Api {
+    /// Returns the state for one request of `caller`. Its connections to brokers close with its last clone.
+    pub fn for_request(&self, caller: Caller) -> Self {
+        Self { caller, clients: self.clients.separate(), ..self.clone() }
+    }
+
     /// Returns the catalog as applied on this node.
     ///
     /// It contains every change that this node has acknowledged. If the read barrier succeeded, it also

@@ -28,9 +28,8 @@ use api_model::DoctorReport;
 use catalog::schemas::SchemaPhase;
 use catalog::{Catalog, Cluster, Link};
 use data_path::clusters::capabilities;
-use data_path::config::client::client_configs;
+use kafka::Client;
 use kafka::api::{groups, topics};
-use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::facts::{ClusterFacts, LinkFacts, Scope};
@@ -51,10 +50,8 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Checks a link, or only what concerns `topic`, which names a mirror topic or a source topic.
 async fn link(api: &Api, catalog: &Catalog, link: &Link, topic: Option<&str>) -> ApiResult<DoctorReport> {
     let scope = Scope::new(catalog, link, topic);
-    let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
-    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
-    let destination =
-        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    // The probes of permissions can close a connection, which must not fail the other questions.
+    let (source, destination) = api.clients.separate().both(catalog, link).map_err(PreflightError::from)?;
     let (at_source, at_destination, majority) = tokio::join!(
         gather::connect(api, catalog, Target::SourceOf(link.id.clone()), &source),
         gather::connect(api, catalog, Target::Cluster(link.destination.to_string()), &destination),
@@ -141,7 +138,9 @@ async fn ask_clusters(
             adopt: false,
             estimates_gaps: false,
         };
-        facts.dry_run = timeout_at(deadline, api.preflight.plan(catalog, link, &request)).await.ok();
+        // A sample reads many records, which must not delay the other questions.
+        let clients = api.clients.separate();
+        facts.dry_run = timeout_at(deadline, api.planner.plan(&clients, catalog, link, &request)).await.ok();
     };
     let offsets = async {
         if reaches_both && syncs_groups {
@@ -151,7 +150,7 @@ async fn ask_clusters(
     };
     let acls = async {
         if reaches_both && syncs_acls {
-            facts.acl_preview = Some(within(deadline, preview(api.preflight.dial(), catalog, link)).await);
+            facts.acl_preview = Some(within(deadline, preview(&api.clients, catalog, link)).await);
         }
     };
     let clients = async {
@@ -166,7 +165,7 @@ async fn ask_clusters(
         if link.has_schema_task() {
             // After the sync has started, the destination has subjects.
             let takes_over = link.schemas.takes_over || link.schemas.phase != SchemaPhase::Idle;
-            facts.registries = Some(registries::probe(api.preflight.dial(), catalog, link, takes_over).await);
+            facts.registries = Some(registries::probe(api.clients.dial(), catalog, link, takes_over).await);
         }
     };
     tokio::join!(
@@ -187,8 +186,7 @@ async fn cluster(
     cluster: &Cluster,
     runs_trial: bool,
 ) -> ApiResult<DoctorReport> {
-    let config = ClientConfig::from_configs(&cluster.configs).map_err(PreflightError::from)?;
-    let client = Client::for_cluster(config, api.preflight.dial(), cluster.cluster_id.clone());
+    let client = api.clients.cluster(cluster).map_err(PreflightError::from)?;
     let mut facts = gather::connect(api, catalog, Target::Cluster(cluster.name.to_string()), &client).await;
     let mut trial = None;
     if runs_trial && facts.is_reached {

@@ -15,6 +15,7 @@ use actors::supervisor::engine::Engine;
 use anyhow::Context as _;
 use catalog::command::NodeDescription;
 use consensus::{Consensus, Options};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::pipeline::credit::CreditLimits;
 use data_path::support::clock::Clocks;
 use kafka::LoginContext;
@@ -22,7 +23,6 @@ use kafka::client::{Dial, NodeDial};
 use metrics_exporter_prometheus::PrometheusHandle;
 use operations::api::Api;
 use operations::api::audit::AuditLog;
-use operations::api::preflight::LivePreflight;
 use operations::caller::Caller;
 use operations::secrets::SecretStore;
 use operations::status::{StatusCollector, history};
@@ -126,11 +126,12 @@ async fn node(
 
     let (stop, stopping) = watch::channel(false);
     let fleet = StatusCollector::new(node_id, Arc::new(peers.clone()));
-    // The preflight checks and the data plane share one token cache.
+    // The API's clients and the data plane share one token cache.
     let dial = fleet.relays.dial(Arc::new(NodeDial(LoginContext::new(secrets.access()))));
     let api = Api {
         consensus: consensus.clone(),
-        preflight: Arc::new(LivePreflight::new(dial.clone())),
+        clients: LinkClients::new(dial.clone()),
+        planner: Arc::default(),
         fleet: fleet.clone(),
         clock: WallClock::system(),
         entropy: Entropy::system(),
@@ -140,7 +141,7 @@ async fn node(
     };
     let mut wiring = Wiring::new(consensus, peers, fleet);
     wiring.secrets = secrets;
-    wiring.dial = Some(api.preflight.dial());
+    wiring.dial = Some(dial.clone());
     relays::start(settings, &wiring, relay_listener, &data)?;
     let serve = |task: &'static str, listener: TcpListener, server: Server| {
         let _runtime = http.enter();

@@ -1,17 +1,14 @@
 //! Reads the records that only a mirror's former source has, so that a user can export them before the topic
 //! is deleted.
 
-use std::sync::Arc;
-
 use api_model::TransactionOutcome;
 use catalog::Catalog;
+use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
-use data_path::config::client::client_configs;
 use futures_util::future::BoxFuture;
 use kafka::Error;
 use kafka::api::fetch::{self, FetchPosition};
 use kafka::api::offsets;
-use kafka::client::{Client, Dial};
 use kafka::record::records::{Records, decompress};
 use kafka::record::transactional::{AbortedTxn, Role, roles};
 
@@ -48,15 +45,14 @@ pub struct ExportedRecordPage {
 /// # Errors
 /// Returns a [`PreflightError`] if the partition cannot be read.
 pub fn read<'a>(
-    dial: Arc<dyn Dial>,
+    clients: &'a LinkClients,
     catalog: &'a Catalog,
     FailbackRoute { stopped, back, .. }: FailbackRoute<'a>,
     partition: u32,
     from: i64,
 ) -> BoxFuture<'a, Result<ExportedRecordPage, PreflightError>> {
     Box::pin(async move {
-        let (_, cluster) = client_configs(catalog, back)?;
-        let client = Client::for_cluster(cluster, dial, back.destination_cluster_id.clone());
+        let client = clients.destination(catalog, back)?;
         let name = format!("cluster '{}'", back.destination);
         let topic = source_topic(&client, &name, &stopped.source_topic).await?;
         let at = topic_partition(&stopped.source_topic, partition);

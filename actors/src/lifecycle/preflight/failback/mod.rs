@@ -20,11 +20,10 @@ use std::sync::Arc;
 use api_model::DivergentPartition;
 use catalog::failback::{Failback, FailbackMode};
 use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic};
-use data_path::config::client::client_configs;
+use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
 use data_path::status::registry::TaskError;
-use kafka::ConfigError;
-use kafka::client::{Client, Dial};
+use kafka::{Client, ConfigError};
 use tokio::sync::OnceCell;
 
 pub use self::set::FailbackSet;
@@ -91,14 +90,12 @@ pub struct FailbackClients {
 }
 
 impl FailbackClients {
-    /// Creates the clients for the reverse link `back`.
+    /// Takes the clients for the reverse link `back`.
     ///
     /// # Errors
     /// Returns [`ConfigError`] if a cluster of `back` is not registered or its client configs are invalid.
-    pub fn new(dial: Arc<dyn Dial>, catalog: &Catalog, back: &Link) -> Result<Self, ConfigError> {
-        let (source, destination) = client_configs(catalog, back)?;
-        let source = Client::for_cluster(source, dial.clone(), back.source_cluster_id.clone());
-        let destination = Client::for_cluster(destination, dial, back.destination_cluster_id.clone());
+    pub fn new(clients: &LinkClients, catalog: &Catalog, back: &Link) -> Result<Self, ConfigError> {
+        let (source, destination) = clients.both(catalog, back)?;
         let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
         let can_save_offsets = catalog.supports(Feature::RestoredOffsets);
         Ok(Self {

@@ -11,6 +11,7 @@ use catalog::link_operation::{OperationStep, ReverseMirror, TopicFailback, Topic
 use catalog::{Action, Catalog, Feature, Link, MirrorError, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::kept_copy::{self, CopyContent};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::concurrency::together;
@@ -152,7 +153,7 @@ pub(crate) async fn advance(
     if due.is_empty() || (!operation.kind.stops_mirrors() && are_plans_arriving(port, link).await) {
         return Ok(());
     }
-    let planner = FailbackPlanner::new(dial, catalog, link, back);
+    let planner = FailbackPlanner::new(&LinkClients::new(dial), catalog, link, back);
     let planner = planner.map_err(|error| format!("valid client configs: {error}"))?;
     planner.check_clusters().await.map_err(|why| format!("the check of topic '{}': {why}", due[0]))?;
     let mut result = Ok(());
@@ -209,13 +210,13 @@ impl<'a> FailbackPlanner<'a> {
     /// # Errors
     /// Fails if the client configs of the reverse link `back` are invalid.
     pub fn new(
-        dial: Arc<dyn Dial>,
+        clients: &LinkClients,
         catalog: &'a Catalog,
         link: &'a Link,
         back: &'a Link,
     ) -> Result<Self, PreflightError> {
         let inverted = (link.id == back.id).then(|| InvertedLink::of(catalog, link));
-        Ok(Self { clients: FailbackClients::new(dial, catalog, back)?, catalog, link, back, inverted })
+        Ok(Self { clients: FailbackClients::new(clients, catalog, back)?, catalog, link, back, inverted })
     }
 
     /// Returns the name of the cluster that the new mirrors read.

@@ -11,7 +11,6 @@ use catalog::link_operation::ReverseLink;
 use catalog::write_blocks::BlockState;
 use catalog::{Action, Link, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
-use data_path::config::client::client_configs;
 use data_path::config::link_size::LinkSize;
 use futures_util::future::BoxFuture;
 use kafka::{Client, ErrorCode};
@@ -52,8 +51,7 @@ pub fn start<'a>(
         }
         let applied = api.catalog();
         let link = find_link(&applied.catalog, cluster, name)?;
-        let (source, _) = client_configs(&applied.catalog, link).map_err(PreflightError::from)?;
-        let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+        let source = api.clients.source(&applied.catalog, link).map_err(PreflightError::from)?;
         let mirrors = Box::pin(choose(&source, link, &mut plan)).await?;
         let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
         api.submit(Action::BlockSources { link: link.id.clone(), topics }, validate_only).await?;

@@ -16,20 +16,28 @@ pub mod whole_link;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan, FailbackRoute, reverse_links};
+use actors::lifecycle::preflight::failback::{
+    FailbackClients, FailbackOptions, FailbackPlan, FailbackRoute, FailbackSet, reverse_links,
+};
+use actors::lifecycle::preflight::{PreflightError, SET_MAX};
 use api_model::AlterMirrors;
 use assessment::wording::rough_time;
 use catalog::failback::{Failback, FailbackMode};
 use catalog::relays::write_refused;
 use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 use data_path::config::fill_rates::LONG_FILL;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
+use tokio::time::Instant;
 
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::mirror_path_by_key;
+
+/// The timeout for all failback plans of one request. It is shorter than the CLI's timeout.
+const ALL_PLANS_TIMEOUT: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReverseOptions<'a> {
@@ -96,8 +104,7 @@ async fn plan_failback(
     for topic in topics {
         let found = find_sides(catalog, link, &topic, back_link, options.mode);
         if let (Ok(route), None) = (&found, &prepared) {
-            let result =
-                api.preflight.prepare_destination(&api.consensus, route.back, api.clock.now_ms()).await;
+            let result = api.prepare_destination(route.back).await;
             prepared = Some(result.map_err(ApiError::from));
         }
         match found.and_then(|route| prepared.clone().unwrap_or(Ok(())).map(|()| route)) {
@@ -111,11 +118,46 @@ async fn plan_failback(
         }
     }
     let with_trial = Catalog { capabilities: api.catalog().catalog.capabilities.clone(), ..catalog.clone() };
-    let planned = api.preflight.failback(&with_trial, requests, options).await;
+    let planned = plan_routes(api, &with_trial, &requests, options).await;
     results.extend(
         valid_topics.into_iter().zip(planned.into_iter().map(|planned| planned.map_err(ApiError::from))),
     );
     results
+}
+
+/// Plans the routes of each reverse link as one set. The results are in the order of `routes`.
+async fn plan_routes(
+    api: &Api,
+    catalog: &Catalog,
+    routes: &[FailbackRoute<'_>],
+    options: FailbackOptions,
+) -> Vec<Result<FailbackPlan, PreflightError>> {
+    let FailbackOptions { mode, compare_logs, allows_writers } = options;
+    let deadline = Some(Instant::now() + ALL_PLANS_TIMEOUT);
+    let mut by_back_link: BTreeMap<_, Vec<usize>> = BTreeMap::new();
+    for (index, route) in routes.iter().enumerate() {
+        by_back_link.entry(&route.back.id).or_default().push(index);
+    }
+    let mut sets = Vec::new();
+    for indexes in by_back_link.into_values() {
+        let FailbackRoute { link, back, .. } = routes[indexes[0]];
+        let topics: Vec<_> = indexes.iter().map(|index| (routes[*index].stopped, Some(mode))).collect();
+        sets.push(async move {
+            let mut plans = Vec::new();
+            match &FailbackClients::new(&api.clients, catalog, back) {
+                Ok(clients) => {
+                    let set = FailbackSet { clients, link, back, compare_logs, allows_writers, deadline };
+                    for topics in topics.chunks(SET_MAX) {
+                        plans.extend(set.plan(topics).await);
+                    }
+                }
+                Err(error) => plans.resize(topics.len(), Err(error.clone().into())),
+            }
+            indexes.into_iter().zip(plans)
+        });
+    }
+    let plans: BTreeMap<_, _> = join_all(sets).await.into_iter().flatten().collect();
+    plans.into_values().collect()
 }
 
 /// The warnings about each reverse link of one request. Comparing filters again for each topic would be slow.

@@ -3,7 +3,7 @@
 //! The former source topic has records that its mirror never received, so it is deleted and mirrored again.
 //! These divergent records can be exported first.
 
-use actors::lifecycle::preflight::failback::divergent::ExportedRecord;
+use actors::lifecycle::preflight::failback::divergent::{self, ExportedRecord, ExportedRecordPage};
 use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan, FailbackRoute, revert};
 use api_model::{
     AlterMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors,
@@ -12,11 +12,12 @@ use api_model::{
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use catalog::failback::FailbackMode;
-use catalog::{Action, Link};
+use catalog::{Action, Catalog, Link};
 use futures_util::future::BoxFuture;
 
 use crate::actions::failback::{PlanWarnings, find_sides, plan_failback, reverse_link};
 use crate::actions::topic_results::{TopicOutcomes, TopicResults, select_topics};
+use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::mirror_path_by_key;
@@ -128,7 +129,7 @@ pub async fn divergent_records(
         Some(_) => find_sides(&applied.catalog, link, topic, back_link, FailbackMode::Restore)?,
         None => FailbackRoute { link, stopped, back },
     };
-    let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
+    let found = read_page(api, &applied.catalog, route, partition, offset).await?;
     let records = found.records.into_iter().map(|record| row(partition, record)).collect();
     Ok(DivergentRecords { records, next_offset: found.next_offset, end_offset: None, num_partitions: None })
 }
@@ -161,7 +162,7 @@ pub async fn destination_records(
     let offset = offset.max(first);
     let stopped = &revert::inverted(mirror);
     let route = FailbackRoute { link, stopped, back: link };
-    let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
+    let found = read_page(api, &applied.catalog, route, partition, offset).await?;
     let records = found.records.into_iter().map(|record| row(partition, record)).collect();
     Ok(DivergentRecords {
         records,
@@ -169,6 +170,18 @@ pub async fn destination_records(
         end_offset: Some(if is_healthy { 0 } else { found.high_watermark }),
         num_partitions: Some(found.partitions),
     })
+}
+
+/// Reads records from a partition of the route's former source, starting at `offset`.
+async fn read_page(
+    api: &Api,
+    catalog: &Catalog,
+    route: FailbackRoute<'_>,
+    partition: u32,
+    offset: i64,
+) -> ApiResult<ExportedRecordPage> {
+    let page = divergent::read(&api.clients, catalog, route, partition, offset);
+    Ok(within(CHECK_TIMEOUT, destination_of(route.back), page).await?)
 }
 
 fn row(partition: u32, record: ExportedRecord) -> RecordRow {

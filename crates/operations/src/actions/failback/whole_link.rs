@@ -159,7 +159,7 @@ pub(crate) async fn plan_topics(
 ) -> ApiResult<Vec<PlannedTopic>> {
     let is_new = matches!(back, ReverseLink::New(_));
     let (mut catalog, back) = reverse_link::with_link(&api.catalog().catalog, back)?;
-    if let Err(error) = api.preflight.prepare_destination(&api.consensus, &back, api.clock.now_ms()).await {
+    if let Err(error) = api.prepare_destination(&back).await {
         return Err(explain_outage(api, link, error.into()).await);
     }
     catalog.capabilities = api.catalog().catalog.capabilities.clone();
@@ -168,7 +168,8 @@ pub(crate) async fn plan_topics(
         plan.warnings.extend(reverse_syncs::warnings(link, &back));
     }
     plan.warnings.extend(schema_sync::check_reverse_link(api, &catalog, &back).await);
-    let planner = &FailbackPlanner::new(api.preflight.dial(), &catalog, link, &back)?;
+    let clients = api.clients.for_validations(&catalog, &back).await.map_err(PreflightError::from)?;
+    let planner = &FailbackPlanner::new(&clients, &catalog, link, &back)?;
     if !link.mirrors.is_empty()
         && let Err(error) = planner.check_clusters().await
     {

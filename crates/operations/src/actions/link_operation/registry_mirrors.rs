@@ -11,8 +11,6 @@ use catalog::link_operation::OperationRequest;
 use catalog::write_blocks::{BlockChange, BlockState};
 use catalog::{Action, Catalog, Command, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::registry_topic;
-use data_path::config::client::client_configs;
-use kafka::Client;
 
 use crate::actions::mirror_deletion::{self, DeleteOptions};
 use crate::api::Api;
@@ -49,8 +47,7 @@ impl WithoutRegistryMirrors {
         let mut mirrors: Vec<_> = link.mirrors.values().map(Arc::as_ref).collect();
         // The catalog deletes no mirror that is stopping.
         mirrors.retain(|mirror| mirror.status != MirrorStatus::PendingStopped && is_affected(mirror));
-        let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
-        let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+        let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
         let found =
             tokio::time::timeout(SEARCH_TIMEOUT, Box::pin(registry_topic::among(&source, &mirrors))).await;
         match found.unwrap_or_else(|_| Err("the search for a schema registry's storage timed out".into())) {

@@ -15,10 +15,8 @@ use assessment::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_s
 use catalog::link_operation::{OperationKind, OperationRequest, TopicFailback};
 use catalog::stop::StopKind;
 use catalog::{Action, Link, MirrorTopic};
-use data_path::config::client::client_configs;
 use data_path::config::link_size::LinkSize;
 use futures_util::future::BoxFuture;
-use kafka::Client;
 
 use self::wave::Wave;
 use crate::actions::failback::{reverse_link, whole_link};
@@ -207,8 +205,7 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
     let Facts { catalog, link, .. } = facts;
     let running = || link.mirrors.values().filter(|mirror| !is_stop_final(mirror));
     let topics: BTreeSet<_> = running().map(|mirror| mirror.source_topic.clone()).collect();
-    let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
-    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+    let (source, destination) = api.clients.both(catalog, link).map_err(PreflightError::from)?;
     // The brokers of a wave serve the whole link.
     let whole = catalog.links.get(&link.id).map_or(link, |whole| &**whole);
     let limit = BLOCK_CHECK_TIMEOUT * LinkSize::of(whole).factor();
@@ -238,8 +235,6 @@ async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<
         };
         plan.topics.set(&mirror.name, TopicOutcome::Failed, why);
     }
-    let destination =
-        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
     plan.warnings
         .extend(Box::pin(obstacles::warnings(&source, &destination, facts, api.clock.now_ms())).await);
     Ok(())

@@ -9,8 +9,6 @@ use assessment::protection::Facts;
 use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Feature, Link};
-use data_path::config::client::client_configs;
-use kafka::Client;
 use settings::filters::Filters;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 
@@ -72,8 +70,7 @@ impl Wave {
         reverses: bool,
     ) -> ApiResult<()> {
         let Facts { catalog, link, .. } = facts;
-        let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
-        let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+        let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
         let shared = wave::shared(&source, catalog, link, &self.topics).await;
         plan.warnings.extend(warnings(link, &shared, reverses));
         plan.shared = Some(shared);

@@ -11,7 +11,7 @@ mod records;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::lifecycle::preflight::destination_client;
+use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::recovery_topics::RecordAccess;
 use api_model::{RecoverLink, RecoveryPlan, RecoveryRecords};
 use catalog::events::LinkName;
@@ -159,8 +159,10 @@ pub(super) fn remove<'a>(
             return None;
         }
         let removal = async {
-            let client =
-                destination_client(api.preflight.dial(), catalog, link).map_err(|error| error.to_string())?;
+            let client = api
+                .clients
+                .destination_for_changes(catalog, link)
+                .map_err(|error| PreflightError::from(error).to_string())?;
             recovery_store::remove(&client, link).await.map_err(|error| error.to_string())
         };
         let result = tokio::time::timeout(REMOVAL_TIMEOUT, removal).await;

@@ -11,7 +11,7 @@ use catalog::ownership::RECORD_PREFIX;
 use catalog::recovery::LinkRecord;
 use catalog::{Catalog, Cluster, LinkId};
 use data_path::clusters::recovery_store::{self, StoreError, StoredRecord, topic_name};
-use kafka::{Client, ClientConfig};
+use kafka::Client;
 use tokio::time::{Instant, sleep};
 
 use crate::api::Api;
@@ -58,8 +58,7 @@ fn unread_row(catalog: &Catalog, id: &LinkId) -> RecoveryRecordRow {
 
 impl Records {
     pub fn at(api: &Api, cluster: &Cluster) -> ApiResult<Self> {
-        let config = ClientConfig::from_configs(&cluster.configs).map_err(PreflightError::from)?;
-        let client = Client::for_cluster(config, api.preflight.dial(), cluster.cluster_id.clone());
+        let client = api.clients.cluster(cluster).map_err(PreflightError::from)?;
         Ok(Self { client, cluster: cluster.name.clone() })
     }
 

@@ -50,7 +50,7 @@ pub async fn authenticate(
     let (key, mut response) = match caller {
         Ok(caller) => {
             let key = caller.name.clone();
-            parts.extensions.insert(Api { caller, ..api.clone() });
+            parts.extensions.insert(api.for_request(caller));
             (key, next.run(Request::from_parts(parts, body)).await)
         }
         Err(error) => (None, ErrorResponse(error).into_response()),

@@ -35,9 +35,9 @@ use axum::http::{HeaderMap, Request};
 use catalog::command::NodeDescription;
 use catalog::{Action, Catalog, ProducerIdentity};
 use consensus::{Consensus, Options};
+use data_path::clusters::link_clients::LinkClients;
 use data_path::support::clock::{Clocks, Uptime};
 use operations::api::Api;
-use operations::api::preflight::LivePreflight;
 use operations::caller::Caller;
 use operations::status::StatusCollector;
 use runtime::clock::WallClock;
@@ -104,7 +104,8 @@ impl TestNode {
         let fleet = StatusCollector::new(consensus.node_id(), Arc::new(peers::NoPeers));
         let api = Api {
             consensus,
-            preflight: Arc::new(LivePreflight::new(Arc::new(clusters.clone()))),
+            clients: LinkClients::new(Arc::new(clusters.clone())),
+            planner: Arc::default(),
             fleet,
             clock,
             entropy: Entropy::system(),
