@@ -14,6 +14,7 @@ mod errors;
 mod events;
 mod failback;
 mod group_offsets;
+mod link_clients;
 mod link_deletion;
 mod mirror_actions;
 mod openapi;
