@@ -8,6 +8,7 @@ mod cuts;
 mod empty_logs;
 mod fake_consensus;
 mod foreign_configs;
+mod former_manager;
 mod gap_fill;
 mod high_latency;
 mod ignored_configs;

@@ -26,6 +26,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::client::Dial;
+use kafka::net::connection::Gate;
 use tokio::time::{Instant, timeout};
 
 use super::auto_create::forecast::unseen_topics;
@@ -132,8 +133,7 @@ impl OperationRunner {
             let mut is_idle = false;
             if let Some(link) = self.led_link() {
                 is_idle = !has_due_step(&self.catalog.applied().catalog, &link);
-                let lease = self.clusters.lease();
-                let gate = lease.gate(lease.current_generation(), Duration::ZERO);
+                let gate = self.gate();
                 let sides = [
                     ("source", (&link.source_cluster_id, self.clusters.source())),
                     ("destination", (&link.destination_cluster_id, self.clusters.destination())),
@@ -231,6 +231,18 @@ impl OperationRunner {
             })
             .await
             .is_ok()
+    }
+
+    /// Returns a gate that is open while this node keeps its lease and runs the link's operations.
+    fn gate(&self) -> Gate {
+        let lease = self.clusters.lease();
+        let has_lease = lease.gate(lease.current_generation(), Duration::ZERO);
+        let port = self.catalog.clone();
+        let id = self.link.clone();
+        Arc::new(move || {
+            let catalog = &port.applied().catalog;
+            catalog.links.get(&id).is_some_and(|link| runs_operations(&*port, catalog, link)) && has_lease()
+        })
     }
 
     /// Returns the link if this node runs its operations.

@@ -1,12 +1,14 @@
 //! The task `ReadOnlyMirrors`, which runs on the link's manager, also while the link is paused.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Catalog, Link};
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use data_path::status::problem::{Problem, ProblemKind};
+use kafka::net::connection::Gate;
 use settings::link_keys::ACL_SYNC_MS;
 use tokio::time::Instant;
 
@@ -52,8 +54,7 @@ impl LinkTask for ReadOnlyTask {
     async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
         let applied = context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
-        let lease = context.clusters.lease();
-        let gate = lease.gate(lease.current_generation(), Duration::ZERO);
+        let gate = gate(context);
         self.round += 1;
         let attempt = attempt_of(context, &gate, self.round);
         let mut problems = Vec::new();
@@ -80,6 +81,19 @@ impl LinkTask for ReadOnlyTask {
         }
         problems
     }
+}
+
+/// Returns a gate that is open while this node keeps its lease and runs the link's tasks.
+fn gate(context: &LinkContext) -> Gate {
+    let lease = context.clusters.lease();
+    let has_lease = lease.gate(lease.current_generation(), Duration::ZERO);
+    let port = context.catalog.clone();
+    let id = context.link.clone();
+    Arc::new(move || {
+        let catalog = &port.applied().catalog;
+        let owner = catalog.links.get(&id).and_then(|link| link_task_owner(catalog, link));
+        owner == Some(port.node()) && has_lease()
+    })
 }
 
 impl ReadOnlyTask {
