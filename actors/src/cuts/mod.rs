@@ -28,7 +28,8 @@ use tokio::time::{Instant, sleep};
 
 use self::context::{Context, Progress};
 use self::members::Members;
-use crate::sync::{first_owner, runner};
+use crate::sync::duty::Duty;
+use crate::sync::runner;
 
 /// The task is listed only while it cannot hold a mirror or delete a staging topic.
 pub const TASK: &str = "ConsistentCut";
@@ -77,11 +78,8 @@ impl CutTask {
         }
     }
 
-    /// Until a stopped link has a manager, the Raft leader deletes its staging topics.
     fn runs_here(&self, link: &Link) -> bool {
-        !link.is_landing()
-            && link.manager.node_or(|| first_owner(link).or_else(|| self.catalog.status().leader))
-                == Some(self.catalog.node())
+        !link.is_landing() && Duty::Cuts.is_here(&*self.catalog, &self.catalog.applied().catalog, link)
     }
 
     async fn manage_members(&self, context: &Context) {

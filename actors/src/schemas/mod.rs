@@ -21,8 +21,9 @@ use kafka::client::Dial;
 use tokio::time::sleep;
 
 pub use self::registries::{check_destination, check_source, preview_sync};
+use crate::sync::duty::Duty;
 use crate::sync::round_report::RoundReport;
-use crate::sync::{first_owner, runner};
+use crate::sync::runner;
 
 pub const TASK: &str = "SchemaSync";
 
@@ -99,14 +100,12 @@ impl SchemaTask {
         self.link_in(&self.catalog.applied().catalog)
     }
 
-    /// Until the link has a manager, the Raft leader releases the registry, because the owner may be lost.
-    fn runs_here(&self, link: &Link) -> bool {
-        let owner = || if link.schemas.phase.has_ended() { None } else { first_owner(link) };
-        link.manager.node_or(|| owner().or_else(|| self.catalog.status().leader)) == Some(self.catalog.node())
+    fn runs_here(&self, catalog: &Catalog, link: &Link) -> bool {
+        Duty::Schemas.is_here(&*self.catalog, catalog, link)
     }
 
     fn own_job(&self, catalog: &Catalog, link: &Link) -> Job {
-        if self.runs_here(link) { job(catalog, link) } else { Job::Rest }
+        if self.runs_here(catalog, link) { job(catalog, link) } else { Job::Rest }
     }
 
     /// Keeps the task list current until this node has another job, or the link or its clusters have other configs.
@@ -121,7 +120,8 @@ impl SchemaTask {
             {
                 return;
             }
-            let state = (self.runs_here(&link) && link.has_schema_task()).then(|| link.schemas.clone());
+            let state = (self.runs_here(&applied.catalog, &link) && link.has_schema_task())
+                .then(|| link.schemas.clone());
             if shown.as_ref() != Some(&state) {
                 match state {
                     Some(_) => runner::show(&self.status, &self.link, TASK, problems(&link)),

@@ -20,8 +20,8 @@ use crate::supervisor::in_doubt::InDoubtPartitions;
 use crate::supervisor::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeContext, released};
 use crate::supervisor::managers::ManagerChanges;
 use crate::supervisor::plan::{self, LeavingPartitions, RunningEpochs};
-use crate::sync;
 use crate::sync::acls::write_block;
+use crate::sync::duty::Duty;
 use crate::sync::locks::SyncLocks;
 
 pub enum ReconcilerMessage {
@@ -373,7 +373,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
         || write_block::has_unsettled(catalog, link)
         || !link.cuts.staging_topics.is_empty()
         || owners().any(|a| a.node == node)
-        || sync::link_task_owner(catalog, link) == Some(node)
+        || Duty::LinkTasks.node(catalog, link, || None) == Some(node)
         || plan::receives(catalog, link, node)
         || link.mirrors.values().any(|mirror| mirror.unacknowledged().contains(&node))
 }

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use catalog::{Link, LinkId, MirrorKey, NodeId};
+use catalog::{Catalog, Link, LinkId, MirrorKey, NodeId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::client::Dial;
 
+use crate::sync::duty::Duty;
 use crate::sync::locks::SyncLocks;
 
 #[derive(Clone)]
@@ -26,6 +27,11 @@ impl LinkContext {
     /// Returns the link as this node has applied it, or `None` once it is deleted.
     pub fn applied_link(&self) -> Option<Arc<Link>> {
         self.catalog.applied().catalog.links.get(&self.link).cloned()
+    }
+
+    /// Returns true if this node has the duty.
+    pub fn has_duty(&self, duty: Duty, catalog: &Catalog, link: &Link) -> bool {
+        duty.is_here(&*self.catalog, catalog, link)
     }
 
     pub fn key(&self, topic: &Arc<str>) -> MirrorKey {

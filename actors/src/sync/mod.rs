@@ -7,12 +7,13 @@
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
-//! - [`runner`] runs the rounds of these tasks.
+//! - [`runner`] runs the rounds of these tasks, and [`duty`] names the node of each.
 //! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
 //! - [`stop_set`] and [`wait`] are the interface between a stop and the syncs.
 
 pub mod acls;
 pub mod context;
+pub mod duty;
 pub(crate) mod early_deletions;
 pub mod group_offsets;
 pub(crate) mod locks;
@@ -31,7 +32,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, LinkId, MirrorTopic, NodeId, NodeState, ProducerIdentity};
+use catalog::{Link, LinkId, MirrorTopic, NodeId, ProducerIdentity};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::net::connection::Gate;
@@ -98,18 +99,4 @@ pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> b
 pub(crate) fn is_checked_by(mirror: &MirrorTopic, node: NodeId) -> bool {
     let is_paused = mirror.status == catalog::MirrorStatus::Paused && mirror.producer.is_some();
     (mirror.is_mirrored() || is_paused) && mirror.is_managed_by(node)
-}
-
-/// Returns the node that runs link-wide tasks, which is the link's manager. Until the link has one, it is the owner of
-/// the first assigned partition or else the first active node.
-pub(crate) fn link_task_owner(catalog: &Catalog, link: &Link) -> Option<NodeId> {
-    link.manager.node_or(|| {
-        let active = catalog.nodes.iter().find(|(_, node)| node.state == NodeState::Active);
-        first_owner(link).or(active.or_else(|| catalog.nodes.iter().next()).map(|(id, _)| *id))
-    })
-}
-
-pub(crate) fn first_owner(link: &Link) -> Option<NodeId> {
-    let mut partitions = link.mirrors.values().flat_map(|mirror| &mirror.partitions);
-    partitions.find_map(|partition| Some(partition.assignment.as_ref()?.node))
 }

@@ -3,7 +3,7 @@
 //! A mirror that a user has stopped or deleted is never created again, because the catalog remembers it and
 //! rejects the command.
 //!
-//! One node runs the task for each link (see `task_owner`). During a handover two nodes may submit the same
+//! One node runs the task for each link ([`Duty::AutoCreate`]). During a handover two nodes may submit the same
 //! mirror, and the catalog accepts it once. The task only submits the command. The normal set-up creates the
 //! topic.
 //!
@@ -22,7 +22,7 @@ mod unmirrored;
 
 use std::time::Duration;
 
-use catalog::{Action, Catalog, CommandError, Feature, Link, NodeId, NodeState};
+use catalog::{Action, Catalog, CommandError, Feature, Link};
 use consensus::SubmitError;
 use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
@@ -41,9 +41,9 @@ use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::context::LinkContext;
+use crate::sync::duty::{Duty, first_owner};
 use crate::sync::round_report::RoundReport;
 use crate::sync::runner::{LinkTask, Schedule};
-use crate::sync::{first_owner, link_task_owner};
 
 /// The task name that users see.
 pub const TASK: &str = "AutoCreateMirror";
@@ -74,7 +74,7 @@ impl LinkTask for AutoCreate {
     const LISTED_MAX: usize = 200;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let is_owner = task_owner(catalog, link, context.catalog.status().leader) == Some(context.node);
+        let is_owner = context.has_duty(Duty::AutoCreate, catalog, link);
         let filters = if is_owner && !link.is_paused() { filters_of(link) } else { None };
         if filters != self.filters {
             self.filters = filters;
@@ -318,22 +318,6 @@ impl AutoCreate {
     }
 }
 
-/// Returns the node that runs auto-create for the link, which is its manager. Until the link has one, it is the owner
-/// of its first assigned partition or else the Raft leader.
-///
-/// The link task owner is only the fallback, because nothing replaces a lost node that owns no partition of
-/// the link. A Raft leader exists whenever a mirror can be created at all.
-pub(super) fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<NodeId>) -> Option<NodeId> {
-    let can_create = |node: &NodeId| {
-        catalog.nodes.get(node).is_some_and(|node| {
-            node.state == NodeState::Active && node.level >= Feature::LeaderAutoCreates.level()
-        })
-    };
-    link.manager.node_or(|| {
-        first_owner(link).or(raft_leader.filter(can_create)).or_else(|| link_task_owner(catalog, link))
-    })
-}
-
 async fn submit(context: &LinkContext, link: &Link, plan: MirrorPlan) -> Result<(), TaskError> {
     let topic = plan.source_topic.clone();
     let partitions = plan.partitions;
@@ -369,31 +353,5 @@ fn on_preflight(error: &PreflightError) -> TaskError {
         | PreflightError::NotQuiet { .. }
         | PreflightError::GroupInUse { .. }
         | PreflightError::Unreachable { .. } => TaskError::internal(message),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use data_path::support::fixture;
-
-    use super::*;
-
-    /// A new link must create mirrors even while the fleet's first node is down.
-    #[test]
-    fn the_raft_leader_creates_the_first_mirrors_of_a_link() {
-        let mut catalog = Catalog::default();
-        catalog.nodes.extend([1, 2, 3].map(|id| (NodeId(id), catalog::Node::of_level_1("n".into(), 1))));
-        let (new, raft_leader) = (fixture::link(&[]), Some(NodeId(3)));
-        assert_eq!(
-            task_owner(&catalog, &new, raft_leader),
-            Some(NodeId(1)),
-            "a Raft leader with an older build does not run the task"
-        );
-        catalog.nodes.get_mut(&NodeId(3)).expect("a member").level = catalog::fleet::LEVEL;
-        assert_eq!(task_owner(&catalog, &new, raft_leader), raft_leader);
-        let owned = fixture::link(&[("orders", vec![fixture::owned_by(NodeId(2), false)])]);
-        assert_eq!(task_owner(&catalog, &owned, raft_leader), Some(NodeId(2)));
-        catalog.nodes.get_mut(&NodeId(3)).expect("a member").state = NodeState::Draining;
-        assert_eq!(task_owner(&catalog, &new, raft_leader), Some(NodeId(1)), "a draining node runs no link");
     }
 }

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 pub use self::plan::is_gone;
 use self::plan::{Facts, Plan, Step, Work};
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The brokers must agree for this long that a topic is gone, because all of them learn of a new topic with a delay.
@@ -66,7 +67,7 @@ impl LinkTask for DeletedTopics {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        if link.manager.node() != Some(context.node)
+        if !context.has_duty(Duty::DeletedTopics, catalog, link)
             || link.is_paused()
             || !catalog.supports(Feature::DeletedTopics)
         {

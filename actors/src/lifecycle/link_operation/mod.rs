@@ -32,6 +32,7 @@ use tokio::time::{Instant, timeout};
 use super::auto_create::forecast::unseen_topics;
 use crate::lifecycle::preflight::failback;
 use crate::sync::acls::write_block::{BlockWriter, has_due_step, has_unsettled};
+use crate::sync::duty::Duty;
 use crate::sync::runner;
 
 /// The task's remark says what the operation waits for.
@@ -46,11 +47,6 @@ const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 const LARGE_LINK_PAUSE: Duration = Duration::from_millis(400);
 /// The time limit for listing the source's topics after a stop.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Returns true if this node takes the steps of the link's operations.
-pub(crate) fn runs_operations(port: &dyn CatalogPort, _catalog: &Catalog, link: &Link) -> bool {
-    link.manager.node_or(|| port.status().leader) == Some(port.node())
-}
 
 /// Lists a task for as long as it has a remark.
 pub(crate) fn set_remark(
@@ -241,14 +237,19 @@ impl OperationRunner {
         let id = self.link.clone();
         Arc::new(move || {
             let catalog = &port.applied().catalog;
-            catalog.links.get(&id).is_some_and(|link| runs_operations(&*port, catalog, link)) && has_lease()
+            catalog.links.get(&id).is_some_and(|link| Duty::Operation.is_here(&*port, catalog, link))
+                && has_lease()
         })
     }
 
     /// Returns the link if this node runs its operations.
     fn led_link(&self) -> Option<Arc<Link>> {
         let catalog = &self.catalog.applied().catalog;
-        catalog.links.get(&self.link).filter(|link| runs_operations(&*self.catalog, catalog, link)).cloned()
+        catalog
+            .links
+            .get(&self.link)
+            .filter(|link| Duty::Operation.is_here(&*self.catalog, catalog, link))
+            .cloned()
     }
 
     fn set_remark(&self, name: &'static str, remark: Option<String>) {

@@ -14,7 +14,7 @@ use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
 use super::OperationRunner;
-use crate::lifecycle::auto_create::task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::group_offsets::at_stop::consumers_among;
 
 /// The task is listed only while it cannot read the source.
@@ -91,8 +91,7 @@ impl OperationRunner {
         let catalog = &self.catalog.applied().catalog;
         let link = catalog.links.get(&self.link).filter(|_| catalog.supports(Feature::LinkOperations))?;
         let has_work = link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some();
-        (has_work && task_owner(catalog, link, self.catalog.status().leader) == Some(self.catalog.node()))
-            .then(|| link.clone())
+        (has_work && Duty::AutoCreate.is_here(&*self.catalog, catalog, link)).then(|| link.clone())
     }
 
     /// Returns the risk, and the reason why it may be incomplete.

@@ -16,11 +16,12 @@ use tokio::time::Instant;
 use super::fence::GONE_AFTER;
 use super::{configs, record, request_limit};
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::stop_set::FinishSet;
 use crate::sync::wait::Wait;
-use crate::sync::{acls, group_offsets, link_task_owner};
+use crate::sync::{acls, group_offsets};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -40,7 +41,7 @@ impl LinkTask for StopFinisher {
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let has_pending = catalog.unfinished_stops(&link.id).any(|(_, stop)| stop.steps.has_pending());
-        if has_pending && link_task_owner(catalog, link) == Some(context.node) {
+        if has_pending && context.has_duty(Duty::LinkTasks, catalog, link) {
             return Schedule::Every(INTERVAL);
         }
         *self = Self::default();
@@ -138,7 +139,7 @@ fn gate(context: &LinkContext, pending: Pending) -> Gate {
     let node = context.node;
     super::gate(context, move |catalog, link| {
         let revision = |topic: &Arc<str>| catalog.unfinished_stop(&link.key(topic)).map(|stop| stop.revision);
-        link_task_owner(catalog, link) == Some(node)
+        Duty::LinkTasks.node(catalog, link, || None) == Some(node)
             && pending.iter().all(|(topic, stop)| revision(topic) == Some(stop.revision))
     })
 }

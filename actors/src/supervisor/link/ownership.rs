@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::sync::context::LinkContext;
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::runner::Reporter;
 
 /// The manager of an idle link notices a takeover within this time.
@@ -58,7 +58,7 @@ async fn wait_while_idle(context: &LinkContext, ownership: &Ownership) -> bool {
     while timeout(IDLE_INTERVAL, ownership.used.notified()).await.is_err() {
         let applied = context.catalog.applied();
         let link = applied.catalog.links.get(&context.link);
-        if link.is_some_and(|link| link_task_owner(&applied.catalog, link) == Some(context.node)) {
+        if link.is_some_and(|link| context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
             return false;
         }
     }

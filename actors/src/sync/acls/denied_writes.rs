@@ -10,12 +10,12 @@ use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{EVERY_PRINCIPAL, Requester, concerns};
 use kafka::{Client, Error, ErrorCode};
 
-use super::mirrors::{self, EVERY_NAME};
+use super::mirrors::EVERY_NAME;
 use super::read::{acls_from_destination, read, read_both, request_error};
 use super::scope::{Scope, Scopes};
 use super::settings::AclSettings;
 use super::{AclSync, record};
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 
 /// The DENY ACLs that refuse every producer except super users.
 #[derive(Default)]
@@ -122,13 +122,14 @@ impl AclSync {
     fn own_mirrors(&self) -> Vec<Arc<MirrorTopic>> {
         let applied = self.context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return Vec::new() };
-        let task_owner = link_task_owner(&applied.catalog, link);
         let running = link
             .mirrors
             .values()
             .filter(|mirror| mirror.status != MirrorStatus::Stopped && !mirror.is_fenced());
         running
-            .filter(|mirror| mirrors::owner(mirror).or(task_owner) == Some(self.context.node))
+            .filter(|mirror| {
+                self.context.has_duty(Duty::TopicAcls(mirror.name.clone()), &applied.catalog, link)
+            })
             .cloned()
             .collect()
     }

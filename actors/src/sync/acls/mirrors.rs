@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use catalog::acls::AclState;
 use catalog::stop::StopKind;
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
 use super::settings::AclSettings;
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 
 /// The resource name that matches every resource in a LITERAL ACL.
 pub const EVERY_NAME: &str = "*";
@@ -197,23 +197,18 @@ pub(crate) fn matching<'a>(
     topics.filter(move |_| is_topic)
 }
 
-/// Returns the node that syncs an ACL. A literal ACL for one of the link's mirrors is synced by the node that
-/// would stop that mirror, so that no write can follow STOPPED. The node that runs the link-wide tasks syncs
-/// all other ACLs.
-pub fn responsible_node(link: &Link, task_owner: Option<NodeId>, acl: &Acl) -> Option<NodeId> {
-    let is_named = acl.resource_type == ResourceType::Topic && acl.pattern_type == PatternType::Literal;
-    let named = link.mirrors.get(&acl.resource_name).filter(|_| is_named);
-    named.and_then(|mirror| owner(mirror)).or(task_owner)
+/// Returns the duty that includes the sync of this ACL.
+pub fn duty_of(acl: &Acl) -> Duty {
+    if acl.resource_type == ResourceType::Topic && acl.pattern_type == PatternType::Literal {
+        Duty::TopicAcls(acl.resource_name.clone())
+    } else {
+        Duty::LinkTasks
+    }
 }
 
-/// Returns true if the node may be responsible for any of the link's ACLs.
-pub fn is_responsible_for_any(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
-    link_task_owner(catalog, link) == Some(node)
-        || link.mirrors.values().any(|mirror| owner(mirror) == Some(node))
-}
-
-pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
-    mirror.managing_node()
+/// Returns the duties whose nodes sync the link's ACLs.
+pub fn all_duties(link: &Link) -> impl Iterator<Item = Duty> {
+    std::iter::once(Duty::LinkTasks).chain(link.mirrors.keys().cloned().map(Duty::Mirror))
 }
 
 /// Returns those of `topics` with a write grant that the link's sync has yet to delete, or to find deleted.
@@ -240,6 +235,7 @@ pub(super) fn has_new_mirror(now: &Link, before: &Link) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use catalog::NodeId;
     use data_path::support::fixture;
 
     use super::*;
@@ -365,17 +361,15 @@ mod tests {
         }
         let owned = |id| vec![fixture::owned_by(NodeId(id), false), fixture::owned_by(NodeId(1), false)];
         let link = fixture::link(&[("a", owned(2)), ("b", owned(3))]);
-        let by = |link: &Link, what: &str| {
-            responsible_node(link, link_task_owner(&catalog, link), &allow(what)).expect("one").0
-        };
+        let by =
+            |link: &Link, what: &str| duty_of(&allow(what)).node(&catalog, link, || None).expect("one").0;
         assert_eq!(by(&link, "READ TOPIC LITERAL b"), 3);
         for rest in ["READ TOPIC PREFIXED b", "READ TOPIC LITERAL c", "READ GROUP LITERAL b"] {
             assert_eq!(by(&link, rest), 2, "{rest}");
         }
-        assert_eq!(
-            [1, 2, 3].map(|id| is_responsible_for_any(&catalog, &link, NodeId(id))),
-            [false, true, true]
-        );
+        let nodes: BTreeSet<_> =
+            all_duties(&link).filter_map(|duty| duty.node(&catalog, &link, || None)).collect();
+        assert_eq!(nodes, [NodeId(2), NodeId(3)].into());
         assert_eq!(by(&fixture::link(&[]), "READ TOPIC LITERAL b"), 1);
     }
 

@@ -27,7 +27,7 @@ use super::read::{
 use super::scope::Scopes;
 use super::settings::{AclSettings, WriteOnMirrors};
 use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, log_outcomes, record};
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::round_report::RoundReport;
 
 /// The delay before a rejected ACL is retried. Each attempt costs two catalog commands.
@@ -148,7 +148,7 @@ impl AclSync {
     fn may_write(&self) -> Result<bool, TaskError> {
         let applied = self.context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return Ok(false) };
-        if !mirrors::is_responsible_for_any(&applied.catalog, link, self.context.node) {
+        if !mirrors::all_duties(link).any(|duty| self.context.has_duty(duty, &applied.catalog, link)) {
             return Ok(false);
         }
         let unnamed = DestinationMirrors::of(&applied.catalog, link).stopped_unnamed;
@@ -232,11 +232,8 @@ impl AclSync {
     fn keep_own_part(&self, plan: &mut AclPlan) {
         let applied = self.context.catalog.applied();
         let link = applied.catalog.links.get(&self.context.link);
-        let task_owner = link.and_then(|link| link_task_owner(&applied.catalog, link));
         plan.retain(|acl| {
-            link.is_some_and(|link| {
-                mirrors::responsible_node(link, task_owner, acl) == Some(self.context.node)
-            })
+            link.is_some_and(|link| self.context.has_duty(mirrors::duty_of(acl), &applied.catalog, link))
         });
     }
 
@@ -246,7 +243,7 @@ impl AclSync {
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return };
         let record = applied.catalog.acls.get(&self.context.link).filter(|record| !record.acls.is_empty());
         let is_old = record.is_some_and(|record| as_of_ms - record.as_of_ms >= TIMESTAMP_REFRESH_MS);
-        if is_old && link_task_owner(&applied.catalog, link) == Some(self.context.node) {
+        if is_old && self.context.has_duty(Duty::LinkTasks, &applied.catalog, link) {
             let (link, as_of_ms) = (self.context.link.clone(), Some(as_of_ms));
             let action = Action::RecordAcls { link, as_of_ms, changes: Vec::new() };
             if let Err(error) = self.context.catalog.submit(action).await {
@@ -272,7 +269,6 @@ impl AclSync {
             let applied = applied.borrow();
             let Some(link) = applied.catalog.links.get(&link) else { return false };
             let mirrors = DestinationMirrors::of(&applied.catalog, link);
-            let task_owner = link_task_owner(&applied.catalog, link);
             let is_allowed = |acl: &Acl| {
                 let withheld = settings.write_on_mirrors == WriteOnMirrors::AtStop
                     && mirrors.writable_mirror(acl).is_some();
@@ -282,7 +278,7 @@ impl AclSync {
                 };
                 is_safe
                     && mirrors.stopped_mirror(acl).is_none()
-                    && mirrors::responsible_node(link, task_owner, acl) == Some(node)
+                    && mirrors::duty_of(acl).node(&applied.catalog, link, || None) == Some(node)
             };
             let is_still_wanted = AclSettings::of(&link.configs).as_ref() == Some(&settings);
             let knows_all_stopped = mirrors.stopped_unnamed == 0;

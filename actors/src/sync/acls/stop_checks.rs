@@ -14,7 +14,7 @@ use super::mirrors::grants_write;
 use super::plan::RecordedAcls;
 use super::{patterns, record};
 use crate::sync::context::LinkContext;
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::round_report::RoundReport;
 
 /// The check of patterns lists the destination's topics and ACLs.
@@ -36,7 +36,7 @@ impl StopChecks {
         let applied = context.catalog.applied();
         let catalog = &applied.catalog;
         let Some(link) = catalog.links.get(&context.link) else { return };
-        if link_task_owner(catalog, link) != Some(context.node) || !has_grants_for_stop(catalog, link) {
+        if !context.has_duty(Duty::LinkTasks, catalog, link) || !has_grants_for_stop(catalog, link) {
             *self = Self::default();
             return;
         }

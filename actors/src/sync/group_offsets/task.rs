@@ -22,8 +22,9 @@ use super::settings::OffsetSettings;
 use super::unsynced::UnsyncedWatch;
 use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
+use crate::sync::is_synced_by;
 use crate::sync::runner::{self, LinkTask, Schedule};
-use crate::sync::{is_synced_by, link_task_owner};
 
 /// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
 /// round, so a round must fall within its quiet period. It also applies to ordered offsets, which a later round releases.
@@ -91,8 +92,8 @@ impl LinkTask for OffsetSync {
             context.registry.set_group_states(&link.id, GroupStates::default());
             context.locks.group_sync_error().send_replace(None);
             context.locks.share_group_remark.lock().take();
-            let has_risks = link_task_owner(catalog, link) == Some(context.node)
-                && !findings::clear_risks(link).is_empty();
+            let has_risks =
+                context.has_duty(Duty::LinkTasks, catalog, link) && !findings::clear_risks(link).is_empty();
             return if has_risks { Schedule::CleanUp(CLEAN_UP_INTERVAL) } else { Schedule::Off };
         };
         match &self.state {
@@ -200,7 +201,7 @@ impl State {
             }
         }
         found.merge(sent_back);
-        if !link.is_paused() && link_task_owner(&context.applied.catalog, link) == Some(link_context.node) {
+        if !link.is_paused() && link_context.has_duty(Duty::LinkTasks, &context.applied.catalog, link) {
             self.opposite.run(context, (link, settings), self.cache.slowdown, &mut found).await;
         }
         RoundOutcome { found, blocker }

@@ -15,7 +15,7 @@ use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
 use super::context::LinkContext;
-use super::link_task_owner;
+use super::duty::Duty;
 use super::runner::{LinkTask, Schedule};
 
 /// The changes of this time share one write.
@@ -59,7 +59,7 @@ impl LinkTask for RecordWriter {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        if !Self::is_needed(link) || link_task_owner(catalog, link) != Some(context.node) {
+        if !Self::is_needed(link) || !context.has_duty(Duty::LinkTasks, catalog, link) {
             *self = Self::default();
             Schedule::Off
         } else if self.recorded_index == Some(context.catalog.applied().index) {
@@ -170,6 +170,6 @@ fn manager_gate(context: &LinkContext) -> Gate {
     Arc::new(move || {
         let applied = catalog.applied();
         let Some(link) = applied.catalog.links.get(&id) else { return false };
-        lease() && link.keeps_record() && link_task_owner(&applied.catalog, link) == Some(catalog.node())
+        lease() && link.keeps_record() && Duty::LinkTasks.is_here(&*catalog, &applied.catalog, link)
     })
 }

@@ -13,7 +13,7 @@ use crate::sync::acls::plan::{AclPlan, RecordedAcls};
 use crate::sync::acls::read::{AclSnapshot, plan_with_local, request_error};
 use crate::sync::acls::settings::AclSettings;
 use crate::sync::acls::{AclSync, after_move, record};
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::round_report::RoundReport;
 
 impl AclSync {
@@ -54,7 +54,7 @@ impl AclSync {
     ) {
         let applied = self.context.catalog.applied();
         let link = applied.catalog.links.get(&self.context.link);
-        if link.and_then(|link| link_task_owner(&applied.catalog, link)) != Some(self.context.node) {
+        if !link.is_some_and(|link| self.context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
             return;
         }
         for exposure in &findings.exposures {

@@ -35,8 +35,8 @@ use super::mirrors::{DestinationMirrors, matching};
 use super::record;
 use super::settings::{AclSettings, WriteOnMirrors};
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
-use crate::sync::link_task_owner;
 use crate::sync::round_report::RoundReport;
 
 type Topics = BTreeSet<Arc<str>>;
@@ -219,7 +219,7 @@ fn owner_gate(context: &LinkContext) -> Gate {
     Arc::new(move || {
         let applied = catalog.applied();
         let Some(link) = applied.catalog.links.get(&link) else { return false };
-        let is_owner = link_task_owner(&applied.catalog, link) == Some(catalog.node());
+        let is_owner = Duty::LinkTasks.is_here(&*catalog, &applied.catalog, link);
         lease() && is_owner && !link.is_paused() && AclSettings::of(&link.configs) == settings
     })
 }

@@ -16,7 +16,7 @@ use super::plan::deny;
 use super::{Topics, attempt_of, close, lift, list_denies, placed, record, stay_open, while_link};
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::context::LinkContext;
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The interval while a DENY may refuse the producers of a topic that is no read-only mirror.
@@ -39,7 +39,7 @@ impl LinkTask for ReadOnlyTask {
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let has_work = (link.is_read_only() && link.mirrors.keys().any(|topic| link.may_close(topic)))
             || catalog.denied_writers(link).next().is_some();
-        if !has_work || link_task_owner(catalog, link) != Some(context.node) {
+        if !has_work || !context.has_duty(Duty::LinkTasks, catalog, link) {
             self.absent_since.clear();
             return Schedule::Off;
         }
@@ -91,8 +91,8 @@ fn gate(context: &LinkContext) -> Gate {
     let id = context.link.clone();
     Arc::new(move || {
         let catalog = &port.applied().catalog;
-        let owner = catalog.links.get(&id).and_then(|link| link_task_owner(catalog, link));
-        owner == Some(port.node()) && has_lease()
+        catalog.links.get(&id).is_some_and(|link| Duty::LinkTasks.is_here(&*port, catalog, link))
+            && has_lease()
     })
 }
 

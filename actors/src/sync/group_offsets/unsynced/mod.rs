@@ -21,7 +21,7 @@ use super::record_risks;
 use super::requests::GROUPS_PER_BULK_REQUEST;
 use super::settings::OffsetSettings;
 use crate::sync::context::LinkContext;
-use crate::sync::link_task_owner;
+use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// With this pause between checks, the risk appears about as soon as those of the other tasks.
@@ -52,7 +52,7 @@ impl LinkTask for UnsyncedWatch {
             || link.risks.contains_key(&RiskKind::GroupWithoutOffset);
         let is_due = has_work
             && catalog.supports(Feature::OffsetsOutsideLink)
-            && link_task_owner(catalog, link) == Some(context.node)
+            && context.has_duty(Duty::LinkTasks, catalog, link)
             && is_running(link);
         if is_due {
             Schedule::After(PAUSE + PAUSE_PER_GROUP * self.listed_groups as u32)
