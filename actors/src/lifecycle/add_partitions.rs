@@ -9,14 +9,13 @@ use std::time::Duration;
 use catalog::{Action, Feature, Link, MirrorKey, MirrorTopic, NodeId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::partition_leaders;
-use data_path::status::registry::{StatusRegistry, TaskError};
-use data_path::support::catalog_port::CatalogPort;
+use data_path::status::registry::TaskError;
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::{ErrorCode, Metadata};
 
 use super::empty_logs::{self, EmptyStarts};
 use crate::sync::SyncWriter;
-use crate::sync::locks::SyncLocks;
+use crate::sync::context::LinkContext;
 use crate::sync::topic_configs::ConfigSync;
 
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
@@ -71,14 +70,8 @@ fn to_task_error(partitions: u32, error: &TopicAdminError) -> TaskError {
 
 /// Adds partitions to the destination topic and then records them in the catalog. Failures appear among the
 /// link's task errors.
-pub async fn add_partitions(
-    clusters: Arc<LinkClusters>,
-    locks: Arc<SyncLocks>,
-    catalog: Arc<dyn CatalogPort>,
-    node_status: Arc<StatusRegistry>,
-    mirror: MirrorKey,
-    partitions: u32,
-) {
+pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions: u32) {
+    let LinkContext { clusters, locks, catalog, registry, .. } = context;
     let topic = &*mirror.topic;
     let applied = catalog.applied();
     let Some(known) = applied.catalog.mirror(&mirror) else { return };
@@ -95,33 +88,25 @@ pub async fn add_partitions(
         );
         return;
     }
-    let (link, node) = (mirror.link.clone(), catalog.node());
-    let configs = ConfigSync {
-        link: link.clone(),
-        node,
-        clusters: clusters.clone(),
-        locks: locks.clone(),
-        catalog: catalog.clone(),
-        node_status: node_status.clone(),
-    };
+    let configs = ConfigSync { context: context.clone() };
     if let Err(error) = configs.sync_before_adding_partitions(&mirror).await {
         tracing::warn!(topic, partitions, error = error.message, "cannot add partitions yet");
-        node_status.set_add_partition_error(&mirror, error);
+        registry.set_add_partition_error(&mirror, error);
         return;
     }
-    let writer = SyncWriter::Sync { catalog: catalog.clone(), link, node };
-    let gate = writer.gate(&clusters, [(mirror.topic.clone(), known.producer)].into(), |_| true);
-    let write_guard = writer.write_guard(&locks).await;
+    let writer = SyncWriter::Sync(context.clone());
+    let gate = writer.gate([(mirror.topic.clone(), known.producer)].into(), |_| true);
+    let write_guard = writer.write_guard(locks).await;
     let added = topics::create_partitions(clusters.destination(), topic, partitions as i32, Some(gate)).await;
     drop(write_guard);
     if let Err(error) = added
         && !already_has_partitions(&error)
     {
         tracing::warn!(topic, partitions, %error, "cannot add partitions to the mirror topic; retrying");
-        node_status.set_add_partition_error(&mirror, to_task_error(partitions, &error));
+        registry.set_add_partition_error(&mirror, to_task_error(partitions, &error));
         return;
     }
-    let starts = match Box::pin(checked_starts(&clusters, known, partitions)).await {
+    let starts = match Box::pin(checked_starts(clusters, known, partitions)).await {
         Ok(starts) => starts,
         Err(why) => {
             tracing::warn!(
@@ -131,7 +116,7 @@ pub async fn add_partitions(
                 "cannot use the new partitions of the mirror topic; retrying"
             );
             let message = format!("the source topic's new partitions are not mirrored: {why}");
-            node_status.set_add_partition_error(&mirror, TaskError::internal(message));
+            registry.set_add_partition_error(&mirror, TaskError::internal(message));
             return;
         }
     };

@@ -74,9 +74,8 @@ async fn refresh(context: &LinkContext, key: &MirrorKey, mirror: &MirrorTopic) {
     if context.catalog.destination_capabilities(key).unguarded_because().is_some() {
         return;
     }
-    let writer =
-        SyncWriter::Sync { catalog: context.catalog.clone(), link: context.link.clone(), node: context.node };
-    let gate = writer.gate(&context.clusters, [(key.topic.clone(), Some(producer))].into(), |_| true);
+    let writer = SyncWriter::Sync(context.clone());
+    let gate = writer.gate([(key.topic.clone(), Some(producer))].into(), |_| true);
     let id = create::transactional_id(key, mirror);
     let topic = &key.topic;
     match producers::init_producer_id(context.clusters.destination(), &id, Some(gate)).await {

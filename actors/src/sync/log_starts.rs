@@ -268,8 +268,7 @@ struct Trim<'a> {
 
 /// Trims logs of one partition leader with one request.
 async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Errors {
-    let writer =
-        SyncWriter::Sync { catalog: context.catalog.clone(), link: context.link.clone(), node: context.node };
+    let writer = SyncWriter::Sync(context.clone());
     let _write_guard = writer.write_guard(&context.locks).await;
     let log_starts: Vec<_> = trims.iter().map(|trim| (trim.log.mirror.clone(), trim.to)).collect();
     let wanted = log_starts.clone();
@@ -280,7 +279,7 @@ async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Errors 
         })
     };
     let producers = trims.iter().map(|trim| (trim.log.topic.name.clone(), trim.log.topic.producer)).collect();
-    let gate = writer.gate(&context.clusters, producers, is_wanted);
+    let gate = writer.gate(producers, is_wanted);
     let done = async {
         let connection = context.clusters.destination().control(leader).await?;
         offsets::delete_records_of(&connection, &log_starts, Some(gate)).await

@@ -32,19 +32,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, LinkId, MirrorTopic, NodeId, ProducerIdentity};
-use data_path::clusters::link_clusters::LinkClusters;
-use data_path::support::catalog_port::CatalogPort;
+use catalog::{Link, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
+use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
 
 /// The component that writes to the destination. It determines for how long writes are allowed.
 #[derive(Clone)]
 pub enum SyncWriter {
     /// A sync task. It may write while this node manages the mirrors and they are being mirrored.
-    Sync { catalog: Arc<dyn CatalogPort>, link: LinkId, node: NodeId },
+    Sync(LinkContext),
     /// A stop, which locks out the sync tasks. It may write while its gate is open.
     Stop(Gate),
 }
@@ -57,13 +56,12 @@ impl SyncWriter {
     /// `wanted`.
     pub fn gate(
         &self,
-        clusters: &LinkClusters,
         mirrors: ExpectedProducers,
         wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
     ) -> Gate {
         match self {
             Self::Stop(gate) => gate.clone(),
-            Self::Sync { catalog, link, node } => {
+            Self::Sync(LinkContext { clusters, catalog, link, node, .. }) => {
                 let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
                 let (applied, link, node) = (catalog.watch(), link.clone(), *node);
                 Arc::new(move || {
@@ -84,7 +82,7 @@ impl SyncWriter {
     /// reports completion while a write is in flight.
     pub async fn write_guard<'a>(&self, locks: &'a SyncLocks) -> Option<RwLockReadGuard<'a, ()>> {
         match self {
-            Self::Sync { .. } => Some(locks.sync_writes().read().await),
+            Self::Sync(_) => Some(locks.sync_writes().read().await),
             Self::Stop(_) => None,
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use data_path::status::registry::TaskError;
 use data_path::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 
-use super::{LinkSupervisorState, NodeContext};
+use super::LinkSupervisorState;
 use crate::lifecycle::add_partitions;
 
 impl LinkSupervisorState {
@@ -14,21 +14,19 @@ impl LinkSupervisorState {
         if self.add_partition_tasks.contains(&topic) {
             return;
         }
-        let (clusters, locks, key) = (self.clusters.clone(), self.locks.clone(), self.link.key(&topic));
-        let NodeContext { catalog, status_registry, .. } = self.node_context.clone();
-        let (health_registry, health_key) = (status_registry.clone(), key.clone());
+        let context = self.link_context();
+        let key = self.link.key(&topic);
+        let (health_registry, health_key) = (context.registry.clone(), key.clone());
         let start = move || {
-            let (clusters, catalog, node_status) =
-                (clusters.clone(), catalog.clone(), status_registry.clone());
-            let (locks, key) = (locks.clone(), key.clone());
+            let context = context.clone();
+            let key = key.clone();
             async move {
                 // Each run counts the partitions again: the mirror may have been replaced before a restart.
-                let mirror = catalog.applied().catalog.mirror(&key).cloned();
-                if let Some(partitions) = mirror
-                    .and_then(|m| add_partitions::target_partition_count(&m, &clusters.metadata().source))
-                {
-                    add_partitions::add_partitions(clusters, locks, catalog, node_status, key, partitions)
-                        .await;
+                let mirror = context.catalog.applied().catalog.mirror(&key).cloned();
+                if let Some(partitions) = mirror.and_then(|m| {
+                    add_partitions::target_partition_count(&m, &context.clusters.metadata().source)
+                }) {
+                    add_partitions::add_partitions(&context, key, partitions).await;
                 }
             }
         };

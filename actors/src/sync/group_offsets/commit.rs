@@ -131,7 +131,7 @@ impl Coordinator<'_> {
             let sent = self.requests.pipeline("OffsetCommit", REQUESTS_MAX, commits, drop).await;
             if sent.is_err() {
                 self.context.clusters.metrics().group_commits_failed.increment(1);
-                if matches!(self.context.writer, SyncWriter::Sync { .. }) {
+                if matches!(self.context.writer, SyncWriter::Sync(_)) {
                     self.context.locks.doubt_commits(AMBIGUITY_WAIT);
                 }
             }
@@ -204,7 +204,7 @@ impl Coordinator<'_> {
             }
             if is_inherited && self.rewinds_inherited(at) { Author::Lockstep } else { author }
         });
-        if matches!(self.context.writer, SyncWriter::Sync { .. }) {
+        if matches!(self.context.writer, SyncWriter::Sync(_)) {
             plan.take_over(taken_over, targets, current);
         }
         if matches!(self.context.writer, SyncWriter::Stop(_)) {

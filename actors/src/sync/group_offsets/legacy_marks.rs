@@ -21,6 +21,7 @@ use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
 use super::requests::Requests;
 use super::scan::GroupScan;
+use crate::sync::context::LinkContext;
 use crate::sync::round_report::{ObjectName, RoundReport};
 use crate::sync::{ExpectedProducers, SyncWriter};
 
@@ -193,10 +194,10 @@ async fn find(
 
 /// Unlike the gate of a round, this gate is also open for a paused mirror and a paused link.
 fn gate(context: &OffsetSyncContext) -> MakeGate {
-    let (clusters, writer) = (context.clusters.clone(), context.writer.clone());
+    let writer = context.writer.clone();
     Arc::new(move |mirrors: ExpectedProducers| match &writer {
         SyncWriter::Stop(gate) => gate.clone(),
-        SyncWriter::Sync { catalog, link, node } => {
+        SyncWriter::Sync(LinkContext { clusters, catalog, link, node, .. }) => {
             let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
             let (applied, link, node) = (catalog.watch(), link.clone(), *node);
             Arc::new(move || {

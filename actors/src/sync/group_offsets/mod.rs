@@ -118,11 +118,7 @@ impl OffsetSyncContext {
         Self {
             clusters: link.clusters.clone(),
             locks: link.locks.clone(),
-            writer: SyncWriter::Sync {
-                catalog: link.catalog.clone(),
-                link: link.link.clone(),
-                node: link.node,
-            },
+            writer: SyncWriter::Sync(link.clone()),
             catalog: link.catalog.clone(),
             link: link.link.clone(),
             applied: link.catalog.applied(),
@@ -148,11 +144,12 @@ impl OffsetSyncContext {
     /// Returns a factory for gates that also close when the settings change. A group that was just excluded
     /// belongs to its consumers at the destination.
     fn gate(&self, settings: &OffsetSettings) -> MakeGate {
-        let (Self { clusters, writer, .. }, settings) = (self.clone(), settings.clone());
+        let writer = self.writer.clone();
+        let settings = settings.clone();
         Arc::new(move |mirrors| {
             let settings = settings.clone();
             let is_wanted = move |link: &Link| OffsetSettings::of(&link.configs).as_ref() == Some(&settings);
-            writer.gate(&clusters, mirrors, is_wanted)
+            writer.gate(mirrors, is_wanted)
         })
     }
 }

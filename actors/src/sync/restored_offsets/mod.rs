@@ -255,8 +255,7 @@ async fn read_groups(
 /// Commits the offsets, and returns the error of each group that did not get them.
 async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors {
     let destination = context.clusters.group_destination();
-    let writer =
-        &SyncWriter::Sync { catalog: context.catalog.clone(), link: link.id.clone(), node: context.node };
+    let writer = &SyncWriter::Sync(context.clone());
     let (ids, mut brokers): (Vec<&str>, _) = (commits.keys().map(String::as_str).collect(), BTreeMap::new());
     let lookup_errors = read::find_coordinators((Side::Destination, destination), &ids, &mut brokers).await;
     let mut requests = Vec::new();
@@ -266,7 +265,7 @@ async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors 
             lookup_errors.get(&Some(group.as_str().into())).or(lookup_errors.get(&None)),
         );
         let producers = offsets.keys().map(|at| (at.topic.clone(), link.mirrors[&at.topic].producer));
-        let gate = writer.gate(&context.clusters, producers.collect(), |_| true);
+        let gate = writer.gate(producers.collect(), |_| true);
         requests.push(async move {
             let Some(broker) = broker else { return Some((group, lookup_error?.clone())) };
             let sent = async {

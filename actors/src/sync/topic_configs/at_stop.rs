@@ -57,8 +57,7 @@ pub async fn sync_before_fence(set: &StopSet<'_>) -> ByTopic<()> {
     let context = set.context;
     let Some(link) = context.applied_link() else { return set.all(&Err(UNRECORDED)) };
     let include = settings::topic::synced_topic_configs(&link.configs);
-    let writer =
-        SyncWriter::Sync { catalog: context.catalog.clone(), link: link.id.clone(), node: context.node };
+    let writer = SyncWriter::Sync(context.clone());
     let mut results = ByTopic::new();
     for chunk in set.mirrors.chunks(TOPICS_PER_REQUEST) {
         let outcome = round(set, &include, &writer).run(&Vec::from_iter(chunk)).await;

@@ -33,16 +33,16 @@ pub(super) fn default_interval(link: &Link) -> Duration {
 impl ConfigSync {
     /// Runs until the link is deleted. `last_round` is the time at which the last round of the sync ended.
     pub(super) async fn check_between_rounds(&self, last_round: &Mutex<Instant>) {
-        let mut applied = self.catalog.watch();
+        let mut applied = self.context.catalog.watch();
         // `tried` holds the new mirrors of this interval, so that a failed first check waits for the next interval.
         let (mut due, mut tried) = (Instant::now() + CHECK_INTERVAL, BTreeSet::new());
         loop {
             let current = applied.borrow_and_update().clone();
-            let Some(link) = current.catalog.links.get(&self.link) else { return };
+            let Some(link) = current.catalog.links.get(&self.context.link) else { return };
             let is_due = Instant::now() >= due;
             let is_sync_late = last_round.lock().elapsed() >= 2 * default_interval(link);
             let mut mirrors = Vec::new();
-            for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.node)) {
+            for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.context.node)) {
                 let is_new = mirror.facts.destination.is_none() && tried.insert(mirror.name.clone());
                 if is_new || (is_due && (is_sync_late || !self.syncs(link, mirror))) {
                     mirrors.push(mirror);
@@ -64,14 +64,18 @@ impl ConfigSync {
     }
 
     async fn check(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) {
-        let checker = TopicChecker { clusters: &self.clusters, catalog: &*self.catalog, link: &self.link };
+        let checker = TopicChecker {
+            clusters: &self.context.clusters,
+            catalog: &*self.context.catalog,
+            link: &self.context.link,
+        };
         let include = settings::topic::synced_topic_configs(&link.configs);
         let (mut mirrors, keys) = (checker.current(mirrors), read::keys(&include));
-        mirrors.retain(|mirror| is_checked_by(mirror, self.node));
+        mirrors.retain(|mirror| is_checked_by(mirror, self.context.node));
         if mirrors.is_empty() {
             return;
         }
-        let sources = match self.clusters.metadata().source_error {
+        let sources = match self.context.clusters.metadata().source_error {
             None => {
                 timeout(SOURCE_LIMIT, checker.read_sources(&mirrors, &keys)).await.ok().and_then(Result::ok)
             }

@@ -30,11 +30,11 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 impl ConfigSync {
     /// Runs until the link is deleted, and passes the errors of each round to `report`.
     pub(super) async fn follow_fillers(&self, mut report: impl FnMut(Errors)) {
-        let mut applied = self.catalog.watch();
+        let mut applied = self.context.catalog.watch();
         let (mut checked, mut due) = (BTreeMap::new(), Instant::now());
         let mut rolls = BTreeMap::new();
         loop {
-            let link = applied.borrow_and_update().catalog.links.get(&self.link).cloned();
+            let link = applied.borrow_and_update().catalog.links.get(&self.context.link).cloned();
             let Some(link) = link else { return };
             let mut wanted = self.wanted_limits(&link);
             self.end_segment_limits(&link, &mut wanted, &mut rolls);
@@ -45,7 +45,7 @@ impl ConfigSync {
                 for (name, rolls) in &mut rolls {
                     let is_set = !errors.contains_key(&Some(Arc::clone(name))) && !errors.contains_key(&None);
                     if let Some(limit_ms) = wanted[name].get(SEGMENT_MS).filter(|_| is_set) {
-                        rolls.read(&self.clusters, &link.mirrors[name], *limit_ms).await;
+                        rolls.read(&self.context.clusters, &link.mirrors[name], *limit_ms).await;
                     }
                 }
                 (checked, due) = (wanted, Instant::now() + RECHECK_INTERVAL);
@@ -70,7 +70,11 @@ impl ConfigSync {
     ) {
         rolls.retain(|name, _| wanted.get(name).is_some_and(|limits| limits.contains_key(SEGMENT_MS)));
         for (name, limits) in wanted.iter_mut().filter(|(_, limits)| limits.contains_key(SEGMENT_MS)) {
-            if !rolls.entry(name.clone()).or_default().needs_limit(&self.clusters, &link.mirrors[name]) {
+            if !rolls
+                .entry(name.clone())
+                .or_default()
+                .needs_limit(&self.context.clusters, &link.mirrors[name])
+            {
                 limits.remove(SEGMENT_MS);
             }
         }
@@ -78,7 +82,7 @@ impl ConfigSync {
 
     /// Returns the limits of this node's mirrors that need any, or that have had any.
     fn wanted_limits(&self, link: &Link) -> BTreeMap<Arc<str>, Limits> {
-        let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
+        let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.context.node));
         managed
             .map(|mirror| (mirror, cleaning::limits(link, mirror)))
             .filter(|(mirror, limits)| !limits.is_empty() || !mirror.replaced_configs.is_empty())

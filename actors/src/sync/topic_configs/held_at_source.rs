@@ -7,11 +7,12 @@ use data_path::config::topic::explicit_held_values;
 
 use super::{ConfigSyncRound, Configs};
 use crate::sync::SyncWriter;
+use crate::sync::context::LinkContext;
 
 impl ConfigSyncRound<'_> {
     /// Records the source's values of the held configs if they have changed.
     pub(super) async fn record_held_at_source(&self, mirror: &MirrorTopic, source_configs: &Configs) {
-        let SyncWriter::Sync { catalog, link, .. } = self.writer else { return };
+        let SyncWriter::Sync(LinkContext { catalog, link, .. }) = self.writer else { return };
         let applied = catalog.applied();
         let Some(current_link) = applied.catalog.links.get(link) else { return };
         let upstream =

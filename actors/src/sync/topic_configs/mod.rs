@@ -22,12 +22,12 @@ pub(crate) mod task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Link, LinkId, MirrorKey, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::{self, Changes, POLICY, left_out, overrides, same};
-use data_path::status::registry::{StatusRegistry, TOPIC_CONFIGS_TASK, TaskError};
+use data_path::status::registry::{TOPIC_CONFIGS_TASK, TaskError};
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::metric_table::TOPIC_CONFIG_UPDATES;
 use futures_util::future::join_all;
@@ -41,6 +41,7 @@ use self::findings::NextStep;
 pub use self::forecast::forecast;
 use self::outcome::ConfigSyncOutcome;
 use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics};
+use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
 use crate::sync::round_report::Errors;
 use crate::sync::{SyncWriter, is_synced_by};
@@ -55,12 +56,7 @@ pub const TOPICS_PER_REQUEST: usize = 200;
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
 
 pub struct ConfigSync {
-    pub link: LinkId,
-    pub node: NodeId,
-    pub clusters: Arc<LinkClusters>,
-    pub locks: Arc<SyncLocks>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub node_status: Arc<StatusRegistry>,
+    pub context: LinkContext,
 }
 
 impl ConfigSync {
@@ -78,16 +74,16 @@ impl ConfigSync {
     fn syncs(&self, link: &Link, mirror: &MirrorTopic) -> bool {
         // Without topic ids, only a partition failure shows that the source topic was recreated. The new
         // topic's retention could delete the only copy of the records.
-        is_synced_by(link, mirror, self.node)
+        is_synced_by(link, mirror, self.context.node)
             && (!mirror.source_topic_id.is_none() || mirror.first_failure().is_none())
     }
 
     fn writer(&self) -> SyncWriter {
-        SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node }
+        SyncWriter::Sync(self.context.clone())
     }
 
     fn new_round<'a>(&'a self, include: &'a BTreeSet<String>, writer: &'a SyncWriter) -> ConfigSyncRound<'a> {
-        let Self { clusters, locks, catalog, link, .. } = self;
+        let LinkContext { clusters, locks, catalog, link, .. } = &self.context;
         ConfigSyncRound { clusters, locks, catalog: &**catalog, link, include, writer }
     }
 
@@ -96,10 +92,10 @@ impl ConfigSync {
         let include = settings::topic::synced_topic_configs(&link.configs);
         let outcome = self.new_round(&include, &self.writer()).run(mirrors).await;
         if !outcome.postponed.is_empty() {
-            self.locks.config_sync_requests().notify_one();
+            self.context.locks.config_sync_requests().notify_one();
         }
         for (topic, left_out) in &outcome.left_out {
-            self.node_status.set_left_out(&link.key(topic), left_out.clone());
+            self.context.registry.set_left_out(&link.key(topic), left_out.clone());
         }
         outcome
     }
@@ -113,7 +109,7 @@ impl ConfigSync {
     /// # Errors
     /// Returns the reason why the configs cannot be read or set at the moment.
     pub(crate) async fn sync_before_adding_partitions(&self, key: &MirrorKey) -> Result<(), TaskError> {
-        let applied = self.catalog.applied();
+        let applied = self.context.catalog.applied();
         let found = applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(key));
         let Some((link, mirror)) = found.filter(|(link, mirror)| self.syncs(link, mirror)) else {
             return Ok(());
@@ -232,7 +228,7 @@ impl ConfigSyncRound<'_> {
         self.record_held_at_source(mirror, &source_configs).await;
         overrides::apply(&mirror.configs, &mut source_configs);
         let mut changes = changes(self.synced(), &source_configs, &destination_configs);
-        let is_sync = matches!(self.writer, SyncWriter::Sync { .. });
+        let is_sync = matches!(self.writer, SyncWriter::Sync(_));
         if is_sync {
             changes.retain(|key, value| !lowers_limit(key, value.as_deref(), &destination_configs));
             self.respect_limits(mirror, &source_configs, &destination_configs, &mut changes).await;
@@ -254,7 +250,7 @@ impl ConfigSyncRound<'_> {
     ) -> Result<Option<Altered>, TaskError> {
         let keys = changes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         let _turn = self.writer.write_guard(self.locks).await;
-        let gate = self.writer.gate(self.clusters, [(mirror.name.clone(), mirror.producer)].into(), |_| true);
+        let gate = self.writer.gate([(mirror.name.clone(), mirror.producer)].into(), |_| true);
         match alter::apply(self.clusters.destination(), &mirror.name, before, changes, Some(&gate)).await {
             // The gate is closed: this node may not write to the topic at the moment.
             Err(Error::NotSent { .. }) => Ok(None),

@@ -25,8 +25,7 @@ const URGENT_RETRIES_MAX: u32 = 30;
 
 /// Runs the sync and its two helper loops until the task is aborted.
 pub(crate) async fn run(context: LinkContext) {
-    let LinkContext { link, node, clusters, locks, catalog, registry, .. } = context.clone();
-    let sync = ConfigSync { link, node, clusters, locks, catalog, node_status: registry };
+    let sync = ConfigSync { context: context.clone() };
     let last_round = Mutex::new(Instant::now());
     let rounds = Rounds { sync: &sync, last_round: &last_round, trimming: BTreeSet::new(), retries: 0 };
     let mut fillers = Reporter::new(FILLER_CONFIGS_TASK, Rounds::LISTED_MAX);
