@@ -1,6 +1,6 @@
 //! Names the node that performs each part of a link's work.
 //!
-//! That node is the link's manager, and no node has a duty during a handover. A link has no manager while the fleet has
+//! That node is the link's manager, and no node takes its place during a handover. A link has no manager while the fleet has
 //! an older node ([`catalog::manager`]). Each duty then follows the rule that the older nodes apply to it, so that all
 //! nodes choose the same one.
 
@@ -33,6 +33,9 @@ pub enum Duty {
     Schemas,
     /// The work on deleted topics. No node performs it.
     DeletedTopics,
+    /// The ACL with which a node probes the destination's authorizer. Its name contains the node's id, so only that node
+    /// writes it, with or without a manager.
+    Probe(NodeId),
 }
 
 impl Duty {
@@ -58,6 +61,17 @@ impl Duty {
             Self::Schemas if link.schemas.phase.has_ended() => manager.node_or(raft_leader),
             Self::Cuts | Self::Schemas => manager.node_or(|| first_owner(link).or_else(raft_leader)),
             Self::DeletedTopics => manager.node(),
+            Self::Probe(node) => Some(*node),
+        }
+    }
+
+    /// Returns true if the duty can move without a change of the catalog.
+    pub fn may_follow_raft_leader(&self) -> bool {
+        match self {
+            Self::AutoCreate | Self::Operation | Self::Cuts | Self::Schemas => true,
+            Self::Mirror(_) | Self::LinkTasks | Self::TopicAcls(_) | Self::DeletedTopics | Self::Probe(_) => {
+                false
+            }
         }
     }
 
@@ -87,6 +101,8 @@ fn can_auto_create(catalog: &Catalog, raft_leader: NodeId) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use catalog::Assignment;
     use catalog::manager::ManagerHandOver;
     use catalog::schemas::SchemaPhase;
@@ -125,7 +141,14 @@ mod tests {
             (Duty::DeletedTopics, None, None),
         ] {
             assert_eq!(node(&duty, &catalog, &assigned_link()), with_owners, "{duty:?}");
-            assert_eq!(node(&duty, &catalog, &fixture::link(&[])), without_owners, "{duty:?}");
+            let new = fixture::link(&[]);
+            assert_eq!(node(&duty, &catalog, &new), without_owners, "{duty:?}");
+            let asks_for_leader = Cell::new(false);
+            duty.node(&catalog, &new, || {
+                asks_for_leader.set(true);
+                None
+            });
+            assert_eq!(duty.may_follow_raft_leader(), asks_for_leader.get(), "{duty:?}");
         }
         let mut releasing = assigned_link();
         releasing.schemas.phase = SchemaPhase::Releasing { reserved_id: 1 };

@@ -8,6 +8,7 @@
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
 //! - [`runner`] runs the rounds of these tasks, and [`duty`] names the node of each.
+//! - `permit` builds the gate of every write.
 //! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
 //! - [`stop_set`] and [`wait`] are the interface between a stop and the syncs.
 
@@ -19,6 +20,7 @@ pub mod group_offsets;
 pub(crate) mod locks;
 pub mod log_starts;
 pub(crate) mod missed_tombstones;
+pub(crate) mod permit;
 pub mod recovery;
 pub mod restored_offsets;
 pub(crate) mod round_report;
@@ -30,13 +32,13 @@ pub mod wait;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::{Link, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 use crate::sync::locks::SyncLocks;
 
 /// The component that writes to the destination. It determines for how long writes are allowed.
@@ -59,23 +61,28 @@ impl SyncWriter {
         mirrors: ExpectedProducers,
         wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
     ) -> Gate {
-        match self {
-            Self::Stop(gate) => gate.clone(),
-            Self::Sync(LinkContext { clusters, catalog, link, node, .. }) => {
-                let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
-                let (applied, link, node) = (catalog.watch(), link.clone(), *node);
-                Arc::new(move || {
-                    let applied = applied.borrow();
-                    let link = applied.catalog.links.get(&link);
-                    let Some(link) = link else { return false };
-                    let is_unchanged = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
-                        let mirror = link.mirrors.get(topic);
-                        mirror.is_some_and(|m| m.producer == *producer && is_synced_by(link, m, node))
-                    };
-                    lease() && wanted(link) && mirrors.iter().all(is_unchanged)
-                })
-            }
-        }
+        self.gate_while(mirrors, is_synced, wanted)
+    }
+
+    /// Works like [`Self::gate`] for a sync that writes for as long as each mirror satisfies `is_due`.
+    pub fn gate_while(
+        &self,
+        mirrors: ExpectedProducers,
+        is_due: fn(&Link, &MirrorTopic) -> bool,
+        wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
+    ) -> Gate {
+        let context = match self {
+            Self::Stop(gate) => return gate.clone(),
+            Self::Sync(context) => context,
+        };
+        let duties = Vec::from_iter(mirrors.keys().cloned().map(Duty::Mirror));
+        context.permit(duties, move |_, link| {
+            let is_unchanged = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
+                let mirror = link.mirrors.get(topic);
+                mirror.is_some_and(|mirror| mirror.producer == *producer && is_due(link, mirror))
+            };
+            wanted(link) && mirrors.iter().all(is_unchanged)
+        })
     }
 
     /// Returns the guard that a sync must hold while it writes. A stop waits for these guards, so it never
@@ -90,7 +97,11 @@ impl SyncWriter {
 
 /// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.
 pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    link.is_mirroring(mirror) && !mirror.is_landing() && mirror.is_managed_by(node)
+    is_synced(link, mirror) && mirror.is_managed_by(node)
+}
+
+fn is_synced(link: &Link, mirror: &MirrorTopic) -> bool {
+    link.is_mirroring(mirror) && !mirror.is_landing()
 }
 
 /// Returns true if `node` runs the checks of the topic that only read. They go on during a pause.

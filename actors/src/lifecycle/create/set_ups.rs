@@ -18,6 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::state::{Kind, Next, SetUp};
 use super::{SetupError, steps};
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 
 /// The limits of a set. They bound its memory and the size of its requests.
 const SET_TOPICS_MAX: usize = 1_000;
@@ -154,7 +155,7 @@ impl SetUpLoop<'_> {
             self.queues.values_mut().flat_map(|queue| queue.take_set(Instant::now())).collect();
         for set_up in &mut due {
             match link.as_ref().and_then(|link| current(link, &set_up.mirror, context.node)) {
-                Some(mirror) => set_up.begin_attempt(mirror.clone(), gate(context, &set_up.key, mirror)),
+                Some(mirror) => set_up.begin_attempt(mirror.clone(), gate(context, mirror)),
                 // The supervisor has not seen the change yet.
                 None => set_up.next = Next::Retry { after: 2 * DUE_WITHIN },
             }
@@ -202,18 +203,11 @@ fn current<'a>(link: &'a Link, requested: &MirrorTopic, node: NodeId) -> Option<
 }
 
 /// Returns a gate that is open while this node holds its lease and must set up this mirror.
-fn gate(context: &LinkContext, key: &MirrorKey, requested: &Arc<MirrorTopic>) -> Gate {
-    let lease = context.clusters.lease();
-    let has_lease = lease.gate(lease.current_generation(), Duration::ZERO);
-    let applied = context.catalog.watch();
+fn gate(context: &LinkContext, requested: &Arc<MirrorTopic>) -> Gate {
     let node = context.node;
-    let link = key.link.clone();
+    let duty = Duty::Mirror(requested.name.clone());
     let requested = requested.clone();
-    Arc::new(move || {
-        let applied = applied.borrow();
-        has_lease()
-            && applied.catalog.links.get(&link).is_some_and(|link| current(link, &requested, node).is_some())
-    })
+    context.permit([duty], move |_, link| current(link, &requested, node).is_some())
 }
 
 #[cfg(test)]

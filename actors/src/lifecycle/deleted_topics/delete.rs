@@ -11,12 +11,13 @@ use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::together;
 use kafka::ErrorCode;
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::net::connection::Gate;
+use kafka::net::connection::{Gate, all_open};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::plan::Reason;
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 
 /// No request is sent later than this after the checks began, because a client may have written since.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(30);
@@ -82,15 +83,10 @@ fn not_deleted(copy: &MirrorTopic, kind: ProblemKind, why: &str) -> Problem {
 
 /// Returns a gate that is open while the checks are recent, and the link is as it was for the decision.
 fn gate(context: &LinkContext, link: &Link) -> Gate {
-    let lease = context.clusters.lease();
-    let lease = lease.gate(lease.current_generation(), Duration::ZERO);
     let began = Instant::now();
-    let context = context.clone();
+    let is_recent: Gate = Arc::new(move || began.elapsed() < CHECK_AGE_MAX);
     let configs = link.configs.clone();
-    Arc::new(move || {
-        let is_unchanged = |now: Arc<Link>| {
-            now.configs == configs && now.may_delete_copies() && now.manager.node() == Some(context.node)
-        };
-        lease() && began.elapsed() < CHECK_AGE_MAX && context.applied_link().is_some_and(is_unchanged)
-    })
+    let permit = context
+        .permit([Duty::DeletedTopics], move |_, now| now.configs == configs && now.may_delete_copies());
+    all_open([permit, is_recent])
 }

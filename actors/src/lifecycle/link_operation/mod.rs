@@ -21,17 +21,14 @@ use catalog::link_operation::{LinkOperation, OperationStep, Phase, TopicState};
 use catalog::risks::{Names, RiskKind};
 use catalog::stop::total_lost;
 use catalog::{Action, Catalog, Link, LinkId};
-use data_path::clusters::link_clusters::LinkClusters;
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::registry::StatusRegistry;
-use data_path::support::catalog_port::CatalogPort;
-use kafka::client::Dial;
-use kafka::net::connection::Gate;
 use tokio::time::{Instant, timeout};
 
 use super::auto_create::forecast::unseen_topics;
 use crate::lifecycle::preflight::failback;
 use crate::sync::acls::write_block::{BlockWriter, has_due_step, has_unsettled};
+use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner;
 
@@ -64,18 +61,14 @@ pub(crate) fn set_remark(
 }
 
 pub(crate) struct OperationRunner {
-    pub link: LinkId,
-    pub clusters: Arc<LinkClusters>,
-    pub catalog: Arc<dyn CatalogPort>,
-    pub registry: Arc<StatusRegistry>,
-    pub dial: Arc<dyn Dial>,
+    pub context: LinkContext,
 }
 
 impl OperationRunner {
     /// Continues the link's operations until the task is aborted.
     pub async fn run(self) {
         while self.wait_for(|_, link| link.running_operation().is_some()).await {
-            let mut changes = self.catalog.watch();
+            let mut changes = self.context.catalog.watch();
             while let Some(link) = self.led_link() {
                 let Some(operation) = link.running_operation() else { break };
                 // A round may wait for a silent source, and a failover that replaces the operation must not.
@@ -97,7 +90,7 @@ impl OperationRunner {
                 if let Ok(Err(_)) = timeout(WAIT_INTERVAL, changes.changed()).await {
                     return;
                 }
-                if self.clusters.is_large() {
+                if self.context.clusters.is_large() {
                     tokio::time::sleep(LARGE_LINK_PAUSE).await;
                 }
             }
@@ -109,7 +102,7 @@ impl OperationRunner {
     /// Returns at the end of the promotion's block timeout, or never if it has none.
     async fn block_deadline(&self, link: &Link) {
         let Some(deadline_ms) = link.block_deadline_ms() else { return std::future::pending().await };
-        if let Ok(left_ms @ 1..) = u64::try_from(deadline_ms - self.clusters.now_ms()) {
+        if let Ok(left_ms @ 1..) = u64::try_from(deadline_ms - self.context.clusters.now_ms()) {
             tokio::time::sleep(Duration::from_millis(left_ms)).await;
         }
     }
@@ -128,14 +121,14 @@ impl OperationRunner {
             let mut pause = WAIT_INTERVAL;
             let mut is_idle = false;
             if let Some(link) = self.led_link() {
-                is_idle = !has_due_step(&self.catalog.applied().catalog, &link);
-                let gate = self.gate();
+                is_idle = !has_due_step(&self.context.catalog.applied().catalog, &link);
+                let gate = self.context.permit([Duty::Operation], |_, _| true);
                 let sides = [
-                    ("source", (&link.source_cluster_id, self.clusters.source())),
-                    ("destination", (&link.destination_cluster_id, self.clusters.destination())),
+                    ("source", (&link.source_cluster_id, self.context.clusters.source())),
+                    ("destination", (&link.destination_cluster_id, self.context.clusters.destination())),
                 ];
                 for (writer, (side, cluster)) in writers.iter_mut().zip(sides) {
-                    match writer.round(&*self.catalog, &self.link, cluster, &gate).await {
+                    match writer.round(&*self.context.catalog, &self.context.link, cluster, &gate).await {
                         Ok(wanted) => pause = pause.min(wanted),
                         Err(why) => {
                             let message = format!("the write block at the {side} cannot be changed: {why}");
@@ -147,15 +140,15 @@ impl OperationRunner {
                 writers = Default::default();
             }
             if problems.is_empty() {
-                self.registry.clear_task(&self.link, BLOCK_TASK);
+                self.context.registry.clear_task(&self.context.link, BLOCK_TASK);
             } else {
-                runner::show(&self.registry, &self.link, BLOCK_TASK, problems);
+                runner::show(&self.context.registry, &self.context.link, BLOCK_TASK, problems);
             }
             let has_changed = |catalog: &Catalog, link: &Link| {
                 !has_unsettled(catalog, link) || (is_idle && has_due_step(catalog, link))
             };
             match timeout(pause, self.wait_for(has_changed)).await {
-                Ok(true) => self.registry.clear_task(&self.link, BLOCK_TASK),
+                Ok(true) => self.context.registry.clear_task(&self.context.link, BLOCK_TASK),
                 Ok(false) => return,
                 Err(_) => {}
             }
@@ -164,7 +157,7 @@ impl OperationRunner {
 
     /// Takes the operation's next steps. The error says what the operation waits for.
     async fn round(&self, link: &Link, operation: &LinkOperation) -> Result<(), String> {
-        let applied = self.catalog.applied();
+        let applied = self.context.catalog.applied();
         let catalog = &applied.catalog;
         if operation.phase == Phase::Held {
             return Ok(());
@@ -183,7 +176,7 @@ impl OperationRunner {
             tracing::info!(link = %link.name, kind = operation.kind.name(), "the operation on the link has ended");
             return Ok(());
         }
-        if stops_first::has_many_stops(link, self.clusters.now_ms()) {
+        if stops_first::has_many_stops(link, self.context.clusters.now_ms()) {
             return Ok(());
         }
         let due: Vec<_> = states
@@ -191,7 +184,8 @@ impl OperationRunner {
             .filter(|(_, state)| *state == TopicState::FailbackDue)
             .map(|(name, _)| *name)
             .collect();
-        failback::whole_link::advance(&*self.catalog, self.dial.clone(), catalog, link, &due).await
+        failback::whole_link::advance(&*self.context.catalog, self.context.dial.clone(), catalog, link, &due)
+            .await
     }
 
     /// Lists the selected source topics that have no mirror, unless the source has not responded to the stop.
@@ -206,7 +200,7 @@ impl OperationRunner {
             return None;
         }
         let selecting = Link { operations: Default::default(), risks: Default::default(), ..link.clone() };
-        let clients = (self.clusters.source(), self.clusters.destination());
+        let clients = (self.context.clusters.source(), self.context.clusters.destination());
         match unseen_topics(clients, (catalog, &selecting), Instant::now() + LIST_TIMEOUT).await {
             Some(change) if change.kind == RiskKind::NotChecked => None,
             change => Some(change.and_then(|change| change.observed).unwrap_or_default().topics),
@@ -215,44 +209,31 @@ impl OperationRunner {
 
     async fn submit(&self, link: &Link, step: OperationStep) -> Result<(), String> {
         let action = Action::AdvanceOperation { link: link.id.clone(), number: link.operations.number, step };
-        self.catalog.submit(action).await.map(drop).map_err(|error| format!("the catalog: {error}"))
+        self.context.catalog.submit(action).await.map(drop).map_err(|error| format!("the catalog: {error}"))
     }
 
     /// Waits until the link meets the condition. Returns false if consensus has stopped.
     async fn wait_for(&self, condition: impl Fn(&Catalog, &Link) -> bool) -> bool {
-        let mut watch = self.catalog.watch();
+        let mut watch = self.context.catalog.watch();
         watch
             .wait_for(|now| {
-                now.catalog.links.get(&self.link).is_some_and(|link| condition(&now.catalog, link))
+                now.catalog.links.get(&self.context.link).is_some_and(|link| condition(&now.catalog, link))
             })
             .await
             .is_ok()
     }
 
-    /// Returns a gate that is open while this node keeps its lease and runs the link's operations.
-    fn gate(&self) -> Gate {
-        let lease = self.clusters.lease();
-        let has_lease = lease.gate(lease.current_generation(), Duration::ZERO);
-        let port = self.catalog.clone();
-        let id = self.link.clone();
-        Arc::new(move || {
-            let catalog = &port.applied().catalog;
-            catalog.links.get(&id).is_some_and(|link| Duty::Operation.is_here(&*port, catalog, link))
-                && has_lease()
-        })
-    }
-
     /// Returns the link if this node runs its operations.
     fn led_link(&self) -> Option<Arc<Link>> {
-        let catalog = &self.catalog.applied().catalog;
+        let catalog = &self.context.catalog.applied().catalog;
         catalog
             .links
-            .get(&self.link)
-            .filter(|link| Duty::Operation.is_here(&*self.catalog, catalog, link))
+            .get(&self.context.link)
+            .filter(|link| Duty::Operation.is_here(&*self.context.catalog, catalog, link))
             .cloned()
     }
 
     fn set_remark(&self, name: &'static str, remark: Option<String>) {
-        set_remark(&self.registry, &self.link, name, remark);
+        set_remark(&self.context.registry, &self.context.link, name, remark);
     }
 }

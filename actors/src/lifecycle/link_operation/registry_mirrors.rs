@@ -50,18 +50,19 @@ impl OperationRunner {
     }
 
     async fn remove_among(&self, link: &Link, failed: &[&MirrorTopic]) -> Result<(), String> {
-        for topic in registry_topic::among(self.clusters.source(), failed).await? {
-            let applied = self.catalog.applied();
+        for topic in registry_topic::among(self.context.clusters.source(), failed).await? {
+            let applied = self.context.catalog.applied();
             let key = link.key(&topic);
             let Some(mirror) = applied.catalog.mirror(&key).filter(|mirror| has_failed(mirror)) else {
                 continue;
             };
             if !mirror.replaced_configs.is_empty() {
-                let clients = LinkClients::new(self.dial.clone());
+                let clients = LinkClients::new(self.context.dial.clone());
                 let restored = after_delete::restore_configs(&clients, &applied.catalog, link, mirror).await;
                 restored.map_err(|error| error.to_string())?;
             }
-            self.catalog
+            self.context
+                .catalog
                 .submit(Action::DeleteMirror { mirror: key })
                 .await
                 .map_err(|error| error.to_string())?;

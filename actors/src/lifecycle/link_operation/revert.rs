@@ -38,7 +38,7 @@ impl OperationRunner {
                     let why = format!("the topic is mirrored again, but {why}");
                     failed.push((topic, ReverseMirror::Impossible(why.into())));
                 }
-                return submit(&*self.catalog, link, failed).await;
+                return submit(&*self.context.catalog, link, failed).await;
             }
             sleep(CHECK_INTERVAL).await;
         }
@@ -58,8 +58,11 @@ impl OperationRunner {
                 .is_some_and(|mirror| mirror.stop.is_none() && mirror.first_failure().is_none())
         });
         let reverted = link.only(&topics);
-        let read =
-            positions.check(self.clusters.group_source(), self.clusters.group_destination(), &reverted);
+        let read = positions.check(
+            self.context.clusters.group_source(),
+            self.context.clusters.group_destination(),
+            &reverted,
+        );
         let read = timeout(READ_TIMEOUT, Box::pin(read)).await;
         let mut reasons = match read.unwrap_or_else(|_| Err(format!("no response within {READ_TIMEOUT:?}"))) {
             Ok(reasons) => reasons,
@@ -68,7 +71,7 @@ impl OperationRunner {
                 .map(|topic| (topic.clone(), format!("its groups cannot be checked: {why}")))
                 .collect(),
         };
-        for topic in awaiting_withdrawal(&self.catalog.applied().catalog, link, &topics) {
+        for topic in awaiting_withdrawal(&self.context.catalog.applied().catalog, link, &topics) {
             reasons.insert(topic, OPEN_GRANT.to_owned());
         }
         reasons

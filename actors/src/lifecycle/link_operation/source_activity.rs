@@ -73,8 +73,12 @@ impl OperationRunner {
                     problem.map(|why| format!("clients that remain at the source may go unreported: {why}")),
                 );
                 if let Err(error) = self
+                    .context
                     .catalog
-                    .record_risks(&self.link, vec![RiskChange::of_link(RiskKind::ActiveAtSource, risk)])
+                    .record_risks(
+                        &self.context.link,
+                        vec![RiskChange::of_link(RiskKind::ActiveAtSource, risk)],
+                    )
                     .await
                 {
                     tracing::debug!(%error, "{TASK}: the active clients are not recorded yet");
@@ -88,10 +92,11 @@ impl OperationRunner {
 
     /// Returns the link if it has something to watch and this node does so.
     fn watched_link(&self) -> Option<Arc<Link>> {
-        let catalog = &self.catalog.applied().catalog;
-        let link = catalog.links.get(&self.link).filter(|_| catalog.supports(Feature::LinkOperations))?;
+        let catalog = &self.context.catalog.applied().catalog;
+        let link =
+            catalog.links.get(&self.context.link).filter(|_| catalog.supports(Feature::LinkOperations))?;
         let has_work = link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some();
-        (has_work && Duty::AutoCreate.is_here(&*self.catalog, catalog, link)).then(|| link.clone())
+        (has_work && Duty::AutoCreate.is_here(&*self.context.catalog, catalog, link)).then(|| link.clone())
     }
 
     /// Returns the risk, and the reason why it may be incomplete.
@@ -100,7 +105,7 @@ impl OperationRunner {
         if stopped.is_empty() || link.is_paused() {
             return (None, None);
         }
-        let source = self.clusters.group_source();
+        let source = self.context.clusters.group_source();
         let topics =
             stopped.iter().map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
         match high_watermarks::of_topics(source, topics).await {
@@ -144,8 +149,8 @@ impl OperationRunner {
 
     /// Returns the latest producer of a grown partition of each of the first topics. Brokers know only idempotent producers.
     async fn producer_ids(&self, growth: &Growth) -> Vec<String> {
-        let (source, mut ids) = (self.clusters.group_source(), BTreeSet::new());
-        let since_ms = self.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
+        let (source, mut ids) = (self.context.clusters.group_source(), BTreeSet::new());
+        let since_ms = self.context.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
         for (topic, (partition, _)) in growth.grown.iter().take(NAMED_MAX) {
             let latest = latest_producer(source, topic, *partition);
             ids.extend(

@@ -136,11 +136,9 @@ impl StopFinisher {
 
 /// The gate closes when a record changes, for example because its topic has become a mirror again.
 fn gate(context: &LinkContext, pending: Pending) -> Gate {
-    let node = context.node;
-    super::gate(context, move |catalog, link| {
+    context.permit([Duty::LinkTasks], move |catalog, link| {
         let revision = |topic: &Arc<str>| catalog.unfinished_stop(&link.key(topic)).map(|stop| stop.revision);
-        Duty::LinkTasks.node(catalog, link, || None) == Some(node)
-            && pending.iter().all(|(topic, stop)| revision(topic) == Some(stop.revision))
+        pending.iter().all(|(topic, stop)| revision(topic) == Some(stop.revision))
     })
 }
 

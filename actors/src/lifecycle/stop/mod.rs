@@ -45,15 +45,15 @@ mod steps;
 mod stopping;
 pub(crate) mod unread;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, PartitionKey};
 use data_path::config::link_size::LinkSize;
 use kafka::net::connection::Gate;
-use parking_lot::Mutex;
 
 use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
 
 /// Returns the time limit of one request after `attempt` earlier attempts: from 3 s to about 3 minutes.
 fn request_limit(attempt: usize) -> Duration {
@@ -93,33 +93,13 @@ fn is_same_stop(earlier: &MirrorTopic, later: &MirrorTopic) -> bool {
 /// therefore writes nothing after another node has finished the stop.
 fn stop_gate(context: &LinkContext, mirrors: Vec<Arc<MirrorTopic>>) -> Gate {
     let node = context.node;
-    gate(context, move |catalog, link| {
+    let duties = Vec::from_iter(mirrors.iter().map(|mirror| Duty::Mirror(mirror.name.clone())));
+    context.permit(duties, move |catalog, link| {
         mirrors.iter().all(|mirror| {
             let current = link.mirrors.get(&mirror.name);
             current.is_some_and(|current| {
                 is_same_stop(mirror, current) && is_stopped_here(catalog, link, current, node)
             })
         })
-    })
-}
-
-/// Returns a gate that is open while this node keeps its current lease and its applied catalog satisfies `allows`.
-fn gate(context: &LinkContext, allows: impl Fn(&Catalog, &Link) -> bool + Send + Sync + 'static) -> Gate {
-    let lease = context.clusters.lease();
-    let has_lease = lease.gate(lease.current_generation(), Duration::ZERO);
-    let watch = context.catalog.watch();
-    let link = context.link.clone();
-    // A large set sends many requests, so each version of the catalog is checked only once.
-    let approved = Mutex::new(Weak::new());
-    Arc::new(move || {
-        let applied = watch.borrow().clone();
-        let mut approved = approved.lock();
-        if approved.as_ptr() != Arc::as_ptr(&applied) {
-            if !applied.catalog.links.get(&link).is_some_and(|link| allows(&applied.catalog, link)) {
-                return false;
-            }
-            *approved = Arc::downgrade(&applied);
-        }
-        has_lease()
     })
 }

@@ -93,8 +93,7 @@ impl LinkContext {
     }
 
     fn operation_runner(self) -> OperationRunner {
-        let Self { link, clusters, catalog, registry, dial, .. } = self;
-        OperationRunner { link, clusters, catalog, registry, dial }
+        OperationRunner { context: self }
     }
 
     /// Describes a task whose rounds the runner runs.

@@ -98,8 +98,9 @@ impl AclSync {
                 found.add_general_remark(format!("the {side} has {what}"));
             }
         }
-        let lease = self.context.clusters.lease().gate(lease_generation, Duration::ZERO);
-        let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &lease)).await?;
+        let probe_gate =
+            self.context.permit_under(lease_generation, [Duty::Probe(self.context.node)], |_, _| true);
+        let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &probe_gate)).await?;
         let Some((mut plan, recorded)) = planned else { return Ok(()) };
         self.report_access(&plan.findings, found).await;
         // A DENY outside the filters is recorded if it holds back a withheld ACL.
@@ -261,14 +262,10 @@ impl AclSync {
         acls: &[Acl],
         settings: &AclSettings,
     ) -> Gate {
-        let lease = self.context.clusters.lease().gate(lease_generation, Duration::ZERO);
-        let (applied, link, node) =
-            (self.context.catalog.watch(), self.context.link.clone(), self.context.node);
+        let duties = Vec::from_iter(acls.iter().map(mirrors::duty_of));
         let (acls, settings) = (acls.to_vec(), settings.clone());
-        Arc::new(move || {
-            let applied = applied.borrow();
-            let Some(link) = applied.catalog.links.get(&link) else { return false };
-            let mirrors = DestinationMirrors::of(&applied.catalog, link);
+        self.context.permit_under(lease_generation, duties, move |catalog, link| {
+            let mirrors = DestinationMirrors::of(catalog, link);
             let is_allowed = |acl: &Acl| {
                 let withheld = settings.write_on_mirrors == WriteOnMirrors::AtStop
                     && mirrors.writable_mirror(acl).is_some();
@@ -276,17 +273,11 @@ impl AclSync {
                     AclWrite::Create => !withheld,
                     AclWrite::Delete => !mirrors.has_failed_over || mirrors.opens_one_mirror(acl),
                 };
-                is_safe
-                    && mirrors.stopped_mirror(acl).is_none()
-                    && mirrors::duty_of(acl).node(&applied.catalog, link, || None) == Some(node)
+                is_safe && mirrors.stopped_mirror(acl).is_none()
             };
             let is_still_wanted = AclSettings::of(&link.configs).as_ref() == Some(&settings);
             let knows_all_stopped = mirrors.stopped_unnamed == 0;
-            lease()
-                && is_still_wanted
-                && knows_all_stopped
-                && !link.is_paused()
-                && acls.iter().all(is_allowed)
+            is_still_wanted && knows_all_stopped && !link.is_paused() && acls.iter().all(is_allowed)
         })
     }
 }

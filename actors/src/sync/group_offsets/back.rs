@@ -27,6 +27,7 @@ use super::plan::Author;
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
+use crate::sync::permit;
 
 const DETAIL: &str =
     "the offset sync cannot copy the positions of these groups from the mirror to the source topic";
@@ -292,14 +293,11 @@ impl BackRound<'_> {
     fn gate(&self, due: &[&Position]) -> Gate {
         let mirrors = self.context.producers(due.iter().map(|position| &position.mirror));
         let may_sync = self.context.gate(self.settings)(mirrors.clone());
-        let (applied, id) = (self.context.catalog.watch(), self.link.id.clone());
-        Arc::new(move || {
-            let applied = applied.borrow().clone();
-            may_sync()
-                && applied.catalog.links.get(&id).is_some_and(|link| {
-                    let mut mirrors = mirrors.keys().filter_map(|topic| link.mirrors.get(topic));
-                    mirrors.all(|mirror| may_write_source(&applied.catalog, link, mirror))
-                })
+        let id = self.link.id.clone();
+        permit::narrow(may_sync, &*self.context.catalog, move |catalog| {
+            let Some(link) = catalog.links.get(&id) else { return false };
+            let mut mirrors = mirrors.keys().filter_map(|topic| link.mirrors.get(topic));
+            mirrors.all(|mirror| may_write_source(catalog, link, mirror))
         })
     }
 }

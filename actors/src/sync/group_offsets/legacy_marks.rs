@@ -21,9 +21,8 @@ use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
 use super::requests::Requests;
 use super::scan::GroupScan;
-use crate::sync::context::LinkContext;
+use crate::sync::SyncWriter;
 use crate::sync::round_report::{ObjectName, RoundReport};
-use crate::sync::{ExpectedProducers, SyncWriter};
 
 /// The shortest time between two sweeps. It doubles after each sweep that leaves work.
 const RETRY: ExponentialBackoff =
@@ -56,11 +55,11 @@ impl SweepResult {
     }
 }
 
-/// Returns true if `node` may replace marks in this mirror. Once a mirror is fenced, only the final sync of
+/// Returns true if a sweep may replace marks in this mirror. Once a mirror is fenced, only the final sync of
 /// its promotion commits offsets for it.
-fn may_sweep(mirror: &MirrorTopic, node: NodeId) -> bool {
+fn may_sweep(mirror: &MirrorTopic) -> bool {
     let is_running = mirror.producer.is_some() && mirror.status != MirrorStatus::Stopped;
-    is_running && !mirror.is_fenced() && mirror.is_managed_by(node)
+    is_running && !mirror.is_fenced()
 }
 
 /// Returns the mirrors that `node` sweeps. A link that was never configured to sync offsets has no marks.
@@ -69,7 +68,7 @@ pub fn mirrors(link: &Link, node: NodeId) -> Vec<Arc<MirrorTopic>> {
     {
         return Vec::new();
     }
-    link.mirrors.values().filter(|mirror| may_sweep(mirror, node)).cloned().collect()
+    link.mirrors.values().filter(|mirror| may_sweep(mirror) && mirror.is_managed_by(node)).cloned().collect()
 }
 
 /// Decides when the next sweep is due.
@@ -195,21 +194,7 @@ async fn find(
 /// Unlike the gate of a round, this gate is also open for a paused mirror and a paused link.
 fn gate(context: &OffsetSyncContext) -> MakeGate {
     let writer = context.writer.clone();
-    Arc::new(move |mirrors: ExpectedProducers| match &writer {
-        SyncWriter::Stop(gate) => gate.clone(),
-        SyncWriter::Sync(LinkContext { clusters, catalog, link, node, .. }) => {
-            let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
-            let (applied, link, node) = (catalog.watch(), link.clone(), *node);
-            Arc::new(move || {
-                let applied = applied.borrow();
-                let Some(link) = applied.catalog.links.get(&link) else { return false };
-                lease()
-                    && mirrors.iter().all(|(topic, producer)| {
-                        link.mirrors.get(topic).is_some_and(|m| m.producer == *producer && may_sweep(m, node))
-                    })
-            })
-        }
-    })
+    Arc::new(move |mirrors| writer.gate_while(mirrors, |_, mirror| may_sweep(mirror), |_| true))
 }
 
 #[cfg(test)]

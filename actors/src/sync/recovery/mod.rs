@@ -3,7 +3,6 @@
 
 pub mod input;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::recovery::{LinkRecord, RecordError, RecordedMirrors};
@@ -11,7 +10,6 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
 use data_path::clusters::recovery_store::{self, StoreError, topic_name};
 use data_path::status::problem::Problem;
-use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
 use super::context::LinkContext;
@@ -113,7 +111,8 @@ impl RecordWriter {
             _ => record.encode()?,
         };
         self.interval = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MAX);
-        let gate = manager_gate(context);
+        // A former manager must not replace a newer record.
+        let gate = context.permit([Duty::LinkTasks], |_, link| link.keeps_record());
         if has_changed || !is_stored(context, link, &bytes).await? {
             let clusters = &context.clusters;
             recovery_store::write(clusters.destination(), link, &bytes, clusters.now_ms(), Some(gate))
@@ -159,17 +158,4 @@ async fn is_stored(context: &LinkContext, link: &Link, bytes: &[u8]) -> Result<b
 async fn report(context: &LinkContext, risk: Option<ObservedRisk>) -> bool {
     let change = RiskChange::of_link(RiskKind::RecoveryRecordNotWritten, risk);
     context.catalog.record_risks(&context.link, vec![change]).await.is_ok()
-}
-
-/// Returns a gate that keeps a former manager from replacing a newer record.
-fn manager_gate(context: &LinkContext) -> Gate {
-    let lease = context.clusters.lease();
-    let lease = lease.gate(lease.current_generation(), Duration::ZERO);
-    let catalog = context.catalog.clone();
-    let id = context.link.clone();
-    Arc::new(move || {
-        let applied = catalog.applied();
-        let Some(link) = applied.catalog.links.get(&id) else { return false };
-        lease() && link.keeps_record() && Duty::LinkTasks.is_here(&*catalog, &applied.catalog, link)
-    })
 }

@@ -17,6 +17,7 @@ use crate::sync::acls::deny_overlap::MissingDenies;
 use crate::sync::acls::mirrors::is_mirrored;
 use crate::sync::acls::{patterns, read_only, record};
 use crate::sync::group_offsets::read::Side;
+use crate::sync::permit;
 use crate::sync::stop_set::FinishSet;
 use crate::sync::wait::Wait;
 
@@ -158,10 +159,7 @@ async fn create_missing(
 
 /// Narrows the set's gate, so that it closes when one of the topics becomes a mirror again.
 fn while_stopped(set: &FinishSet<'_>, link: Arc<catalog::Link>, topics: Vec<Arc<str>>) -> Gate {
-    let gate = set.gate.clone();
-    let catalog = set.context.catalog.clone();
-    Arc::new(move || {
-        let applied = catalog.applied();
-        gate() && !topics.iter().any(|topic| is_mirrored(&applied.catalog, &link, topic))
+    permit::narrow(set.gate.clone(), &*set.context.catalog, move |catalog| {
+        !topics.iter().any(|topic| is_mirrored(catalog, &link, topic))
     })
 }

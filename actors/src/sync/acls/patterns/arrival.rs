@@ -26,6 +26,7 @@ use crate::sync::acls::settings::{AclSettings, AclSyncMode};
 use crate::sync::acls::{ACLS_PER_REQUEST, OPTIONAL_READ_LIMIT, record, recovery_topics};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
+use crate::sync::permit;
 
 /// A topic waits at most this long for other fenced mirrors, and only if that saves more than one request full of
 /// literal copies. Writing those would take about as long.
@@ -157,15 +158,13 @@ fn while_no_mirror_is_covered(
     patterns: BTreeSet<Acl>,
     ready: Topics,
 ) -> Gate {
-    let catalog = context.catalog.clone();
-    let link = context.link.clone();
-    Arc::new(move || {
-        let applied = catalog.applied();
-        let Some(link) = applied.catalog.links.get(&link) else { return false };
+    let id = context.link.clone();
+    permit::narrow(gate, &*context.catalog, move |catalog| {
+        let Some(link) = catalog.links.get(&id) else { return false };
         let mut ready = ready.clone();
         ready.retain(|topic| link.mirrors.get(topic).is_some_and(|mirror| fenced_at_ms(mirror).is_some()));
-        let closed = closed_mirrors(&applied.catalog, link, &ready);
-        gate() && !patterns.iter().any(|acl| covers_any(acl, &closed))
+        let closed = closed_mirrors(catalog, link, &ready);
+        !patterns.iter().any(|acl| covers_any(acl, &closed))
     })
 }
 

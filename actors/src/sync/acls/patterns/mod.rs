@@ -211,15 +211,8 @@ impl PatternUpkeep {
 
 /// Returns a gate that is open while this node runs the link's tasks under its current lease and ACL settings.
 fn owner_gate(context: &LinkContext) -> Gate {
-    let lease = context.clusters.lease();
-    let lease = lease.gate(lease.current_generation(), Duration::ZERO);
     let settings = context.applied_link().and_then(|link| AclSettings::of(&link.configs));
-    let catalog = context.catalog.clone();
-    let link = context.link.clone();
-    Arc::new(move || {
-        let applied = catalog.applied();
-        let Some(link) = applied.catalog.links.get(&link) else { return false };
-        let is_owner = Duty::LinkTasks.is_here(&*catalog, &applied.catalog, link);
-        lease() && is_owner && !link.is_paused() && AclSettings::of(&link.configs) == settings
+    context.permit([Duty::LinkTasks], move |_, link| {
+        !link.is_paused() && AclSettings::of(&link.configs) == settings
     })
 }

@@ -18,6 +18,7 @@ use crate::sync::acls::read::{own_principals, read, read_topics};
 use crate::sync::acls::scope::Scope;
 use crate::sync::acls::settings::AclSettings;
 use crate::sync::acls::{ACLS_PER_REQUEST, AclWrite, TASK, log_outcomes, record};
+use crate::sync::permit;
 
 /// A broker lists an ACL shortly after the controller has accepted it. An attempt waits for about two seconds.
 const READS_MAX: usize = 10;
@@ -157,17 +158,13 @@ pub(super) async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> 
 
 /// A mirror that is fenced in the meantime may rely on the pattern, and has got no copy of it.
 fn while_none_is_fenced(attempt: Attempt<'_>, link: Arc<Link>, closed: Topics) -> Gate {
-    let gate = attempt.gate.clone();
-    let applied = attempt.catalog.watch();
-    Arc::new(move || {
-        let applied = applied.borrow().clone();
+    permit::narrow(attempt.gate.clone(), attempt.catalog, move |catalog| {
         let is_fenced = |topic: &Arc<str>| {
-            let mut mirrors = to_same_destination(&applied.catalog, &link)
-                .filter_map(|link| link.mirrors.get(topic))
-                .peekable();
+            let mut mirrors =
+                to_same_destination(catalog, &link).filter_map(|link| link.mirrors.get(topic)).peekable();
             mirrors.peek().is_some() && mirrors.all(|mirror| mirror.is_fenced())
         };
-        gate() && !closed.iter().any(is_fenced)
+        !closed.iter().any(is_fenced)
     })
 }
 

@@ -28,6 +28,7 @@ use super::settings::own_principals_of;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
+use crate::sync::permit;
 
 /// The number of topics or principals that a message names.
 const NAMED_MAX: usize = 8;
@@ -234,13 +235,10 @@ fn check(results: &AclResults, write: AclWrite) -> Result<(), Failure> {
 
 /// Narrows the attempt's gate to the time in which the condition holds for each writer's topic.
 fn while_link(attempt: Attempt<'_>, writers: &[DeniedWriter], condition: fn(&Link, &str) -> bool) -> Gate {
-    let gate = attempt.gate.clone();
-    let watch = attempt.catalog.watch();
     let id = attempt.link.clone();
     let topics: Topics = writers.iter().map(|writer| writer.topic.clone()).collect();
-    Arc::new(move || {
-        let link = watch.borrow().catalog.links.get(&id).cloned();
-        gate() && link.is_some_and(|link| topics.iter().all(|topic| condition(&link, topic)))
+    permit::narrow(attempt.gate.clone(), attempt.catalog, move |catalog| {
+        catalog.links.get(&id).is_some_and(|link| topics.iter().all(|topic| condition(link, topic)))
     })
 }
 

@@ -1,14 +1,12 @@
 //! The task `ReadOnlyMirrors`, which runs on the link's manager, also while the link is paused.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Catalog, Link};
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use data_path::status::problem::{Problem, ProblemKind};
-use kafka::net::connection::Gate;
 use settings::link_keys::ACL_SYNC_MS;
 use tokio::time::Instant;
 
@@ -54,7 +52,7 @@ impl LinkTask for ReadOnlyTask {
     async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
         let applied = context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
-        let gate = gate(context);
+        let gate = context.permit([Duty::LinkTasks], |_, _| true);
         self.round += 1;
         let attempt = attempt_of(context, &gate, self.round);
         let mut problems = Vec::new();
@@ -81,19 +79,6 @@ impl LinkTask for ReadOnlyTask {
         }
         problems
     }
-}
-
-/// Returns a gate that is open while this node keeps its lease and runs the link's tasks.
-fn gate(context: &LinkContext) -> Gate {
-    let lease = context.clusters.lease();
-    let has_lease = lease.gate(lease.current_generation(), Duration::ZERO);
-    let port = context.catalog.clone();
-    let id = context.link.clone();
-    Arc::new(move || {
-        let catalog = &port.applied().catalog;
-        catalog.links.get(&id).is_some_and(|link| Duty::LinkTasks.is_here(&*port, catalog, link))
-            && has_lease()
-    })
 }
 
 impl ReadOnlyTask {
