@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorKey, MirrorTopic};
+use consensus::Applied;
 use data_path::status::problem::Problem;
 use kafka::api::producers;
 
@@ -44,12 +45,11 @@ impl LinkTask for TransactionalIdRefresher {
         Schedule::After(CHECK_INTERVAL)
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let Some(link) = context.applied_link() else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let minutes = self.next_minute..minute(context);
         // If the clock was set back, the next range starts at the earlier time.
         self.next_minute = minutes.end;
-        for (key, mirror) in due(context, &link, minutes) {
+        for (key, mirror) in due(context, link, minutes) {
             refresh(context, &key, &mirror).await;
         }
         Vec::new()

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use consensus::Applied;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::config::topic;
@@ -81,10 +82,9 @@ impl LinkTask for LogStartSync {
         }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         self.pause = Duration::ZERO;
-        let Some(link) = context.applied_link() else { return Vec::new() };
-        let mut problems = trim_mirrors(context, &link, &mut self.pause).await.into_problems(Subject::Topic);
+        let mut problems = trim_mirrors(context, link, &mut self.pause).await.into_problems(Subject::Topic);
         if !follows_all(&link.configs) {
             // A purge that is not followed costs only disk space, so it must not lower the link's protection.
             for problem in problems.iter_mut().filter(|problem| problem.is_error()) {

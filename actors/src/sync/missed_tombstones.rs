@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Action, Catalog, Link, MirrorKey, MirrorTopic, MissedDeletions};
+use consensus::Applied;
 use data_path::status::problem::Problem;
 use data_path::status::registry::LateGap;
 use data_path::support::metric_table::MISSED_DELETIONS;
@@ -32,8 +33,7 @@ impl LinkTask for MissedTombstoneWatch {
         if link.mirrors.is_empty() { Schedule::Off } else { Schedule::After(CHECK_INTERVAL) }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let Some(link) = context.applied_link() else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let late = context.registry.mirrors_with_late_gaps(&context.link);
         let late: Vec<&MirrorTopic> =
             late.iter().filter_map(|topic| link.mirrors.get(topic).map(Arc::as_ref)).collect();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, LinkId};
+use consensus::Applied;
 use data_path::status::problem::Problem;
 use data_path::status::registry::{StatusRegistry, TaskError, TaskView};
 use data_path::status::task_rounds::{RoundResult, count_round};
@@ -45,7 +46,14 @@ pub trait LinkTask: Send {
     /// The runner calls this before and after each round, and after changes of the catalog.
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule;
 
-    fn round(&mut self, context: &LinkContext) -> impl Future<Output = Vec<Problem>> + Send;
+    /// Gets the catalog and the link for which [`Self::schedule`] has just asked for a round. Both are stale after an
+    /// `await`.
+    fn round(
+        &mut self,
+        context: &LinkContext,
+        applied: &Applied,
+        link: &Arc<Link>,
+    ) -> impl Future<Output = Vec<Problem>> + Send;
 
     /// Returns when something on this node asks for an early round.
     fn requested(_context: &LinkContext) -> impl Future<Output = ()> + Send {
@@ -90,10 +98,10 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
         }
     };
     loop {
-        let applied = changes.borrow_and_update().clone();
+        changes.mark_unchanged();
+        let applied = context.catalog.applied();
         let link = applied.catalog.links.get(&context.link);
         let schedule = link.map_or(Schedule::Off, |link| task.schedule(&context, &applied.catalog, link));
-        drop(applied);
         let is_on = !matches!(schedule, Schedule::Off | Schedule::CleanUp(_));
         if was_on.replace(is_on) != Some(is_on) {
             timer = Timer::new(None);
@@ -104,8 +112,10 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
         }
         let due = timer.due(schedule);
         let now = Instant::now();
-        if due.is_some_and(|due| due <= now) {
-            let problems = Box::pin(task.round(&context)).await;
+        if let Some(link) = link
+            && due.is_some_and(|due| due <= now)
+        {
+            let problems = Box::pin(task.round(&context, &applied, link)).await;
             timer = Timer::new(Some(now));
             if is_on && (T::IS_LISTED || !problems.is_empty()) {
                 reporter.report(&context, problems);
@@ -115,6 +125,7 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
             }
             continue;
         }
+        drop(applied);
         let changed = async {
             let result = changes.changed().await;
             // Most tasks visit every mirror to find their schedule.

@@ -20,9 +20,11 @@ mod sample;
 mod topic_list;
 mod unmirrored;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Action, Catalog, CommandError, Feature, Link};
+use consensus::Applied;
 use consensus::SubmitError;
 use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
@@ -92,14 +94,13 @@ impl LinkTask for AutoCreate {
         }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         self.interval = context.clusters.metadata_max_age() / 2;
-        let Some(link) = context.applied_link() else { return Vec::new() };
-        if has_obsolete_risk(&link) {
+        if has_obsolete_risk(link) {
             record_risk(context, &Attempts::new(), &[], None).await;
         }
         let Some(filters) = self.filters.clone() else { return Vec::new() };
-        let report = self.create_mirrors(context, &link, &filters).await;
+        let report = self.create_mirrors(context, link, &filters).await;
         self.interval = self.attempts.values().map(|attempt| attempt.wait).fold(self.interval, Duration::min);
         report.into_problems(Subject::Topic)
     }

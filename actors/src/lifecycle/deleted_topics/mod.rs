@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use catalog::deleted_topics::DeletionStep;
 use catalog::{Action, Catalog, Feature, Link};
+use consensus::Applied;
 use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::link_clusters::LinkTopics;
 use data_path::config::timeouts::TAKEOVER_WAIT;
@@ -82,10 +83,8 @@ impl LinkTask for DeletedTopics {
         let _ = context.clusters.watch_metadata().changed().await;
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let applied = context.catalog.applied();
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let catalog = &applied.catalog;
-        let Some(link) = catalog.links.get(&context.link) else { return Vec::new() };
         let cached = context.clusters.metadata();
         let Plan { work, hold } = Facts {
             catalog,

@@ -48,8 +48,7 @@ impl LinkTask for StopFinisher {
         Schedule::Off
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let applied = context.catalog.applied();
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, _: &Arc<Link>) -> Vec<Problem> {
         let stops =
             applied.catalog.unfinished_stops(&context.link).filter(|(_, stop)| stop.steps.has_pending());
         let pending: Pending = stops.map(|(topic, stop)| (topic.clone(), stop.clone())).collect();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, Subject};
 use settings::link_keys::ACL_SYNC_MS;
@@ -82,12 +83,11 @@ impl LinkTask for AclTask {
         }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let sync = AclSync { context: context.clone() };
         let mut found = RoundReport::default();
-        self.link_of_last_round = context.applied_link();
-        let Some(settings) = self.link_of_last_round.as_ref().and_then(|link| AclSettings::of(&link.configs))
-        else {
+        self.link_of_last_round = Some(link.clone());
+        let Some(settings) = AclSettings::of(&link.configs) else {
             sync.report_access(&AccessFindings::default(), &mut found).await;
             if let Err(error) = sync.recheck_denied_writes().await {
                 tracing::debug!(error = %error.message, "cannot check whether a DENY still refuses writes");
@@ -102,8 +102,7 @@ impl LinkTask for AclTask {
             Box::pin(self.stop_checks.run(context, &mut found)).await;
         }
         self.state.is_settled &= !found.errors.contains_key(&None);
-        self.slowdown =
-            self.link_of_last_round.as_ref().map_or(1, |link| LinkSize::slowdown(link, ACL_SYNC_MS.name));
+        self.slowdown = LinkSize::slowdown(link, ACL_SYNC_MS.name);
         found.into_problems(Subject::Acl)
     }
 }

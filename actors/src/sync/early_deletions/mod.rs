@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Action, Catalog, EarlyDeletion, Feature, Link, MirrorTopic};
+use consensus::Applied;
 use data_path::clusters::link_clusters::LinkMetadata;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
@@ -66,13 +67,12 @@ impl LinkTask for EarlyDeletionWatch {
         if link.mirrors.is_empty() { Schedule::Off } else { Schedule::After(CHECK_INTERVAL) }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let Some(link) = context.applied_link() else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let metadata = context.clusters.metadata();
-        let suspects = suspects(context, &link, &metadata).await;
+        let suspects = suspects(context, link, &metadata).await;
         let current: BTreeSet<&TopicPartition> = suspects.iter().map(|suspect| &suspect.mirror).collect();
         self.decisions.retain(|mirror, _| current.contains(mirror));
-        examine_suspects(context, &link, &metadata, &suspects, &mut self.decisions).await;
+        examine_suspects(context, link, &metadata, &suspects, &mut self.decisions).await;
         Vec::new()
     }
 }

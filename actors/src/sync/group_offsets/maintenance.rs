@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use catalog::positions::UPDATES_MAX;
 use catalog::{Action, Catalog, Feature, Link};
+use consensus::Applied;
 use data_path::status::problem::Problem;
 use settings::link_keys::OFFSET_SYNC_ENABLE;
 use tokio::time::Instant;
@@ -58,8 +59,9 @@ impl LinkTask for Maintenance {
         Schedule::After(self.sweeps.pause(&mirrors).max(CHECK_EVERY))
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
+    async fn round(&mut self, context: &LinkContext, _: &Applied, _: &Arc<Link>) -> Vec<Problem> {
         let mut marks = self.marks.clone().lock_owned().await;
+        // The lock may have waited for a whole round of the sync.
         let applied = context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
         let is_urgent = context.locks.commit_ledger().has_urgent_update();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
@@ -110,8 +111,9 @@ impl LinkTask for OffsetSync {
         }
     }
 
-    async fn round(&mut self, link_context: &LinkContext) -> Vec<Problem> {
+    async fn round(&mut self, link_context: &LinkContext, _: &Applied, _: &Arc<Link>) -> Vec<Problem> {
         let mut marks = self.marks.clone().lock_owned().await;
+        // The lock may have waited for a whole sweep, so the round reads the catalog again.
         let context = OffsetSyncContext::of_round(link_context);
         let Some(link) = context.applied.catalog.links.get(&context.link) else { return Vec::new() };
         let settings = OffsetSettings::of(&link.configs);

@@ -3,11 +3,13 @@
 
 pub mod input;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::recovery::{LinkRecord, RecordError, RecordedMirrors};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
+use consensus::Applied;
 use data_path::clusters::recovery_store::{self, StoreError, topic_name};
 use data_path::status::problem::Problem;
 use tokio::time::Instant;
@@ -67,9 +69,7 @@ impl LinkTask for RecordWriter {
         }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let applied = context.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         self.recorded_index = None;
         self.interval = INTERVAL_MIN;
         let result =

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use catalog::restored_offsets::{RestoredOffset, RestoredOffsets};
 use catalog::{Action, Catalog, Link, MirrorTopic, NodeId};
+use consensus::Applied;
 use data_path::clusters::log::topic_partition;
 use data_path::status::problem::{Problem, Subject};
 use data_path::status::registry::TaskError;
@@ -71,9 +72,7 @@ impl LinkTask for OffsetRestore {
         Schedule::After(ROUND_INTERVAL)
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let applied = context.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let pending = pending(&applied.catalog, link, context.node);
         let since = |topic: &Arc<str>| self.first_seen.get(topic).copied().unwrap_or_else(Instant::now);
         self.first_seen =

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link};
+use consensus::Applied;
 use data_path::clusters::temporary_cleanup_policy::needs_delete;
 use data_path::config::link::LinkSettings;
 use data_path::status::problem::{Problem, Subject};
@@ -72,10 +73,9 @@ impl LinkTask for Rounds<'_> {
         Schedule::After(if is_awaited { interval.min(URGENT_PAUSE) } else { interval })
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let Some(link) = context.applied_link() else { return Vec::new() };
-        let errors = self.sync.round(&link).await;
-        let trimming = self.trimming(&link);
+    async fn round(&mut self, _: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+        let errors = self.sync.round(link).await;
+        let trimming = self.trimming(link);
         let has_failed = trimming
             .symmetric_difference(&self.trimming)
             .any(|topic| errors.contains_key(&Some(Arc::clone(topic))));

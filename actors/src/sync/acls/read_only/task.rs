@@ -1,10 +1,12 @@
 //! The task `ReadOnlyMirrors`, which runs on the link's manager, also while the link is paused.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Catalog, Link};
+use consensus::Applied;
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use data_path::status::problem::{Problem, ProblemKind};
 use settings::link_keys::ACL_SYNC_MS;
@@ -49,9 +51,7 @@ impl LinkTask for ReadOnlyTask {
         Schedule::Every(ACL_SYNC_MS.duration(&link.configs))
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let applied = context.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let gate = context.permit([Duty::LinkTasks], |_, _| true);
         self.round += 1;
         let attempt = attempt_of(context, &gate, self.round);

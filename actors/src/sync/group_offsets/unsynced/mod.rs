@@ -7,10 +7,12 @@ mod coverage;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::risks::{RiskChange, RiskKind};
 use catalog::{Catalog, Feature, Link};
+use consensus::Applied;
 use data_path::status::problem::Problem;
 use kafka::Client;
 
@@ -61,9 +63,7 @@ impl LinkTask for UnsyncedWatch {
         }
     }
 
-    async fn round(&mut self, context: &LinkContext) -> Vec<Problem> {
-        let applied = context.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let checked = match Coverage::of(&applied.catalog, link) {
             Some(coverage) => check(context.clusters.group_source(), &coverage).await,
             None => Check::default(),
