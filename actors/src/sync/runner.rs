@@ -31,8 +31,24 @@ pub enum Schedule {
     Every(Duration),
     /// The pause before each round, including the first.
     After(Duration),
+    /// Works like `After(pause)` if the catalog has changed since the last round began, and otherwise like
+    /// `After(pause_max)`. The first round starts at once.
+    OnChange {
+        pause: Duration,
+        pause_max: Duration,
+    },
     /// The task is shown as off, but runs rounds at this interval to remove what it has recorded.
     CleanUp(Duration),
+    /// The task is off, but may become due without a change of the catalog. The runner asks again after this time.
+    Standby(Duration),
+}
+
+impl Schedule {
+    /// Returns the schedule of a task whose duty is on another node. Until the link has a manager, that duty may follow
+    /// the Raft leader, which is then checked at this interval.
+    pub fn elsewhere(link: &Link, interval: Duration) -> Self {
+        if link.manager.named().is_some() { Self::Off } else { Self::Standby(interval) }
+    }
 }
 
 pub trait LinkTask: Send {
@@ -55,6 +71,12 @@ pub trait LinkTask: Send {
         link: &Arc<Link>,
     ) -> impl Future<Output = Vec<Problem>> + Send;
 
+    /// Returns the time for which changes of the catalog are collected. Most tasks visit every mirror to find their
+    /// schedule, so it grows with the link.
+    fn collection_time(context: &LinkContext) -> Duration {
+        PAUSE * context.clusters.size().factor()
+    }
+
     /// Returns when something on this node asks for an early round.
     fn requested(_context: &LinkContext) -> impl Future<Output = ()> + Send {
         std::future::pending()
@@ -66,21 +88,25 @@ struct Timer {
     round_began: Option<Instant>,
     idle_since: Instant,
     is_requested: bool,
+    /// True if the catalog has changed since the last round began.
+    has_changed: bool,
 }
 
 impl Timer {
     fn new(round_began: Option<Instant>) -> Self {
-        Self { round_began, idle_since: Instant::now(), is_requested: false }
+        Self { round_began, idle_since: Instant::now(), is_requested: false, has_changed: false }
     }
 
     fn due(&self, schedule: Schedule) -> Option<Instant> {
         let every =
             |interval: Duration| self.round_began.map_or(self.idle_since, |at| at + interval.max(PAUSE));
         let due = match schedule {
-            Schedule::Off => return None,
+            Schedule::Off | Schedule::Standby(_) => return None,
             Schedule::Now => every(PAUSE),
             Schedule::Every(interval) | Schedule::CleanUp(interval) => every(interval),
-            Schedule::After(pause) => self.idle_since + pause,
+            Schedule::OnChange { .. } if self.round_began.is_none() => self.idle_since,
+            Schedule::OnChange { pause_max, .. } if !self.has_changed => self.idle_since + pause_max,
+            Schedule::After(pause) | Schedule::OnChange { pause, .. } => self.idle_since + pause,
         };
         Some(if self.is_requested { due.min(self.idle_since + REQUESTED_PAUSE) } else { due })
     }
@@ -92,6 +118,7 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
     let mut reporter = Reporter::new(T::NAME, T::LISTED_MAX);
     let mut timer = Timer::new(None);
     let mut was_on = None;
+    let mut index_of_round = 0;
     let count = |result| {
         if T::IS_LISTED {
             count_round(&context.catalog.applied().catalog, &context.link, T::NAME, result);
@@ -102,7 +129,7 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
         let applied = context.catalog.applied();
         let link = applied.catalog.links.get(&context.link);
         let schedule = link.map_or(Schedule::Off, |link| task.schedule(&context, &applied.catalog, link));
-        let is_on = !matches!(schedule, Schedule::Off | Schedule::CleanUp(_));
+        let is_on = !matches!(schedule, Schedule::Off | Schedule::CleanUp(_) | Schedule::Standby(_));
         if was_on.replace(is_on) != Some(is_on) {
             timer = Timer::new(None);
             if !is_on {
@@ -110,6 +137,7 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
                 count(RoundResult::Skipped);
             }
         }
+        timer.has_changed = applied.index != index_of_round;
         let due = timer.due(schedule);
         let now = Instant::now();
         if let Some(link) = link
@@ -117,6 +145,7 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
         {
             let problems = Box::pin(task.round(&context, &applied, link)).await;
             timer = Timer::new(Some(now));
+            index_of_round = applied.index;
             if is_on && (T::IS_LISTED || !problems.is_empty()) {
                 reporter.report(&context, problems);
                 count(RoundResult::Completed);
@@ -126,15 +155,18 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
             continue;
         }
         drop(applied);
+        let wake_at = match schedule {
+            Schedule::Standby(pause) => Some(now + pause),
+            _ => due,
+        };
         let changed = async {
             let result = changes.changed().await;
-            // Most tasks visit every mirror to find their schedule.
-            sleep(PAUSE * context.clusters.size().factor()).await;
+            sleep(T::collection_time(&context)).await;
             result
         };
         tokio::select! {
             biased;
-            () = async { sleep_until(due.unwrap_or(now)).await }, if due.is_some() => {}
+            () = async { sleep_until(wake_at.unwrap_or(now)).await }, if wake_at.is_some() => {}
             () = T::requested(&context), if is_on => timer.is_requested = true,
             () = context.clusters.availability_checked.notified(), if !is_on => count(RoundResult::Skipped),
             result = changed => if result.is_err() { return },
@@ -192,14 +224,30 @@ mod tests {
     #[test]
     fn the_next_round_follows_from_the_current_schedule() {
         let began = Instant::now();
-        let mut timer =
-            Timer { round_began: Some(began), idle_since: began + 2 * SECOND, is_requested: false };
+        let mut timer = Timer {
+            round_began: Some(began),
+            idle_since: began + 2 * SECOND,
+            is_requested: false,
+            has_changed: false,
+        };
         assert_eq!(timer.due(Schedule::Now), Some(began + PAUSE));
         assert_eq!(timer.due(Schedule::Every(10 * SECOND)), Some(began + 10 * SECOND));
         assert_eq!(timer.due(Schedule::After(10 * SECOND)), Some(began + 12 * SECOND));
         timer.is_requested = true;
         assert_eq!(timer.due(Schedule::After(10 * SECOND)), Some(began + 3 * SECOND));
         assert_eq!(timer.due(Schedule::Off), None);
+    }
+
+    #[test]
+    fn a_change_of_the_catalog_shortens_the_pause() {
+        let schedule = Schedule::OnChange { pause: SECOND, pause_max: 10 * SECOND };
+        let first = Timer::new(None);
+        assert_eq!(first.due(schedule), Some(first.idle_since));
+        let mut timer = Timer::new(Some(Instant::now()));
+        assert_eq!(timer.due(schedule), Some(timer.idle_since + 10 * SECOND));
+        timer.has_changed = true;
+        assert_eq!(timer.due(schedule), Some(timer.idle_since + SECOND));
+        assert_eq!(timer.due(Schedule::Standby(SECOND)), None);
     }
 
     #[test]
