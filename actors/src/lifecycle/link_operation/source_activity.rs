@@ -6,19 +6,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use consensus::Applied;
 use data_path::clusters::high_watermarks::{self, TopicEnds};
 use data_path::clusters::partition_leaders;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
-use super::OperationRunner;
+use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::at_stop::consumers_among;
+use crate::sync::runner::{LinkTask, Schedule};
 
 /// The task is listed only while it cannot read the source.
-pub const TASK: &str = "SourceActivity";
+const TASK: &str = "SourceActivity";
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A topic counts as written to for this long after its log has grown.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
@@ -61,107 +64,102 @@ fn await_later_waves(link: &Link, consumers: &BTreeMap<Arc<str>, BTreeSet<String
     })
 }
 
-impl OperationRunner {
-    /// Watches the source until the task is aborted.
-    pub async fn watch_source(self) {
-        loop {
-            let mut growth = Growth::default();
-            while let Some(link) = self.watched_link() {
-                let (risk, problem) = Box::pin(self.observe(&link, &mut growth)).await;
-                self.set_remark(
-                    TASK,
-                    problem.map(|why| format!("clients that remain at the source may go unreported: {why}")),
-                );
-                if let Err(error) = self
-                    .context
-                    .catalog
-                    .record_risks(
-                        &self.context.link,
-                        vec![RiskChange::of_link(RiskKind::ActiveAtSource, risk)],
-                    )
-                    .await
-                {
-                    tracing::debug!(%error, "{TASK}: the active clients are not recorded yet");
-                }
-                tokio::time::sleep(INTERVAL).await;
-            }
-            self.set_remark(TASK, None);
-            tokio::time::sleep(super::WAIT_INTERVAL).await;
+#[derive(Default)]
+pub(crate) struct SourceWatch {
+    /// `None` until the first round on this node.
+    growth: Option<Growth>,
+}
+
+impl LinkTask for SourceWatch {
+    const NAME: &'static str = TASK;
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        let has_work = catalog.supports(Feature::LinkOperations)
+            && (link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some());
+        if has_work && context.has_duty(Duty::AutoCreate, catalog, link) {
+            return if self.growth.is_some() { Schedule::After(INTERVAL) } else { Schedule::Now };
         }
+        self.growth = None;
+        if has_work { Schedule::elsewhere(link, super::WAIT_INTERVAL) } else { Schedule::Off }
     }
 
-    /// Returns the link if it has something to watch and this node does so.
-    fn watched_link(&self) -> Option<Arc<Link>> {
-        let catalog = &self.context.catalog.applied().catalog;
-        let link =
-            catalog.links.get(&self.context.link).filter(|_| catalog.supports(Feature::LinkOperations))?;
-        let has_work = link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some();
-        (has_work && Duty::AutoCreate.is_here(&*self.context.catalog, catalog, link)).then(|| link.clone())
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+        let (risk, failure) = Box::pin(observe(context, link, self.growth.get_or_insert_default())).await;
+        let change = RiskChange::of_link(RiskKind::ActiveAtSource, risk);
+        if let Err(error) = context.catalog.record_risks(&link.id, vec![change]).await {
+            tracing::debug!(%error, "{TASK}: the active clients are not recorded yet");
+        }
+        let remark = failure.map(|why| format!("clients that remain at the source may go unreported: {why}"));
+        Vec::from_iter(remark.map(|remark| Problem::of_link(ProblemKind::Remark, remark)))
     }
+}
 
-    /// Returns the risk, and the reason why it may be incomplete.
-    async fn observe(&self, link: &Link, growth: &mut Growth) -> (Option<ObservedRisk>, Option<String>) {
-        let stopped: Vec<_> = stopped(link).collect();
-        if stopped.is_empty() || link.is_paused() {
-            return (None, None);
-        }
-        let source = self.context.clusters.group_source();
-        let topics =
-            stopped.iter().map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
-        match high_watermarks::of_topics(source, topics).await {
-            Ok(ends) => growth.update(&stopped, ends, Instant::now()),
-            Err(error) => return (None, Some(error.to_string())),
-        }
-        let consumers = consumers_among(source, |_| true).await;
-        let problem = consumers.as_ref().err().cloned();
-        let mut consumers = consumers.unwrap_or_default();
-        let is_planned = growth.grown.is_empty() && await_later_waves(link, &consumers);
-        consumers.retain(|topic, _| growth.ends.contains_key(topic));
-        let mut sentences = Vec::new();
-        if !growth.grown.is_empty() {
-            let topics = api_model::text::named("topic", growth.grown.keys(), NAMED_MAX);
-            let ids = self.producer_ids(growth).await;
-            let ids = if ids.is_empty() {
-                String::new()
-            } else {
-                format!(" (among them the producer ids {})", ids.join(", "))
-            };
-            sentences.push(format!(
-                "producers{ids} still write to {topics} at the source, and those records are not mirrored"
-            ));
-        }
-        if !consumers.is_empty() {
-            let sentence = if is_planned {
-                "groups stay at the source for a later wave, and get no new records of these topics until they move"
-            } else {
-                "groups still have members at the source, and their commits are not synced"
-            };
-            sentences.push(sentence.to_owned());
-        }
-        let risk = (!sentences.is_empty()).then(|| ObservedRisk {
-            topics: growth.grown.keys().chain(consumers.keys()).collect(),
-            groups: consumers.values().flatten().collect(),
-            is_chosen: is_planned,
-            ..ObservedRisk::new(sentences.join("; "))
-        });
-        (risk, problem)
+/// Returns the risk, and the reason why it may be incomplete.
+async fn observe(
+    context: &LinkContext,
+    link: &Link,
+    growth: &mut Growth,
+) -> (Option<ObservedRisk>, Option<String>) {
+    let stopped: Vec<_> = stopped(link).collect();
+    if stopped.is_empty() || link.is_paused() {
+        return (None, None);
     }
+    let source = context.clusters.group_source();
+    let topics = stopped.iter().map(|mirror| (mirror.source_topic.clone(), mirror.source_topic_id)).collect();
+    match high_watermarks::of_topics(source, topics).await {
+        Ok(ends) => growth.update(&stopped, ends, Instant::now()),
+        Err(error) => return (None, Some(error.to_string())),
+    }
+    let consumers = consumers_among(source, |_| true).await;
+    let problem = consumers.as_ref().err().cloned();
+    let mut consumers = consumers.unwrap_or_default();
+    let is_planned = growth.grown.is_empty() && await_later_waves(link, &consumers);
+    consumers.retain(|topic, _| growth.ends.contains_key(topic));
+    let mut sentences = Vec::new();
+    if !growth.grown.is_empty() {
+        let topics = api_model::text::named("topic", growth.grown.keys(), NAMED_MAX);
+        let ids = producer_ids(context, growth).await;
+        let ids = if ids.is_empty() {
+            String::new()
+        } else {
+            format!(" (among them the producer ids {})", ids.join(", "))
+        };
+        sentences.push(format!(
+            "producers{ids} still write to {topics} at the source, and those records are not mirrored"
+        ));
+    }
+    if !consumers.is_empty() {
+        let sentence = if is_planned {
+            "groups stay at the source for a later wave, and get no new records of these topics until they move"
+        } else {
+            "groups still have members at the source, and their commits are not synced"
+        };
+        sentences.push(sentence.to_owned());
+    }
+    let risk = (!sentences.is_empty()).then(|| ObservedRisk {
+        topics: growth.grown.keys().chain(consumers.keys()).collect(),
+        groups: consumers.values().flatten().collect(),
+        is_chosen: is_planned,
+        ..ObservedRisk::new(sentences.join("; "))
+    });
+    (risk, problem)
+}
 
-    /// Returns the latest producer of a grown partition of each of the first topics. Brokers know only idempotent producers.
-    async fn producer_ids(&self, growth: &Growth) -> Vec<String> {
-        let (source, mut ids) = (self.context.clusters.group_source(), BTreeSet::new());
-        let since_ms = self.context.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
-        for (topic, (partition, _)) in growth.grown.iter().take(NAMED_MAX) {
-            let latest = latest_producer(source, topic, *partition);
-            ids.extend(
-                latest
-                    .await
-                    .filter(|producer| producer.last_timestamp_ms >= since_ms)
-                    .map(|producer| producer.producer_id),
-            );
-        }
-        ids.iter().map(ToString::to_string).collect()
+/// Returns the latest producer of a grown partition of each of the first topics. Brokers know only idempotent producers.
+async fn producer_ids(context: &LinkContext, growth: &Growth) -> Vec<String> {
+    let (source, mut ids) = (context.clusters.group_source(), BTreeSet::new());
+    let since_ms = context.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
+    for (topic, (partition, _)) in growth.grown.iter().take(NAMED_MAX) {
+        let latest = latest_producer(source, topic, *partition);
+        ids.extend(
+            latest
+                .await
+                .filter(|producer| producer.last_timestamp_ms >= since_ms)
+                .map(|producer| producer.producer_id),
+        );
     }
+    ids.iter().map(ToString::to_string).collect()
 }
 
 pub(crate) async fn latest_producer(client: &Client, topic: &str, partition: i32) -> Option<ProducerState> {

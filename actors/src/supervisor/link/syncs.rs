@@ -12,7 +12,10 @@ use super::NodeContext;
 use crate::cuts::{self, CutTask};
 use crate::lifecycle::auto_create::AutoCreate;
 use crate::lifecycle::deleted_topics::DeletedTopics;
-use crate::lifecycle::link_operation::{self, OperationRunner, registry_mirrors, source_activity};
+use crate::lifecycle::link_operation::OperationTask;
+use crate::lifecycle::link_operation::registry_mirrors::RegistryMirrorRemoval;
+use crate::lifecycle::link_operation::source_activity::SourceWatch;
+use crate::lifecycle::link_operation::write_blocks::WriteBlockTask;
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::schemas::{self, SchemaTask};
@@ -64,12 +67,10 @@ impl LinkContext {
             self.rounds(|_| MissedTombstoneWatch),
             self.rounds(TransactionalIdRefresher::new),
             self.rounds(|_| EarlyDeletionWatch::default()),
-            self.internal(link_operation::TASK, |context| context.operation_runner().run()),
-            self.internal(link_operation::BLOCK_TASK, |context| context.operation_runner().write_blocks()),
-            self.internal(registry_mirrors::TASK, |context| {
-                context.operation_runner().remove_failed_registry_mirrors()
-            }),
-            self.internal(source_activity::TASK, |context| context.operation_runner().watch_source()),
+            self.rounds(|_| OperationTask::default()),
+            self.rounds(|_| WriteBlockTask::default()),
+            self.rounds(|_| RegistryMirrorRemoval::default()),
+            self.rounds(|_| SourceWatch::default()),
         ]
     }
 
@@ -90,10 +91,6 @@ impl LinkContext {
         self.listed(schemas::TASK, |Self { link, catalog, clusters, registry: status, dial, .. }| {
             SchemaTask { link, catalog, clusters, status, dial }.run()
         })
-    }
-
-    fn operation_runner(self) -> OperationRunner {
-        OperationRunner { context: self }
     }
 
     /// Describes a task whose rounds the runner runs.
