@@ -56,8 +56,10 @@ use crate::supervisor::link::idle_check::CheckRound;
 use crate::supervisor::plan::{self, AssignedPartition, LeavingPartitions, LinkPartitionKey, RunningEpochs};
 use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
+use crate::sync::runner::{self, LinkTask};
 
 use acknowledge::Acknowledgements;
+use availability_check::AvailabilityCheck;
 use metadata::topics;
 use state_report::LinkStateReporter;
 use worklist::Worklist;
@@ -217,17 +219,15 @@ impl Actor for LinkSupervisor {
         // partitions.
         clusters.set_topics(topics(&catalog.applied().catalog, &link, node));
         let context = LinkContext::new(&link, &clusters, &locks, &node_context);
-        let (checked_for, watched_for, metadata) =
-            (myself.clone(), myself.clone(), clusters.watch_metadata());
+        let check = AvailabilityCheck {
+            source: checked_source,
+            destination: checked_destination,
+            interval: every,
+            supervisor: myself.clone(),
+        };
+        let (watched_for, metadata) = (myself.clone(), clusters.watch_metadata());
         let internal = [
-            context.internal("AvailabilityCheck", move |_| {
-                availability_check::run(
-                    checked_source.clone(),
-                    checked_destination.clone(),
-                    every,
-                    checked_for.clone(),
-                )
-            }),
+            context.internal(AvailabilityCheck::NAME, move |context| runner::run(context, check.clone())),
             context.internal("MetadataRefresh", |context| context.clusters.refresh_metadata_loop()),
             context.internal("MetadataWatch", move |_| {
                 let (mut metadata, myself) = (metadata.clone(), watched_for.clone());

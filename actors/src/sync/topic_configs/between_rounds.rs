@@ -1,19 +1,23 @@
 //! Checks the mirrors that no round of the sync has checked lately: new and paused mirrors, and all mirrors while
-//! rounds are rare or wait for the source. This loop writes to neither cluster.
+//! rounds are rare or wait for the source. This task writes to neither cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Feature, Link, MirrorTopic};
+use catalog::{Catalog, Feature, Link, MirrorTopic};
+use consensus::Applied;
+use data_path::status::problem::Problem;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::check::TopicChecker;
 use super::findings::NextStep;
 use super::{ConfigSync, TOPICS_PER_REQUEST, read};
+use crate::sync::context::LinkContext;
 use crate::sync::is_checked_by;
+use crate::sync::runner::{LinkTask, Schedule};
 
 /// The shortest interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,39 +34,63 @@ pub(super) fn default_interval(link: &Link) -> Duration {
     (INTERVAL_PER_MIRROR * link.mirrors.len() as u32).clamp(CHECK_INTERVAL, INTERVAL_MAX)
 }
 
-impl ConfigSync {
-    /// Runs until the link is deleted. `last_round` is the time at which the last round of the sync ended.
-    pub(super) async fn check_between_rounds(&self, last_round: &Mutex<Instant>) {
-        let mut applied = self.context.catalog.watch();
-        // `tried` holds the new mirrors of this interval, so that a failed first check waits for the next interval.
-        let (mut due, mut tried) = (Instant::now() + CHECK_INTERVAL, BTreeSet::new());
-        loop {
-            let current = applied.borrow_and_update().clone();
-            let Some(link) = current.catalog.links.get(&self.context.link) else { return };
-            let is_due = Instant::now() >= due;
-            let is_sync_late = last_round.lock().elapsed() >= 2 * default_interval(link);
-            let mut mirrors = Vec::new();
-            for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.context.node)) {
-                let is_new = mirror.facts.destination.is_none() && tried.insert(mirror.name.clone());
-                if is_new || (is_due && (is_sync_late || !self.syncs(link, mirror))) {
-                    mirrors.push(mirror);
-                }
-            }
-            if current.catalog.supports(Feature::Risks) {
-                for chunk in mirrors.chunks(TOPICS_PER_REQUEST) {
-                    self.check(link, chunk).await;
-                }
-            }
-            if is_due {
-                (due, tried) = (Instant::now() + default_interval(link), BTreeSet::new());
-            }
-            sleep(PAUSE).await;
-            if let Ok(Err(_)) = timeout_at(due, applied.changed()).await {
-                return;
-            }
-        }
+pub(super) struct ConfigChecks<'a> {
+    sync: &'a ConfigSync,
+    /// The time at which the last round of the sync ended.
+    last_sync: &'a Mutex<Instant>,
+    /// The end of the current interval.
+    due: Instant,
+    /// The time from the end of the last round until `due`.
+    pause_max: Duration,
+    /// The new mirrors of this interval, so that a failed first check waits for the next interval.
+    tried: BTreeSet<Arc<str>>,
+}
+
+impl<'a> ConfigChecks<'a> {
+    pub fn new(sync: &'a ConfigSync, last_sync: &'a Mutex<Instant>) -> Self {
+        let due = Instant::now() + CHECK_INTERVAL;
+        Self { sync, last_sync, due, pause_max: CHECK_INTERVAL, tried: BTreeSet::new() }
+    }
+}
+
+impl LinkTask for ConfigChecks<'_> {
+    const NAME: &'static str = "TopicConfigChecks";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, _: &Link) -> Schedule {
+        Schedule::OnChange { pause: PAUSE, pause_max: self.pause_max }
     }
 
+    /// The pause after each round collects the changes.
+    fn collection_time(_: &LinkContext) -> Duration {
+        Duration::ZERO
+    }
+
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+        let is_due = Instant::now() >= self.due;
+        let is_sync_late = self.last_sync.lock().elapsed() >= 2 * default_interval(link);
+        let mut mirrors = Vec::new();
+        for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, context.node)) {
+            let is_new = mirror.facts.destination.is_none() && self.tried.insert(mirror.name.clone());
+            if is_new || (is_due && (is_sync_late || !self.sync.syncs(link, mirror))) {
+                mirrors.push(mirror);
+            }
+        }
+        if applied.catalog.supports(Feature::Risks) {
+            for chunk in mirrors.chunks(TOPICS_PER_REQUEST) {
+                self.sync.check(link, chunk).await;
+            }
+        }
+        if is_due {
+            self.due = Instant::now() + default_interval(link);
+            self.tried.clear();
+        }
+        self.pause_max = self.due.saturating_duration_since(Instant::now()).max(PAUSE);
+        Vec::new()
+    }
+}
+
+impl ConfigSync {
     async fn check(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) {
         let checker = TopicChecker {
             clusters: &self.context.clusters,

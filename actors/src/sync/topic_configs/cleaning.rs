@@ -1,66 +1,105 @@
 //! Sets and restores the configs that make the destination's log cleaner remove fillers.
 //!
-//! This part of the sync has its own loop and reads only the destination, so an unavailable source does not delay it.
+//! This part of the sync has its own rounds and reads only the destination, so an unavailable source does not delay it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::replaced_configs::ReplacedConfigs;
-use catalog::{Action, Link, MirrorKey, MirrorTopic};
+use catalog::{Action, Catalog, Link, MirrorKey, MirrorTopic};
+use consensus::Applied;
 use data_path::clusters::topic_configs::alter::Altered;
 use data_path::config::topic::cleaning::{self, CleaningPlan, Limits, SEGMENT_MS};
 use data_path::config::topic::{self, Changes};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::Problem;
+use data_path::status::registry::{FILLER_CONFIGS_TASK, TaskError};
 use tokio::time::Instant;
 
 use super::outcome::ConfigSyncOutcome;
 use super::rolls::TopicRolls;
 use super::{
     ConfigSync, ConfigSyncRound, Configs, DescribedTopics, Errors, TOPICS_PER_REQUEST, configs_of_topic,
-    describe_topics,
+    describe_topics, problems,
 };
+use crate::sync::context::LinkContext;
 use crate::sync::is_synced_by;
+use crate::sync::runner::{LinkTask, Schedule};
 
 /// The pause before the next look at the catalog. It merges the updates of a topic's partitions into one round.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The interval at which unchanged limits are checked again, to retry a failed request or to undo a late one.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-impl ConfigSync {
-    /// Runs until the link is deleted, and passes the errors of each round to `report`.
-    pub(super) async fn follow_fillers(&self, mut report: impl FnMut(Errors)) {
-        let mut applied = self.context.catalog.watch();
-        let (mut checked, mut due) = (BTreeMap::new(), Instant::now());
-        let mut rolls = BTreeMap::new();
-        loop {
-            let link = applied.borrow_and_update().catalog.links.get(&self.context.link).cloned();
-            let Some(link) = link else { return };
-            let mut wanted = self.wanted_limits(&link);
-            self.end_segment_limits(&link, &mut wanted, &mut rolls);
-            if wanted != checked || (!wanted.is_empty() && Instant::now() >= due) {
-                let (include, writer) = (Default::default(), self.writer());
-                let errors = self.new_round(&include, &writer).apply_limits(&link, &wanted).await;
-                report(errors.clone());
-                for (name, rolls) in &mut rolls {
-                    let is_set = !errors.contains_key(&Some(Arc::clone(name))) && !errors.contains_key(&None);
-                    if let Some(limit_ms) = wanted[name].get(SEGMENT_MS).filter(|_| is_set) {
-                        rolls.read(&self.context.clusters, &link.mirrors[name], *limit_ms).await;
-                    }
-                }
-                (checked, due) = (wanted, Instant::now() + RECHECK_INTERVAL);
-            }
-            let changed = match checked.is_empty() {
-                true => applied.changed().await,
-                false => tokio::time::timeout_at(due, applied.changed()).await.unwrap_or(Ok(())),
-            };
-            if changed.is_err() {
-                return;
-            }
-            tokio::time::sleep(PAUSE).await;
+pub(super) struct FillerConfigs<'a> {
+    sync: &'a ConfigSync,
+    /// The limits that were last applied, and the errors of that attempt.
+    checked: BTreeMap<Arc<str>, Limits>,
+    errors: Errors,
+    /// The time at which unchanged limits are applied again.
+    due: Instant,
+    /// The time from the end of the last round until the next, unless the catalog changes.
+    pause_max: Duration,
+    rolls: BTreeMap<Arc<str>, TopicRolls>,
+}
+
+impl LinkTask for FillerConfigs<'_> {
+    const NAME: &'static str = FILLER_CONFIGS_TASK;
+    const IS_LISTED: bool = false;
+    /// Each mirror's status shows its own error.
+    const LISTED_MAX: usize = usize::MAX;
+
+    fn schedule(&mut self, _: &LinkContext, _: &Catalog, _: &Link) -> Schedule {
+        Schedule::OnChange { pause: PAUSE, pause_max: self.pause_max }
+    }
+
+    fn collection_time(_: &LinkContext) -> Duration {
+        PAUSE
+    }
+
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+        let mut wanted = self.sync.wanted_limits(link);
+        self.sync.end_segment_limits(link, &mut wanted, &mut self.rolls);
+        if wanted != self.checked || (!wanted.is_empty() && Instant::now() >= self.due) {
+            self.apply(context, link, wanted).await;
+        }
+        self.pause_max = if self.checked.is_empty() {
+            RECHECK_INTERVAL
+        } else {
+            self.due.saturating_duration_since(Instant::now()) + PAUSE
+        };
+        problems(self.errors.clone())
+    }
+}
+
+impl<'a> FillerConfigs<'a> {
+    pub fn new(sync: &'a ConfigSync) -> Self {
+        Self {
+            sync,
+            checked: BTreeMap::new(),
+            errors: Errors::new(),
+            due: Instant::now(),
+            pause_max: RECHECK_INTERVAL,
+            rolls: BTreeMap::new(),
         }
     }
 
+    async fn apply(&mut self, context: &LinkContext, link: &Link, wanted: BTreeMap<Arc<str>, Limits>) {
+        let (include, writer) = (Default::default(), self.sync.writer());
+        let errors = self.sync.new_round(&include, &writer).apply_limits(link, &wanted).await;
+        for (name, rolls) in &mut self.rolls {
+            let is_set = !errors.contains_key(&Some(Arc::clone(name))) && !errors.contains_key(&None);
+            if let Some(limit_ms) = wanted[name].get(SEGMENT_MS).filter(|_| is_set) {
+                rolls.read(&context.clusters, &link.mirrors[name], *limit_ms).await;
+            }
+        }
+        self.checked = wanted;
+        self.errors = errors;
+        self.due = Instant::now() + RECHECK_INTERVAL;
+    }
+}
+
+impl ConfigSync {
     /// Removes the limit on `segment.ms` from the topics whose fillers need no more rolls.
     fn end_segment_limits(
         &self,

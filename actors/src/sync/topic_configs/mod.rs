@@ -27,6 +27,7 @@ use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::{self, Changes, POLICY, left_out, overrides, same};
+use data_path::status::problem::{Problem, Subject};
 use data_path::status::registry::{TOPIC_CONFIGS_TASK, TaskError};
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::metric_table::TOPIC_CONFIG_UPDATES;
@@ -43,7 +44,7 @@ use self::outcome::ConfigSyncOutcome;
 use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics};
 use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
-use crate::sync::round_report::Errors;
+use crate::sync::round_report::{Errors, RoundReport};
 use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see.
@@ -54,6 +55,10 @@ pub const TASK: &str = TOPIC_CONFIGS_TASK;
 pub const TOPICS_PER_REQUEST: usize = 200;
 
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
+
+fn problems(errors: Errors) -> Vec<Problem> {
+    RoundReport { errors, ..RoundReport::default() }.into_problems(Subject::Topic)
+}
 
 pub struct ConfigSync {
     pub context: LinkContext,

@@ -8,38 +8,32 @@ use catalog::{Catalog, Link};
 use consensus::Applied;
 use data_path::clusters::temporary_cleanup_policy::needs_delete;
 use data_path::config::link::LinkSettings;
-use data_path::status::problem::{Problem, Subject};
-use data_path::status::registry::FILLER_CONFIGS_TASK;
+use data_path::status::problem::Problem;
 use parking_lot::Mutex;
 use settings::link_keys::TOPIC_CONFIG_SYNC_MS;
 use tokio::time::Instant;
 
-use super::{ConfigSync, Errors, TASK, between_rounds};
+use super::between_rounds::{self, ConfigChecks};
+use super::cleaning::FillerConfigs;
+use super::{ConfigSync, TASK, problems};
 use crate::sync::context::LinkContext;
-use crate::sync::round_report::RoundReport;
-use crate::sync::runner::{self, LinkTask, Reporter, Schedule};
+use crate::sync::runner::{self, LinkTask, Schedule};
 
 /// The pause before a round for which a partition waits.
 const URGENT_PAUSE: Duration = Duration::from_secs(1);
 /// An error that outlasts this many urgent rounds is left to the regular rounds.
 const URGENT_RETRIES_MAX: u32 = 30;
 
-/// Runs the sync and its two helper loops until the task is aborted.
+/// Runs the sync and its two companions until the task is aborted.
 pub(crate) async fn run(context: LinkContext) {
     let sync = ConfigSync { context: context.clone() };
     let last_round = Mutex::new(Instant::now());
     let rounds = Rounds { sync: &sync, last_round: &last_round, trimming: BTreeSet::new(), retries: 0 };
-    let mut fillers = Reporter::new(FILLER_CONFIGS_TASK, Rounds::LISTED_MAX);
-    context.registry.clear_task(&context.link, FILLER_CONFIGS_TASK);
     tokio::join!(
         runner::run(context.clone(), rounds),
-        sync.check_between_rounds(&last_round),
-        sync.follow_fillers(|errors| fillers.report(&context, problems(errors)))
+        runner::run(context.clone(), ConfigChecks::new(&sync, &last_round)),
+        runner::run(context, FillerConfigs::new(&sync)),
     );
-}
-
-fn problems(errors: Errors) -> Vec<Problem> {
-    RoundReport { errors, ..RoundReport::default() }.into_problems(Subject::Topic)
 }
 
 struct Rounds<'a> {
