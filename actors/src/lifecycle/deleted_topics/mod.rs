@@ -22,7 +22,7 @@ use kafka::client::confirm::topics::{Presence, Quorum, presence};
 use tokio::time::Instant;
 
 pub use self::plan::is_gone;
-use self::plan::{Facts, Plan, Step, Work};
+use self::plan::{CleanUpPlan, CleanUpStep, Facts, Work};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
@@ -86,7 +86,7 @@ impl LinkTask for DeletedTopics {
     async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let catalog = &applied.catalog;
         let cached = context.clusters.metadata();
-        let Plan { work, hold } = Facts {
+        let CleanUpPlan { work, hold } = Facts {
             catalog,
             link,
             source: &|name| Presence::of(&cached.source, name),
@@ -97,7 +97,7 @@ impl LinkTask for DeletedTopics {
         self.attempts.retain(|attempted, _| work.contains(attempted));
         let due = self.due(link, work);
         // The result of a deletion replaces this entry.
-        for work in due.iter().filter(|work| matches!(work.step, Step::Delete(_))) {
+        for work in due.iter().filter(|work| matches!(work.step, CleanUpStep::Delete(_))) {
             let problem = Problem::of_topic(ProblemKind::Remark, &work.topic, UNCONFIRMED);
             self.attempts.insert(work.clone(), Attempt { at: Instant::now(), problem: Some(problem) });
         }
@@ -129,7 +129,7 @@ impl DeletedTopics {
         self.is_busy = !work.is_empty();
         work.retain(|work| {
             !unsettled.contains(&work.topic)
-                || matches!(work.step, Step::Record(DeletionStep::RecordSuccessor { .. }))
+                || matches!(work.step, CleanUpStep::Record(DeletionStep::RecordSuccessor { .. }))
         });
         let mut due = Vec::from_iter(work);
         due.sort_by_key(|work| (self.attempts.get(work).map(|attempt| attempt.at), work.step));
@@ -144,7 +144,9 @@ impl DeletedTopics {
             let since = before.get(work).copied().unwrap_or_else(Instant::now);
             let is_first_sign = matches!(
                 work.step,
-                Step::Record(DeletionStep::Retire { .. }) | Step::ForgetExcluded | Step::ForgetStopped
+                CleanUpStep::Record(DeletionStep::Retire { .. })
+                    | CleanUpStep::ForgetExcluded
+                    | CleanUpStep::ForgetStopped
             );
             let must_wait = is_first_sign && since.elapsed() < CONFIRMATION_TIME;
             if must_wait {
@@ -162,18 +164,18 @@ impl DeletedTopics {
         let mut stopped = Vec::new();
         for Work { topic, step } in ready {
             match step {
-                Step::Record(step) => {
+                CleanUpStep::Record(step) => {
                     tracing::trace!(mark = "deleted-topic-recorded");
                     tracing::info!(link = %link.name, %topic, ?step, "recording the state of a deleted source topic");
                     actions.extend(
                         link.mirror_or_copy(&topic).map(|mirror| link.deletion_command(mirror, step)),
                     );
                 }
-                Step::Delete(reason) => {
+                CleanUpStep::Delete(reason) => {
                     deletions.insert(topic, reason);
                 }
-                Step::ForgetExcluded => excluded.push((topic.clone(), link.deleted_mirror_id(&topic))),
-                Step::ForgetStopped => stopped.push(topic),
+                CleanUpStep::ForgetExcluded => excluded.push((topic.clone(), link.deleted_mirror_id(&topic))),
+                CleanUpStep::ForgetStopped => stopped.push(topic),
             }
         }
         if !excluded.is_empty() || !stopped.is_empty() {
@@ -187,8 +189,10 @@ impl DeletedTopics {
         let problems = Box::pin(delete::copies(context, link, &deletions)).await;
         for (topic, reason) in deletions {
             let problem = problems.iter().find(|problem| problem.subject.name() == Some(&topic)).cloned();
-            self.attempts
-                .insert(Work { topic, step: Step::Delete(reason) }, Attempt { at: Instant::now(), problem });
+            self.attempts.insert(
+                Work { topic, step: CleanUpStep::Delete(reason) },
+                Attempt { at: Instant::now(), problem },
+            );
         }
     }
 }
@@ -198,7 +202,7 @@ async fn check_former_sources(context: &LinkContext, link: &Link, ready: &[Work]
     let mut copies = Vec::new();
     let mut reads = Vec::new();
     for work in ready {
-        if work.step == Step::Record(DeletionStep::RecordSuccessor { exists: true })
+        if work.step == CleanUpStep::Record(DeletionStep::RecordSuccessor { exists: true })
             && let Some(copy) = link.kept_copies.get(&work.topic)
             && copy.is_kept_former_source()
         {
@@ -220,12 +224,12 @@ async fn confirm(context: &LinkContext, catalog: &Catalog, link: &Link, mut due:
     for Work { topic, step } in &due {
         let source_topic = link.mirror_or_copy(topic).map(|mirror| &*mirror.source_topic);
         match step {
-            Step::Delete(_) => by_all.extend(source_topic),
-            Step::Record(_) => by_majority.extend(source_topic),
-            Step::ForgetExcluded => by_majority.push(&**topic),
-            Step::ForgetStopped => {}
+            CleanUpStep::Delete(_) => by_all.extend(source_topic),
+            CleanUpStep::Record(_) => by_majority.extend(source_topic),
+            CleanUpStep::ForgetExcluded => by_majority.push(&**topic),
+            CleanUpStep::ForgetStopped => {}
         }
-        if *step == Step::ForgetStopped || link.kept_copies.contains_key(topic) {
+        if *step == CleanUpStep::ForgetStopped || link.kept_copies.contains_key(topic) {
             at_destination.push(&**topic);
         }
     }

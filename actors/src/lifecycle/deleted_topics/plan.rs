@@ -18,7 +18,7 @@ use crate::sync::acls::plan::is_mass_removal;
 const SAME_DELETION_MS: i64 = 3_600_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Step {
+pub enum CleanUpStep {
     Record(DeletionStep),
     Delete(Reason),
     ForgetExcluded,
@@ -36,11 +36,11 @@ pub enum Reason {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Work {
     pub topic: Arc<str>,
-    pub step: Step,
+    pub step: CleanUpStep,
 }
 
 #[derive(Default)]
-pub struct Plan {
+pub struct CleanUpPlan {
     pub work: BTreeSet<Work>,
     /// The message about a mass deletion that is held back.
     pub hold: Option<String>,
@@ -78,7 +78,7 @@ pub fn stopped<'a>(catalog: &'a Catalog, link: &Link) -> impl Iterator<Item = &'
 }
 
 impl Facts<'_> {
-    pub fn plan(self) -> Plan {
+    pub fn plan(self) -> CleanUpPlan {
         let Self { catalog, link, .. } = self;
         let mut work = self.retirements();
         let hold = self.hold(work.len());
@@ -96,15 +96,15 @@ impl Facts<'_> {
                     .any(|back| back.is_reverse_of(link) && back.mirrors.contains_key(topic))
             };
             if is_gone((self.source)(topic), link.deleted_mirror_id(topic)) && !is_mirror() {
-                work.insert(Work { topic: topic.clone(), step: Step::ForgetExcluded });
+                work.insert(Work { topic: topic.clone(), step: CleanUpStep::ForgetExcluded });
             }
         }
         for topic in
             stopped(catalog, link).filter(|topic| (self.destination)(topic) == Some(Presence::Absent))
         {
-            work.insert(Work { topic: topic.clone(), step: Step::ForgetStopped });
+            work.insert(Work { topic: topic.clone(), step: CleanUpStep::ForgetStopped });
         }
-        Plan { work, hold }
+        CleanUpPlan { work, hold }
     }
 
     fn retirements(self) -> BTreeSet<Work> {
@@ -125,17 +125,17 @@ impl Facts<'_> {
             let is_routine = AUTO_CREATE_ENABLE.is_enabled(&link.configs)
                 && *mirror.name == link.mirror_name(topic)
                 && (filters.includes(topic) || filters.excludes(topic));
-            let step = Step::Record(DeletionStep::Retire { is_routine, has_successor });
+            let step = CleanUpStep::Record(DeletionStep::Retire { is_routine, has_successor });
             work.insert(Work { topic: mirror.name.clone(), step });
         }
         work
     }
 
-    fn step_of_copy(self, copy: &MirrorTopic, reason: Option<Reason>) -> Option<Step> {
+    fn step_of_copy(self, copy: &MirrorTopic, reason: Option<Reason>) -> Option<CleanUpStep> {
         let deletion = copy.source_deletion?;
         copy.producer?;
         if is_gone(Some((self.destination)(&copy.name)?), copy.destination_topic_id) {
-            return Some(Step::Record(DeletionStep::Forget));
+            return Some(CleanUpStep::Record(DeletionStep::Forget));
         }
         let presence = (self.source)(&copy.source_topic);
         let exists = presence != Some(Presence::Absent);
@@ -143,12 +143,12 @@ impl Facts<'_> {
             is_gone(presence, copy.source_topic_id) || (presence.is_some() && copy.source_topic_id.is_none());
         let step = match reason {
             _ if is_deleted && exists != deletion.has_successor => DeletionStep::RecordSuccessor { exists },
-            Some(reason) if is_deleted => return Some(Step::Delete(reason)),
+            Some(reason) if is_deleted => return Some(CleanUpStep::Delete(reason)),
             _ if deletion.is_deleting => DeletionStep::CancelDeleting,
             _ if presence.is_some() && !is_deleted && self.is_unattended(copy) => DeletionStep::Revive,
             _ => return None,
         };
-        Some(Step::Record(step))
+        Some(CleanUpStep::Record(step))
     }
 
     /// Returns true unless an operator has paused or stopped the mirror or its link.

@@ -169,7 +169,7 @@ fn copied_write_grants(
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum BlockStep {
     Create,
     Delete,
     Record(Option<BlockState>),
@@ -177,16 +177,16 @@ enum Step {
 }
 
 /// Decides the next step of a block. `is_settled` is true once no earlier request can still create the ACL.
-fn next_step(state: BlockState, exists: bool, is_settled: bool) -> Step {
+fn next_step(state: BlockState, exists: bool, is_settled: bool) -> BlockStep {
     match (state, exists) {
-        (BlockState::Requested, true) => Step::Record(None),
-        (BlockState::Requested, false) => Step::Record(Some(BlockState::Intended)),
-        (BlockState::Intended, false) => Step::Create,
-        (BlockState::Intended, true) => Step::Record(Some(BlockState::Placed)),
-        (BlockState::Lifting | BlockState::Lifted, true) => Step::Delete,
-        (BlockState::Lifting, false) => Step::Record(Some(BlockState::Lifted)),
-        (BlockState::Lifted, false) if is_settled => Step::Record(None),
-        (BlockState::Lifted, false) | (BlockState::Placed, _) => Step::Wait,
+        (BlockState::Requested, true) => BlockStep::Record(None),
+        (BlockState::Requested, false) => BlockStep::Record(Some(BlockState::Intended)),
+        (BlockState::Intended, false) => BlockStep::Create,
+        (BlockState::Intended, true) => BlockStep::Record(Some(BlockState::Placed)),
+        (BlockState::Lifting | BlockState::Lifted, true) => BlockStep::Delete,
+        (BlockState::Lifting, false) => BlockStep::Record(Some(BlockState::Lifted)),
+        (BlockState::Lifted, false) if is_settled => BlockStep::Record(None),
+        (BlockState::Lifted, false) | (BlockState::Placed, _) => BlockStep::Wait,
     }
 }
 
@@ -229,10 +229,10 @@ impl BlockWriter {
         for (topic, from) in blocks {
             let Some(acl) = deny(topic) else { continue };
             match next_step(from, denies.contains(&acl), is_settled) {
-                Step::Create => create.push(acl),
-                Step::Delete => delete.push(acl),
-                Step::Record(to) => changes.push(BlockChange { topic: topic.clone(), from, to }),
-                Step::Wait => {}
+                BlockStep::Create => create.push(acl),
+                BlockStep::Delete => delete.push(acl),
+                BlockStep::Record(to) => changes.push(BlockChange { topic: topic.clone(), from, to }),
+                BlockStep::Wait => {}
             }
         }
         self.pause = match create.is_empty() && delete.is_empty() {
@@ -293,9 +293,9 @@ mod tests {
 
     #[test]
     fn an_acl_that_existed_before_is_forgotten_and_a_late_one_is_deleted() {
-        assert_eq!(next_step(BlockState::Requested, true, false), Step::Record(None));
-        assert_eq!(next_step(BlockState::Lifted, false, false), Step::Wait);
-        assert_eq!(next_step(BlockState::Lifted, true, true), Step::Delete);
-        assert_eq!(next_step(BlockState::Lifted, false, true), Step::Record(None));
+        assert_eq!(next_step(BlockState::Requested, true, false), BlockStep::Record(None));
+        assert_eq!(next_step(BlockState::Lifted, false, false), BlockStep::Wait);
+        assert_eq!(next_step(BlockState::Lifted, true, true), BlockStep::Delete);
+        assert_eq!(next_step(BlockState::Lifted, false, true), BlockStep::Record(None));
     }
 }

@@ -51,7 +51,7 @@ struct Position {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum BackSyncStep {
     Nothing,
     /// The source has the position already.
     Confirm,
@@ -62,25 +62,25 @@ enum Step {
 
 impl Position {
     /// `offsets` are the mirror's start offset and high watermark.
-    fn step(&self, at_source: Option<&GroupOffset>, (start, end): (i64, i64)) -> Step {
+    fn step(&self, at_source: Option<&GroupOffset>, (start, end): (i64, i64)) -> BackSyncStep {
         let is_equal = at_source.map(fingerprint) == Some(fingerprint(&self.found));
         let is_ahead = at_source.is_none_or(|source| source.offset < self.found.offset);
         let is_source_own = at_source.is_some_and(|source| {
             !source.has_leader_epoch && Some(fingerprint(source)) == self.last_synced_back
         });
         match self.author {
-            Author::Other if is_equal => Step::Confirm,
+            Author::Other if is_equal => BackSyncStep::Confirm,
             Author::Other if is_ahead && self.found.offset > end => {
-                Step::Refuse("it is beyond the mirror's end")
+                BackSyncStep::Refuse("it is beyond the mirror's end")
             }
-            Author::Other if is_ahead || is_source_own => Step::Commit,
+            Author::Other if is_ahead || is_source_own => BackSyncStep::Commit,
             // This commit renews Lockstep's own position at the source.
-            Author::SyncedBack if is_equal && is_source_own => Step::Commit,
+            Author::SyncedBack if is_equal && is_source_own => BackSyncStep::Commit,
             // The group may have been reset at the source since this position was committed.
             Author::Unknown | Author::BeforeMirror if is_ahead && self.found.offset > start => {
-                Step::Refuse("it is not known to be a client's commit on the mirror")
+                BackSyncStep::Refuse("it is not known to be a client's commit on the mirror")
             }
-            _ => Step::Nothing,
+            _ => BackSyncStep::Nothing,
         }
     }
 }
@@ -186,14 +186,16 @@ impl BackRound<'_> {
                 let may_write =
                     || may_write_source(&context.applied.catalog, link, &link.mirrors[&mirror.topic]);
                 let step = match position.step(at_source.get(original), offsets) {
-                    Step::Commit if !may_write() => Step::Refuse("the source topic is a STOPPED mirror"),
+                    BackSyncStep::Commit if !may_write() => {
+                        BackSyncStep::Refuse("the source topic is a STOPPED mirror")
+                    }
                     step => step,
                 };
                 match step {
-                    Step::Nothing => {}
-                    Step::Confirm => self.confirm(&group, position),
-                    Step::Commit => due.push(position),
-                    Step::Refuse(why) => {
+                    BackSyncStep::Nothing => {}
+                    BackSyncStep::Confirm => self.confirm(&group, position),
+                    BackSyncStep::Commit => due.push(position),
+                    BackSyncStep::Refuse(why) => {
                         left.entry(mirror.topic.clone()).or_default().insert(group.clone());
                         refused.push(format!(
                             "{}[{}] at {} ({why})",
@@ -309,7 +311,7 @@ mod tests {
     use super::*;
 
     /// The mirror holds the offsets 100 to 1,000, and Lockstep last synced 500 back.
-    fn step(author: Author, offset: i64, at_source: Option<i64>) -> Step {
+    fn step(author: Author, offset: i64, at_source: Option<i64>) -> BackSyncStep {
         let at = TopicPartition { topic: "orders".into(), partition: 0 };
         let (found, last_synced_back) = (GroupOffset::new(offset, ""), Some(Fingerprint::new(500, "")));
         let position = Position { mirror: at.clone(), original: at, found, author, last_synced_back };
@@ -319,19 +321,32 @@ mod tests {
     #[test]
     fn a_clients_commit_moves_the_source_forward_and_rewinds_only_locksteps_commit() {
         let steps = [None, Some(200), Some(300), Some(400), Some(500)].map(|at| step(Author::Other, 300, at));
-        assert_eq!(steps, [Step::Commit, Step::Commit, Step::Confirm, Step::Nothing, Step::Commit]);
-        assert!(matches!(step(Author::Other, 1_001, None), Step::Refuse(_)));
+        assert_eq!(
+            steps,
+            [
+                BackSyncStep::Commit,
+                BackSyncStep::Commit,
+                BackSyncStep::Confirm,
+                BackSyncStep::Nothing,
+                BackSyncStep::Commit
+            ]
+        );
+        assert!(matches!(step(Author::Other, 1_001, None), BackSyncStep::Refuse(_)));
     }
 
     #[test]
     fn a_reset_or_deletion_at_the_source_is_not_undone() {
         for at_source in [None, Some(0)] {
-            assert_eq!(step(Author::Lockstep, 500, at_source), Step::Nothing);
-            assert_eq!(step(Author::SyncedBack, 500, at_source), Step::Nothing);
-            assert!(matches!(step(Author::Unknown, 500, at_source), Step::Refuse(_)));
-            assert_eq!(step(Author::Unknown, 100, at_source), Step::Nothing, "raised to the mirror's start");
+            assert_eq!(step(Author::Lockstep, 500, at_source), BackSyncStep::Nothing);
+            assert_eq!(step(Author::SyncedBack, 500, at_source), BackSyncStep::Nothing);
+            assert!(matches!(step(Author::Unknown, 500, at_source), BackSyncStep::Refuse(_)));
+            assert_eq!(
+                step(Author::Unknown, 100, at_source),
+                BackSyncStep::Nothing,
+                "raised to the mirror's start"
+            );
         }
-        assert_eq!(step(Author::SyncedBack, 500, Some(500)), Step::Commit, "a renewal");
+        assert_eq!(step(Author::SyncedBack, 500, Some(500)), BackSyncStep::Commit, "a renewal");
     }
 
     #[test]

@@ -10,7 +10,7 @@ use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use super::ledger::fingerprint;
 use super::plan::CommitPlan;
-use crate::sync::restored_offsets::plan::{Step, next_step};
+use crate::sync::restored_offsets::plan::{RestoreStep, next_step};
 
 /// The value of [`OwedOffset::replaces`] if the destination's position was not known. It equals no commit.
 pub const UNKNOWN: Fingerprint = Fingerprint::FOREIGN;
@@ -74,7 +74,7 @@ impl StoredOffsets {
         }
         for (at, saved) in &self.restored {
             if next_step(saved, at_destination.get(at).map(|found| found.offset), self.is_synced)
-                != Step::Done
+                != RestoreStep::Done
             {
                 plan.commits
                     .entry(at.clone())

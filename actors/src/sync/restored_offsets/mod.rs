@@ -21,7 +21,7 @@ use kafka::api::groups::{self, GroupOffset, GroupOffsets};
 use kafka::{Client, ErrorCode};
 use tokio::time::Instant;
 
-use self::plan::{Step, next_step};
+use self::plan::{RestoreStep, next_step};
 use super::context::LinkContext;
 use super::group_offsets::coordinators;
 use super::group_offsets::plan::target;
@@ -125,17 +125,17 @@ impl OffsetRestore {
                 let is_synced = is_synced(mirror, group, at.partition);
                 let position = position(mirror, &at, saved);
                 let waits_for = match next_step(saved, offset_of(&found, group, &at), is_synced) {
-                    Step::Done => {
+                    RestoreStep::Done => {
                         done.push((group.clone(), at.partition));
                         continue;
                     }
-                    Step::Commit if ends.get(&at).is_some_and(|end| *end >= position.offset) => {
+                    RestoreStep::Commit if ends.get(&at).is_some_and(|end| *end >= position.offset) => {
                         context.locks.commit_ledger().set_restored(group, &at, &position, started);
                         commits.entry(group.clone()).or_default().insert(at, position);
                         continue;
                     }
-                    Step::Commit => format!("the mirror to reach offset {}", position.offset),
-                    Step::Wait => "the offset sync".to_owned(),
+                    RestoreStep::Commit => format!("the mirror to reach offset {}", position.offset),
+                    RestoreStep::Wait => "the offset sync".to_owned(),
                 };
                 let remark =
                     format!("has no offset in {}[{}] yet, and waits for {waits_for}", at.topic, at.partition);

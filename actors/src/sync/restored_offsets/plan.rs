@@ -48,7 +48,7 @@ pub fn offsets_to_keep(
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum RestoreStep {
     Commit,
     /// The offset sync will commit the source's position.
     Wait,
@@ -58,13 +58,15 @@ pub enum Step {
 
 /// Returns the next step for one offset. `found` is the group's offset in the new topic, and `is_synced` is true if
 /// the offset sync brings one.
-pub fn next_step(saved: &RestoredOffset, found: Option<i64>, is_synced: bool) -> Step {
+pub fn next_step(saved: &RestoredOffset, found: Option<i64>, is_synced: bool) -> RestoreStep {
     match found {
-        None if is_synced => Step::Wait,
-        None => Step::Commit,
+        None if is_synced => RestoreStep::Wait,
+        None => RestoreStep::Commit,
         // A consumer that outlived the deletion commits its old position again, and would skip the new records.
-        Some(found) if !is_synced && found == saved.former_offset && found > saved.offset => Step::Commit,
-        Some(_) => Step::Done,
+        Some(found) if !is_synced && found == saved.former_offset && found > saved.offset => {
+            RestoreStep::Commit
+        }
+        Some(_) => RestoreStep::Done,
     }
 }
 
@@ -101,7 +103,10 @@ mod tests {
         let saved = RestoredOffset { offset: 100, metadata: String::new(), former_offset: 130 };
         let steps =
             |is_synced| [None, Some(40), Some(120), Some(130)].map(|at| next_step(&saved, at, is_synced));
-        assert_eq!(steps(false), [Step::Commit, Step::Done, Step::Done, Step::Commit]);
-        assert_eq!(steps(true), [Step::Wait, Step::Done, Step::Done, Step::Done]);
+        assert_eq!(
+            steps(false),
+            [RestoreStep::Commit, RestoreStep::Done, RestoreStep::Done, RestoreStep::Commit]
+        );
+        assert_eq!(steps(true), [RestoreStep::Wait, RestoreStep::Done, RestoreStep::Done, RestoreStep::Done]);
     }
 }

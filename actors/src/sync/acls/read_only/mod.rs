@@ -19,7 +19,7 @@ use kafka::authorizer::inquiry::Usage;
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error};
 
-use self::plan::{Facts, Plan, deny};
+use self::plan::{DenyPlan, Facts, deny};
 use super::access::facts::KnownRules;
 use super::attempt::{Attempt, Failure, within};
 use super::read::{connect, read_topics, reverse_links};
@@ -98,12 +98,12 @@ fn stay_open(failure: &Failure) -> String {
 }
 
 /// Gives the topics the DENY ACLs that they need.
-async fn close(attempt: Attempt<'_>, known: &KnownRules, mut topics: Topics) -> Result<Plan, Failure> {
+async fn close(attempt: Attempt<'_>, known: &KnownRules, mut topics: Topics) -> Result<DenyPlan, Failure> {
     let before = attempt.catalog.applied();
     let link = before.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
     topics.retain(|topic| link.may_close(topic));
     if topics.is_empty() {
-        return Ok(Plan::default());
+        return Ok(DenyPlan::default());
     }
     let declared = declared_principals(&before.catalog, link);
     let (connection, facts) =

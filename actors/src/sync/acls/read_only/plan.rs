@@ -41,14 +41,14 @@ pub struct Facts {
 }
 
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct DenyPlan {
     /// The writers that need a DENY of Lockstep's. It may exist already.
     pub denied: BTreeSet<DeniedWriter>,
     /// The topics that stay open, by the reason.
     open: BTreeMap<&'static str, Topics>,
 }
 
-impl Plan {
+impl DenyPlan {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (why, topics) in &self.open {
@@ -84,10 +84,10 @@ impl Facts {
 
     /// `is_recorded` accepts the writers whose DENY is Lockstep's. Such a DENY outlasts its grant, so that a stale list
     /// opens no topic.
-    pub fn plan(&self, topics: &Topics, is_recorded: impl Fn(&DeniedWriter) -> bool) -> Plan {
+    pub fn plan(&self, topics: &Topics, is_recorded: impl Fn(&DeniedWriter) -> bool) -> DenyPlan {
         let authorizer = Authorizer::new(&self.rules, &self.acls);
         let knows_own_principal = self.knows_own_principal();
-        let mut plan = Plan::default();
+        let mut plan = DenyPlan::default();
         for topic in topics {
             let writer =
                 |acl: &Acl| DeniedWriter { topic: Arc::clone(topic), principal: acl.principal.clone() };
