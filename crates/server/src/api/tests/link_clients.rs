@@ -50,11 +50,15 @@ async fn the_checks_of_a_plan_share_their_connections_until_the_request_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_block_is_refused_if_it_would_lock_out_the_readers() {
+async fn a_block_is_planned_only_if_the_source_has_an_authorizer() {
     let node = TestNode::mirroring().await;
-    let plan = node.plan("promote", json!({"block_writes": true})).await;
-    assert_eq!(plan["operation"]["state"], "REFUSED", "{plan:#}");
-    assert!(plan["outcomes"][0]["message"].to_string().contains("has no ACL"), "{plan:#}");
+    let body = json!({"block_writes": true});
+    let plan = node.plan("promote", body.clone()).await;
+    assert_eq!(plan["operation"]["state"], "PLANNED", "{plan:#}");
+    node.east().with(|state| state.acls = None);
+    let refused = node.post(&format!("{LINK}/operation:promote?validate_only=true"), body).await;
+    let (status, _, message) = refused.error();
+    assert!(status == 409 && message.contains("its brokers have no authorizer"), "{refused:?}");
 }
 
 #[tokio::test(start_paused = true)]
