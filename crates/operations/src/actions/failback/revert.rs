@@ -14,7 +14,7 @@ use crate::actions::link_operation::{self, describe, skipping};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
-use crate::views::link_operation::{NAMED_MAX, Plan, source_name};
+use crate::views::link_operation::{NAMED_MAX, OperationPlan, source_name};
 
 const PREPARED_RESTORE: &str = "a restored topic with a long fill is deleted first, and then waits for \
     'lockstep link prepare'; until then it is not protected, and the revert does not end";
@@ -56,7 +56,7 @@ pub fn start<'a>(
             return Err(ApiError::conflict(why.clone()));
         }
         check_has_work(&selected)?;
-        let mut plan = Plan::new(OperationKind::Revert);
+        let mut plan = OperationPlan::new(OperationKind::Revert);
         plan.names_writers = validate_only;
         if body.topics.is_empty() {
             plan.warnings.extend(migrated);

@@ -25,7 +25,7 @@ use crate::actions::{rebuilt_cluster, schema_sync};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
-use crate::views::link_operation::{NAMED_MAX, Plan, describe_failback, source_name};
+use crate::views::link_operation::{NAMED_MAX, OperationPlan, describe_failback, source_name};
 
 /// The time limit for planning all topics. It is below the time for which the command line waits for a plan.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(540);
@@ -54,7 +54,7 @@ pub fn start<'a>(
         let mut back = reverse_link::choose(api, catalog, link, body.back_link.as_deref())?;
         let rest = WithoutRegistryMirrors::find(api, catalog, link, |_| true).await?;
         let link = &rest.link.skipping(&skipped)?;
-        let mut plan = Plan::new(OperationKind::Failback);
+        let mut plan = OperationPlan::new(OperationKind::Failback);
         plan.names_writers = validate_only;
         plan.closes_source = body.block_writes;
         plan.precedes_block = body.block_writes && validate_only;
@@ -155,7 +155,7 @@ pub(crate) async fn plan_topics(
     api: &Api,
     link: &Link,
     back: &ReverseLink,
-    plan: &mut Plan,
+    plan: &mut OperationPlan,
 ) -> ApiResult<Vec<PlannedTopic>> {
     let is_new = matches!(back, ReverseLink::New(_));
     let (mut catalog, back) = reverse_link::with_link(&api.catalog().catalog, back)?;
@@ -247,7 +247,7 @@ struct Draft<'a> {
     catalog: &'a Catalog,
     link: &'a Link,
     back: &'a Link,
-    plan: &'a mut Plan,
+    plan: &'a mut OperationPlan,
     accepted: Vec<PlannedTopic>,
     /// The topics to overwrite that may still have producers.
     busy: Vec<Arc<str>>,

@@ -18,7 +18,7 @@ use futures_util::future::BoxFuture;
 use super::{clients, stop_forecast};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::{self as view, Plan};
+use crate::views::link_operation::{self as view, OperationPlan};
 
 /// Progress says what this many mirrors of a link wait for.
 const DETAILED_MAX: usize = 100;
@@ -108,7 +108,7 @@ pub fn fail_over<'a>(
         if link.has_operation(OperationKind::Failover, false) {
             return repeat(api, link, validate_only).await;
         }
-        let mut plan = Plan::new(OperationKind::Failover);
+        let mut plan = OperationPlan::new(OperationKind::Failover);
         if validate_only {
             let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
             let forecast = stop_forecast::gather(api, catalog, link, &mirrors, StopKind::FailOver);
@@ -155,7 +155,7 @@ pub(super) fn find_supported_link<'a>(
 pub(super) async fn start(
     api: &Api,
     link: &Link,
-    plan: Plan,
+    plan: OperationPlan,
     request: OperationRequest,
     validate_only: bool,
 ) -> ApiResult<LinkOperationRow> {
@@ -178,7 +178,7 @@ pub(super) async fn start(
 
 /// Refuses each topic for which the catalog would reject this action.
 pub(super) fn check_each(
-    plan: &mut Plan,
+    plan: &mut OperationPlan,
     catalog: &Catalog,
     link: &Link,
     action: impl Fn(catalog::MirrorKey) -> Action,

@@ -15,7 +15,7 @@ use data_path::clusters::registry_topic;
 use crate::actions::mirror_deletion::{self, DeleteOptions};
 use crate::api::Api;
 use crate::error::ApiResult;
-use crate::views::link_operation::{Plan, source_name};
+use crate::views::link_operation::{OperationPlan, source_name};
 
 /// This limit and the limit of the plans stay below the time for which the command line waits.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(45);
@@ -69,7 +69,7 @@ impl WithoutRegistryMirrors {
     pub async fn start(
         self,
         api: &Api,
-        mut plan: Plan,
+        mut plan: OperationPlan,
         request: OperationRequest,
         validate_only: bool,
     ) -> ApiResult<LinkOperationRow> {

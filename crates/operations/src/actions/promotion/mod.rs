@@ -25,7 +25,7 @@ use crate::actions::link_operation::{check_each, find_supported_link, repeat, sk
 use crate::actions::{clients, kept_copies, stop_forecast};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::{Plan, has_refusal, source_name};
+use crate::views::link_operation::{OperationPlan, has_refusal, source_name};
 
 /// The check sends up to about twenty requests in a row, so the limit grows with the load of a large link.
 const BLOCK_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
@@ -117,7 +117,7 @@ pub fn promote<'a>(
             return promote(api, cluster, name, body, validate_only).await;
         }
         let facts = Facts { catalog, link: &observed, snapshot: &snapshot };
-        let mut plan = Plan::new(kind);
+        let mut plan = OperationPlan::new(kind);
         plan.closes_source = blocks_writes && catalog.supports(catalog::Feature::ReadOnlyMirrors);
         match &wave {
             Some(wave) => wave.add_stops(api, &mut plan, facts, reverse).await?,
@@ -172,7 +172,7 @@ fn check_block_timeout(ms: u64, blocks_writes: bool) -> ApiResult<u32> {
 }
 
 async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOperationRow> {
-    let mut plan = Plan::new(OperationKind::Promotion { blocks_writes: false });
+    let mut plan = OperationPlan::new(OperationKind::Promotion { blocks_writes: false });
     plan.is_cancellation = true;
     for (name, mirror) in &link.mirrors {
         if link.latest_wave().is_some_and(|wave| !wave.topics.contains_key(name)) {
@@ -187,7 +187,7 @@ async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOp
 }
 
 /// Refuses the mirrors that cannot catch up, because their source cannot be read.
-fn check_sources(plan: &mut Plan, Facts { link, snapshot, .. }: Facts<'_>) {
+fn check_sources(plan: &mut OperationPlan, Facts { link, snapshot, .. }: Facts<'_>) {
     let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available);
     for (name, _) in link.mirrors.iter().filter(|(_, mirror)| !is_stop_final(mirror)) {
         if is_down || snapshot.unreadable_sources.contains(&link.key(name)) {
@@ -201,7 +201,7 @@ fn check_sources(plan: &mut Plan, Facts { link, snapshot, .. }: Facts<'_>) {
 }
 
 /// Refuses a block that would lock out readers, or that would keep the writers waiting for long.
-async fn check_block(api: &Api, plan: &mut Plan, facts: Facts<'_>) -> ApiResult<()> {
+async fn check_block(api: &Api, plan: &mut OperationPlan, facts: Facts<'_>) -> ApiResult<()> {
     let Facts { catalog, link, .. } = facts;
     let running = || link.mirrors.values().filter(|mirror| !is_stop_final(mirror));
     let topics: BTreeSet<_> = running().map(|mirror| mirror.source_topic.clone()).collect();

@@ -14,7 +14,7 @@ use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::{NAMED_MAX, Plan};
+use crate::views::link_operation::{NAMED_MAX, OperationPlan};
 
 const FIELD: &str = "topics";
 /// Each pattern is compared with every mirror.
@@ -65,7 +65,7 @@ impl Wave {
     pub async fn add_stops(
         &self,
         api: &Api,
-        plan: &mut Plan,
+        plan: &mut OperationPlan,
         facts: Facts<'_>,
         reverses: bool,
     ) -> ApiResult<()> {

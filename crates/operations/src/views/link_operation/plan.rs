@@ -22,7 +22,7 @@ use crate::views::{clients, truncate_list};
 const PREPARED_DIRECTORIES: &str = "the mirrors that wait for prepared directories are removed; if their script has \
     run, run its clean-up on every broker before anyone creates these topics";
 
-pub struct Plan {
+pub struct OperationPlan {
     pub kind: OperationKind,
     pub is_cancellation: bool,
     /// Only the plan of a wave has this.
@@ -44,7 +44,7 @@ pub struct Plan {
     protection: Option<Protection>,
 }
 
-impl Plan {
+impl OperationPlan {
     pub fn new(kind: OperationKind) -> Self {
         let (back_link, topics, deletions, warnings, protection) = Default::default();
         Self {

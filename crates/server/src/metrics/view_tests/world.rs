@@ -131,7 +131,7 @@ impl World {
     }
 
     pub fn dry_run(&self) -> Protection {
-        let mut plan = link_operation::Plan::new(OperationKind::Failover);
+        let mut plan = link_operation::OperationPlan::new(OperationKind::Failover);
         plan.add_stops(
             Facts { catalog: &self.catalog, link: &self.link, snapshot: &self.snapshot() },
             StopKind::FailOver,

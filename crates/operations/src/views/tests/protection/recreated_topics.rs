@@ -4,7 +4,7 @@ use api_model::{LinkOperationRow, TopicOutcome};
 use catalog::deleted_topics::SourceDeletion;
 
 use super::*;
-use crate::views::link_operation::{Plan, progress};
+use crate::views::link_operation::{OperationPlan, progress};
 
 fn recreated() -> Case {
     let mut case = Case::new(&["a"], &AUTO_CREATE);
@@ -18,7 +18,7 @@ fn outcomes(row: LinkOperationRow) -> Vec<TopicOutcome> {
 }
 
 fn planned(case: &Case, operation: OperationKind, stop: StopKind) -> Vec<TopicOutcome> {
-    let mut plan = Plan::new(operation);
+    let mut plan = OperationPlan::new(operation);
     plan.add_stops(Facts { catalog: &case.catalog, link: &case.link, snapshot: &case.snapshot() }, stop);
     outcomes(plan.into_row(&case.catalog, &case.link))
 }
@@ -74,7 +74,7 @@ fn a_promotion_that_a_successor_refuses_names_the_cure() {
         let mut case = recreated();
         case.first().destination_topic_id = id;
         case.link.kept_copies = std::mem::take(&mut case.link.mirrors);
-        let mut plan = Plan::new(OperationKind::Promotion { blocks_writes: false });
+        let mut plan = OperationPlan::new(OperationKind::Promotion { blocks_writes: false });
         plan.add_stops(
             Facts { catalog: &case.catalog, link: &case.link, snapshot: &case.snapshot() },
             StopKind::Promote,
