@@ -18,6 +18,7 @@ use super::stop_forecast;
 use crate::api::Api;
 use crate::shell::KafkaTools;
 use crate::views::clients::{self as view, differences};
+use crate::views::link_operation::OperationPlan;
 
 const USERS: &str = "SCRAM users";
 const QUOTAS: &str = "quotas";
@@ -26,19 +27,33 @@ const ACCESS: &str = "access";
 /// The differences in one subject, or the reason why they are unknown.
 type Compared = Result<Vec<ClientDifference>, String>;
 
-/// Returns the comparison for the plan of a stop, unless all mirrors have stopped. A source that is down gets no request.
-/// The differences that need a decision are added to `warnings`.
+/// How the clients would fare after a stop.
+#[derive(Default)]
+pub struct ClientFacts {
+    /// Nothing is compared if all mirrors have stopped.
+    pub comparison: Option<ClientComparison>,
+    /// The differences that need a decision.
+    pub warnings: Vec<String>,
+}
+
+impl ClientFacts {
+    pub fn add_to(&self, plan: &mut OperationPlan) {
+        plan.clients.clone_from(&self.comparison);
+        plan.warnings.extend_from_slice(&self.warnings);
+    }
+}
+
+/// Compares the clusters for the plan of a stop. A source that is down gets no request.
 pub async fn before_stop(
     api: &Api,
     facts: Facts<'_>,
     mirrors: &[&MirrorTopic],
     kind: StopKind,
-    warnings: &mut Vec<String>,
-) -> Option<ClientComparison> {
+) -> ClientFacts {
     let Facts { catalog, link, snapshot } = facts;
     let running: Vec<_> = mirrors.iter().copied().filter(|mirror| !is_stop_final(mirror)).collect();
     if running.is_empty() {
-        return None;
+        return ClientFacts::default();
     }
     let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available)
         || running.iter().all(|mirror| snapshot.unreadable_sources.contains(&link.key(&mirror.name)));
@@ -46,12 +61,13 @@ pub async fn before_stop(
         true => (not_compared("the source cannot be read"), None),
         false => compare(api, catalog, link, &running, stop_forecast::time_limit(kind)).await,
     };
+    let mut warnings = Vec::new();
     if kind == StopKind::FailOver {
         warnings.extend(failover_warning);
     }
     warnings.extend(view::warnings(&comparison));
     warnings.extend(unchecked_return(link, &running, &comparison));
-    Some(comparison)
+    ClientFacts { comparison: Some(comparison), warnings }
 }
 
 pub fn not_compared(why: &str) -> ClientComparison {

@@ -16,6 +16,9 @@ mod capabilities;
 pub(crate) mod clients;
 pub mod clusters;
 pub mod failback;
+pub mod failover;
+#[cfg(test)]
+mod fixture;
 pub mod group_offsets;
 pub mod kept_copies;
 pub mod link_configs;

@@ -13,6 +13,7 @@ use consensus::SubmitError;
 use futures_util::future::join_all;
 use regex::RegexBuilder;
 
+use super::clients::{self, ClientFacts};
 use super::stop_forecast;
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
@@ -164,25 +165,42 @@ impl<'a> TopicResults<'a> {
                 stop_forecast::gather(api, catalog, link, &mirrors_of(link, &outcomes), kind).await;
             let facts = Facts { catalog, link: &link, snapshot: &snapshot };
             let mirrors = mirrors_of(&link, &outcomes);
-            let lands =
-                kind == StopKind::FailOver && lands_on_cut(&link, mirrors.iter().map(|mirror| &*mirror.name));
-            let whole = facts.of_stop(&mirrors, kind);
-            outcomes.protection = Some(whole.to_row(&link));
-            for row in &mut outcomes.rows {
-                let mirror = link.mirror_or_copy(row.body.mirror_topic_name.as_str());
-                row.body.protection = mirror.map(|mirror| {
-                    facts.of_mirror_in_stop(mirror, lands, whole.cut.clone()).stopped_by(kind).to_row(&link)
-                });
-                row.body.warnings.extend(whole.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
-            }
-            // These warnings concern all topics, so one row carries them.
-            if let Some(row) = outcomes.rows.iter_mut().find(|row| row.body.error_code.is_none()) {
-                let warnings = &mut row.body.warnings;
-                let comparison = super::clients::before_stop(api, facts, &mirrors, kind, warnings).await;
-                warnings.extend(comparison.iter().flat_map(views::clients::routine_warnings));
-            }
+            let clients = match outcomes.rows.iter().any(|row| row.body.error_code.is_none()) {
+                true => clients::before_stop(api, facts, &mirrors, kind).await,
+                false => ClientFacts::default(),
+            };
+            outcomes.add_forecast(facts, &mirrors, kind, clients);
         }
         outcomes
+    }
+}
+
+impl TopicOutcomes {
+    /// Adds the assessment of the stop. It comes from the same facts as the plan of a whole link's stop.
+    fn add_forecast(
+        &mut self,
+        facts: Facts<'_>,
+        mirrors: &[&MirrorTopic],
+        kind: StopKind,
+        clients: ClientFacts,
+    ) {
+        let link = facts.link;
+        let lands =
+            kind == StopKind::FailOver && lands_on_cut(link, mirrors.iter().map(|mirror| &*mirror.name));
+        let whole = facts.of_stop(mirrors, kind);
+        self.protection = Some(whole.to_row(link));
+        for row in &mut self.rows {
+            let mirror = link.mirror_or_copy(row.body.mirror_topic_name.as_str());
+            row.body.protection = mirror.map(|mirror| {
+                facts.of_mirror_in_stop(mirror, lands, whole.cut.clone()).stopped_by(kind).to_row(link)
+            });
+            row.body.warnings.extend(whole.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
+        }
+        // These warnings concern all topics, so one row carries them.
+        if let Some(row) = self.rows.iter_mut().find(|row| row.body.error_code.is_none()) {
+            row.body.warnings.extend(clients.warnings);
+            row.body.warnings.extend(clients.comparison.iter().flat_map(views::clients::routine_warnings));
+        }
     }
 }
 

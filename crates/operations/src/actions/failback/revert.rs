@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use settings::filters::Filters;
 
 use super::whole_link::{Consent, hand_over_plans, plan_topics};
-use crate::actions::link_operation::{self, describe, skipping};
+use crate::actions::link_operation::{self, Decision, describe, skipping};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
@@ -93,7 +93,7 @@ pub fn start<'a>(
         }
         let topics = planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
         let request = skipping::request(request(topics), skipped);
-        let row = link_operation::start(api, link, plan, request, validate_only).await?;
+        let row = link_operation::start(api, link, Decision { plan, request }, validate_only).await?;
         if !validate_only {
             hand_over_plans(api, link, planned).await;
         }

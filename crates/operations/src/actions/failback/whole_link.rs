@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use crate::actions::failback::{reverse_link, reverse_syncs};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
-use crate::actions::link_operation::{describe, find_supported_link, skipping};
+use crate::actions::link_operation::{Decision, describe, find_supported_link, skipping};
 use crate::actions::{rebuilt_cluster, schema_sync};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
@@ -93,7 +93,9 @@ pub fn start<'a>(
         } else {
             OperationRequest::Failback { back, topics }
         };
-        let row = rest.start(api, plan, skipping::request(request, skipped), validate_only).await?;
+        let row = rest
+            .start(api, Decision { plan, request: skipping::request(request, skipped) }, validate_only)
+            .await?;
         if !validate_only {
             hand_over_plans(api, link, planned).await;
         }

@@ -1,6 +1,7 @@
-//! Fails over a whole link, and has the steps that `promotion` and `failback` share (ADR 23).
+//! The steps that a failover, a promotion, a failback and a revert of a whole link share (ADR 23).
 //!
-//! A request checks every topic, and then starts the operation with one catalog command. The link's task continues it.
+//! A request first reads its facts. A pure function then derives a [`Decision`] from them, and one catalog command
+//! starts the operation. The link's task continues it.
 
 pub(super) mod registry_mirrors;
 pub(super) mod skipping;
@@ -11,17 +12,20 @@ use api_model::{LinkOperationRow, TopicOutcome};
 use assessment::protection::{Facts, is_stop_final};
 use assessment::snapshot::FleetSnapshot;
 use catalog::link_operation::{OperationKind, OperationRequest};
-use catalog::stop::StopKind;
 use catalog::{Action, Catalog, Command, Link, MirrorStatus, MirrorTopic};
-use futures_util::future::BoxFuture;
 
-use super::{clients, stop_forecast};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::link_operation::{self as view, OperationPlan};
 
 /// Progress says what this many mirrors of a link wait for.
 const DETAILED_MAX: usize = 100;
+
+/// What an operation would do, and the request that starts it unless the plan has a refusal.
+pub(super) struct Decision {
+    pub plan: OperationPlan,
+    pub request: OperationRequest,
+}
 
 /// Returns the progress or the result of the link's latest operation.
 pub async fn describe(api: &Api, cluster: &str, link: &str) -> ApiResult<LinkOperationRow> {
@@ -94,35 +98,6 @@ fn with_status(link: &Link, status: MirrorStatus) -> impl Iterator<Item = (&Link
         .map(move |mirror| (link, &**mirror))
 }
 
-/// Stops every mirror now. Only the dry run contacts a cluster.
-pub fn fail_over<'a>(
-    api: &'a Api,
-    cluster: &'a str,
-    name: &'a str,
-    validate_only: bool,
-) -> BoxFuture<'a, ApiResult<LinkOperationRow>> {
-    Box::pin(async move {
-        let applied = api.catalog();
-        let catalog = &applied.catalog;
-        let link = find_supported_link(catalog, cluster, name)?;
-        if link.has_operation(OperationKind::Failover, false) {
-            return repeat(api, link, validate_only).await;
-        }
-        let mut plan = OperationPlan::new(OperationKind::Failover);
-        if validate_only {
-            let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
-            let forecast = stop_forecast::gather(api, catalog, link, &mirrors, StopKind::FailOver);
-            let ((link, snapshot), lost_majority) = tokio::join!(forecast, api.lost_majority());
-            plan.warnings.extend(lost_majority.map(|lost| lost.to_string()));
-            let facts = Facts { catalog, link: &link, snapshot: &snapshot };
-            plan.add_stops(facts, StopKind::FailOver);
-            plan.clients =
-                clients::before_stop(api, facts, &mirrors, StopKind::FailOver, &mut plan.warnings).await;
-        }
-        start(api, link, plan, OperationRequest::FailOver, validate_only).await
-    })
-}
-
 /// Retries the steps that were refused to the topics of the link's operation, and returns its progress.
 pub(super) async fn repeat(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOperationRow> {
     let applied = api.catalog();
@@ -155,8 +130,7 @@ pub(super) fn find_supported_link<'a>(
 pub(super) async fn start(
     api: &Api,
     link: &Link,
-    plan: OperationPlan,
-    request: OperationRequest,
+    Decision { plan, request }: Decision,
     validate_only: bool,
 ) -> ApiResult<LinkOperationRow> {
     match plan.refusal() {

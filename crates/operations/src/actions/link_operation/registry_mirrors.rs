@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use actors::lifecycle::preflight::PreflightError;
 use api_model::{LinkOperationRow, TopicOutcome};
-use catalog::link_operation::OperationRequest;
 use catalog::write_blocks::{BlockChange, BlockState};
 use catalog::{Action, Catalog, Command, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::registry_topic;
 
+use super::Decision;
 use crate::actions::mirror_deletion::{self, DeleteOptions};
 use crate::api::Api;
 use crate::error::ApiResult;
-use crate::views::link_operation::{OperationPlan, source_name};
+use crate::views::link_operation::source_name;
 
 /// This limit and the limit of the plans stay below the time for which the command line waits.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(45);
@@ -66,31 +66,31 @@ impl WithoutRegistryMirrors {
     }
 
     /// Removes the mirrors and starts the operation. A dry run and a refused request remove nothing.
-    pub async fn start(
-        self,
+    pub(in crate::actions) async fn start(
+        &self,
         api: &Api,
-        mut plan: OperationPlan,
-        request: OperationRequest,
+        mut decision: Decision,
         validate_only: bool,
     ) -> ApiResult<LinkOperationRow> {
+        let Decision { plan, request } = &mut decision;
         for mirror in &self.removed {
             plan.topics.set(&mirror.name, TopicOutcome::Unchanged, format!("the topic {OUTCOME}"));
         }
         if plan.refusal().is_some() {
-            return super::start(api, &self.link, plan, request, validate_only).await;
+            return super::start(api, &self.link, decision, validate_only).await;
         }
-        if let Some(error) = self.search_error {
-            return Err(error.into());
+        if let Some(error) = &self.search_error {
+            return Err(error.clone().into());
         }
         if !self.removed.is_empty() {
             let action = Action::RequestOperation { link: self.link.id.clone(), request: request.clone() };
             api.dry_run(&self.catalog, action)?;
             if validate_only {
-                return Ok(plan.into_row(&self.catalog, &self.link));
+                return Ok(decision.plan.into_row(&self.catalog, &self.link));
             }
             Box::pin(self.remove(api, &mut plan.warnings)).await?;
         }
-        super::start(api, &self.link, plan, request, validate_only).await
+        super::start(api, &self.link, decision, validate_only).await
     }
 
     async fn remove(&self, api: &Api, warnings: &mut Vec<String>) -> ApiResult<()> {

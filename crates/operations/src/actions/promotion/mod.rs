@@ -21,7 +21,7 @@ use futures_util::future::BoxFuture;
 use self::wave::Wave;
 use crate::actions::failback::{reverse_link, whole_link};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
-use crate::actions::link_operation::{check_each, find_supported_link, repeat, skipping, start};
+use crate::actions::link_operation::{Decision, check_each, find_supported_link, repeat, skipping, start};
 use crate::actions::{clients, kept_copies, stop_forecast};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
@@ -128,8 +128,7 @@ pub fn promote<'a>(
         let skipped = plan.skip(&rest.link, skipped);
         check_each(&mut plan, catalog, link, |mirror| Action::PromoteMirror { mirror });
         check_sources(&mut plan, part);
-        plan.clients =
-            clients::before_stop(api, facts, &mirrors, StopKind::Promote, &mut plan.warnings).await;
+        clients::before_stop(api, facts, &mirrors, StopKind::Promote).await.add_to(&mut plan);
         if blocks_writes && plan.refusal().is_none() {
             check_block(api, &mut plan, part).await?;
         }
@@ -154,7 +153,7 @@ pub fn promote<'a>(
                 request: Box::new(request),
             };
         }
-        rest.start(api, plan, skipping::request(request, skipped), validate_only).await
+        rest.start(api, Decision { plan, request: skipping::request(request, skipped) }, validate_only).await
     })
 }
 
@@ -183,7 +182,7 @@ async fn cancel(api: &Api, link: &Link, validate_only: bool) -> ApiResult<LinkOp
             false => plan.topics.set(name, TopicOutcome::Unchanged, "mirroring continues"),
         }
     }
-    start(api, link, plan, OperationRequest::CancelPromotion, validate_only).await
+    start(api, link, Decision { plan, request: OperationRequest::CancelPromotion }, validate_only).await
 }
 
 /// Refuses the mirrors that cannot catch up, because their source cannot be read.

@@ -3,7 +3,7 @@
 use api_model::{FailBackLink, LinkOperationRow, PromoteLink, RevertLink};
 use axum::Json;
 use operations::actions::failback::block;
-use operations::actions::{link_operation, promotion};
+use operations::actions::{failover, link_operation, promotion};
 
 use super::mirror_actions::ActionQuery;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, Authenticated, LargeJson, LinkPath};
@@ -41,7 +41,7 @@ pub async fn fail_over(
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ActionQuery>,
 ) -> HttpResult<Json<LinkOperationRow>> {
-    Ok(Json(link_operation::fail_over(&api, &cluster, &link, query.validate_only).await?))
+    Ok(Json(failover::start(&api, &cluster, &link, query.validate_only).await?))
 }
 
 /// Stops all mirrors of a link or of a wave once they and their groups have caught up, or cancels that.

@@ -1,0 +1,102 @@
+//! Fails over a whole link. No fact can refuse a failover, so only its dry run reads any.
+
+use api_model::{LinkOperationRow, LostMajority};
+use assessment::protection::Facts;
+use assessment::snapshot::FleetSnapshot;
+use catalog::link_operation::{OperationKind, OperationRequest};
+use catalog::stop::StopKind;
+use catalog::{Catalog, Link};
+use futures_util::future::BoxFuture;
+
+use super::clients::{self, ClientFacts};
+use super::link_operation::{self, Decision, find_supported_link, repeat};
+use super::stop_forecast;
+use crate::api::Api;
+use crate::error::ApiResult;
+use crate::views::link_operation::OperationPlan;
+
+/// Stops every mirror now.
+pub fn start<'a>(
+    api: &'a Api,
+    cluster: &'a str,
+    name: &'a str,
+    validate_only: bool,
+) -> BoxFuture<'a, ApiResult<LinkOperationRow>> {
+    Box::pin(async move {
+        let applied = api.catalog();
+        let catalog = &applied.catalog;
+        let link = find_supported_link(catalog, cluster, name)?;
+        if link.has_operation(OperationKind::Failover, false) {
+            return repeat(api, link, validate_only).await;
+        }
+        let facts = if validate_only { Some(read_facts(api, catalog, link).await) } else { None };
+        link_operation::start(api, link, decide(catalog, facts), validate_only).await
+    })
+}
+
+struct FailoverFacts {
+    /// The link with the risks that were observed just now.
+    observed: Link,
+    snapshot: FleetSnapshot,
+    lost_majority: Option<LostMajority>,
+    clients: ClientFacts,
+}
+
+/// Each read has the short time limit of a failover, and a source that is known to be down gets no request.
+async fn read_facts(api: &Api, catalog: &Catalog, link: &Link) -> FailoverFacts {
+    let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
+    let forecast = stop_forecast::gather(api, catalog, link, &mirrors, StopKind::FailOver);
+    let ((observed, snapshot), lost_majority) = tokio::join!(forecast, api.lost_majority());
+    let stop = Facts { catalog, link: &observed, snapshot: &snapshot };
+    let clients = clients::before_stop(api, stop, &mirrors, StopKind::FailOver).await;
+    FailoverFacts { observed, snapshot, lost_majority, clients }
+}
+
+fn decide(catalog: &Catalog, facts: Option<FailoverFacts>) -> Decision {
+    let mut plan = OperationPlan::new(OperationKind::Failover);
+    if let Some(FailoverFacts { observed, snapshot, lost_majority, clients }) = facts {
+        plan.warnings.extend(lost_majority.map(|lost| lost.to_string()));
+        plan.add_stops(Facts { catalog, link: &observed, snapshot: &snapshot }, StopKind::FailOver);
+        clients.add_to(&mut plan);
+    }
+    Decision { plan, request: OperationRequest::FailOver }
+}
+
+#[cfg(test)]
+mod tests {
+    use api_model::TopicOutcome::{Lost, Stopped, Unchanged};
+    use catalog::MirrorStatus::{self, Active, Failed, Paused, PendingMirror};
+
+    use super::*;
+    use crate::actions::fixture::{TestLink, outcome};
+
+    #[test]
+    fn no_state_of_a_mirror_or_its_source_refuses_a_failover() {
+        for (status, expected) in [
+            (Active, Stopped),
+            (Paused, Stopped),
+            (Failed, Stopped),
+            (PendingMirror, Lost),
+            (MirrorStatus::Stopped, Unchanged),
+        ] {
+            for is_source_available in [true, false] {
+                let test = TestLink::with(&[("a", status)]);
+                let facts = FailoverFacts {
+                    observed: Link::clone(test.link()),
+                    snapshot: test.snapshot(is_source_available),
+                    lost_majority: None,
+                    clients: ClientFacts::default(),
+                };
+                let Decision { plan, request } = decide(&test.catalog, Some(facts));
+                assert_eq!((plan.refusal(), request), (None, OperationRequest::FailOver), "{status:?}");
+                assert_eq!(outcome(&test.row(plan), "a").0, expected, "{status:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_failover_needs_no_facts() {
+        let Decision { plan, request } = decide(&Catalog::default(), None);
+        assert_eq!((plan.refusal(), request), (None, OperationRequest::FailOver));
+    }
+}
