@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::lifecycle::preflight::failback::FailbackPlan;
 use actors::lifecycle::preflight::failback::whole_link::{
     FailbackPlanner, PlannedTopic, method, submit_plans,
 };
+use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan};
 use broker::{ApiKey, Caller, Cluster, Fault};
 use catalog::link_operation::{OperationRequest, TopicFailback, TopicState};
 use catalog::risks::RiskKind;
@@ -34,7 +34,12 @@ pub async fn try_plan(world: &TestFleet) -> Vec<Result<FailbackPlan, String>> {
     let planner = FailbackPlanner::new(&world.clients(), &catalog, &link, &link).expect("valid");
     let stopped: Vec<&MirrorTopic> =
         link.mirrors.values().map(Arc::as_ref).filter(|mirror| mirror.is_fenced()).collect();
-    planner.choose(&stopped).await.into_iter().map(|plan| plan.map_err(|error| error.to_string())).collect()
+    planner
+        .plan(&stopped, FailbackOptions::WHOLE_LINK)
+        .await
+        .into_iter()
+        .map(|plan| plan.map_err(|error| error.to_string()))
+        .collect()
 }
 
 fn request(plans: &[FailbackPlan]) -> OperationRequest {

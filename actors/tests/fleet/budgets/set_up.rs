@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::lifecycle::preflight::failback::FailbackOptions;
 use actors::lifecycle::preflight::failback::whole_link::{FailbackPlanner, PlannedTopic, submit_plans};
 use actors::lifecycle::preflight::{MirrorPlanner, MirrorRequest, SET_MAX};
 use broker::{ApiKey, Caller, Fault, TopicConfigs};
@@ -49,7 +50,7 @@ async fn request_failback(world: &LinkFleet) -> Vec<PlannedTopic> {
     let mut plans = Vec::new();
     for set in mirrors.chunks(SET_MAX) {
         let read_at = Instant::now();
-        let chosen = planner.choose(set).await;
+        let chosen = planner.plan(set, FailbackOptions::WHOLE_LINK).await;
         plans.extend(chosen.into_iter().map(|plan| PlannedTopic::swap(plan.expect("a plan"), read_at)));
     }
     assert_eq!(plans.iter().filter(|plan| plan.method.lost() == RECORDS).count(), plans.len() / 2);
@@ -317,7 +318,7 @@ async fn a_failed_over_copy_of_a_deleted_topic_is_mirrored_back_or_reported() {
     let mut plans = Vec::from_iter(planner.left_out(&mirrors, &[]).await.into_values());
     assert_eq!(Vec::from_iter(plans.iter().map(|plan| &*plan.name)), [&*recreated]);
     mirrors.retain(|mirror| *mirror.name != *recreated);
-    for plan in planner.choose(&mirrors).await {
+    for plan in planner.plan(&mirrors, FailbackOptions::WHOLE_LINK).await {
         plans.push(PlannedTopic::swap(plan.expect("a plan"), Instant::now()));
     }
     let topics = plans.iter().map(|plan| (plan.name.clone(), plan.method.clone())).collect();

@@ -25,6 +25,7 @@ use data_path::config::fill_rates::FillWork;
 use data_path::status::registry::TaskError;
 use kafka::{Client, ConfigError};
 use tokio::sync::OnceCell;
+use tokio::time::Instant;
 
 pub use self::set::FailbackSet;
 use super::MirrorPlan;
@@ -123,12 +124,20 @@ impl FailbackClients {
 /// The user's options for a failback.
 #[derive(Clone, Copy, Debug)]
 pub struct FailbackOptions {
-    pub mode: FailbackMode,
+    /// Without a mode, a source topic is reversed if it can keep its records, and otherwise restored.
+    pub mode: Option<FailbackMode>,
     /// For a restore: true if both logs are read to find where they diverge. Otherwise they are assumed to
     /// diverge where mirroring ended, and committed offsets that cannot be read are given up.
     pub compare_logs: bool,
     /// True if producers may still write to the source of a running mirror. Such a plan is only a check.
     pub allows_writers: bool,
+    /// The time at which the user stops waiting for the plans.
+    pub deadline: Option<Instant>,
+}
+
+impl FailbackOptions {
+    pub const WHOLE_LINK: Self =
+        Self { mode: None, compare_logs: true, allows_writers: true, deadline: None };
 }
 
 /// The catalog command for a failback, and the offsets that show which records it would delete.

@@ -21,7 +21,7 @@ use kafka::client::confirm::topics::{Presence, Quorum, presence};
 use tokio::time::Instant;
 
 use super::revert::InvertedLink;
-use super::{FailbackClients, FailbackPlan, FailbackSet, writers};
+use super::{FailbackClients, FailbackOptions, FailbackPlan, FailbackSet, writers};
 use crate::lifecycle::auto_create::forecast::{NewTopic, new_topics};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::acls::patterns::kept_grants_warning;
@@ -249,9 +249,13 @@ impl<'a> FailbackPlanner<'a> {
         })
     }
 
-    /// Plans a reversal for each source topic that can keep its records, and otherwise a restore. A mirror that is still
-    /// running gets a reversal.
-    pub async fn choose(&self, mirrors: &[&MirrorTopic]) -> Vec<Result<FailbackPlan, PreflightError>> {
+    /// Returns each mirror's plan, or why it cannot fail back. Unless `options` has a mode, a mirror that is still running
+    /// gets a reversal, and a topic whose reversal has failed gets a restore.
+    pub async fn plan(
+        &self,
+        mirrors: &[&MirrorTopic],
+        options: FailbackOptions,
+    ) -> Vec<Result<FailbackPlan, PreflightError>> {
         let mut modes = Vec::new();
         for &mirror in mirrors {
             let name = if self.inverted.is_some() { &mirror.name } else { &mirror.source_topic };
@@ -262,9 +266,9 @@ impl<'a> FailbackPlanner<'a> {
                 MirrorStatus::Stopped => was_refused.then_some(FailbackMode::Restore),
                 _ => Some(FailbackMode::Reverse),
             };
-            modes.push((mirror, mode));
+            modes.push((mirror, options.mode.or(mode)));
         }
-        self.plan_swaps(&modes).await
+        self.plan_swaps(&modes, options).await
     }
 
     /// Returns the plans of the topics that the source is not to follow, by name. Those are the `missing` topics whose
@@ -429,7 +433,7 @@ impl<'a> FailbackPlanner<'a> {
         let read_at = Instant::now();
         // A reversal that misses a topic is planned once more, because a deleted former source can be restored.
         while !swapped.is_empty() {
-            let plans = self.plan_swaps(&swapped).await;
+            let plans = self.plan_swaps(&swapped, FailbackOptions::WHOLE_LINK).await;
             for ((mirror, mode), plan) in std::mem::take(&mut swapped).into_iter().zip(plans) {
                 if mode == Some(FailbackMode::Reverse) && is_missing(&plan) {
                     swapped.push((mirror, Some(FailbackMode::Restore)));
@@ -449,16 +453,10 @@ impl<'a> FailbackPlanner<'a> {
     async fn plan_swaps(
         &self,
         mirrors: &[(&MirrorTopic, Option<FailbackMode>)],
+        FailbackOptions { compare_logs, allows_writers, deadline, .. }: FailbackOptions,
     ) -> Vec<Result<FailbackPlan, PreflightError>> {
         let Self { link, back, .. } = *self;
-        let set = FailbackSet {
-            clients: &self.clients,
-            link,
-            back,
-            compare_logs: true,
-            allows_writers: true,
-            deadline: None,
-        };
+        let set = FailbackSet { clients: &self.clients, link, back, compare_logs, allows_writers, deadline };
         match &self.inverted {
             Some(inverted) => Box::pin(inverted.plan(set, mirrors)).await,
             None => set.plan(mirrors).await,

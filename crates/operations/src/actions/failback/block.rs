@@ -7,7 +7,6 @@ use std::time::Duration;
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::write_block;
 use api_model::{FailBackLink, LinkOperationRow, OperationState, TopicOutcome, text};
-use catalog::link_operation::ReverseLink;
 use catalog::write_blocks::BlockState;
 use catalog::{Action, Link, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
@@ -171,21 +170,4 @@ fn busy_topics(stable: &Readings, ends: &Readings) -> Vec<Arc<str>> {
         (_, ends) => matches!(ends, Err(Unreadable::Refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))),
     };
     ends.keys().filter(|topic| !is_quiet(topic)).cloned().collect()
-}
-
-/// Makes the reverse link's mirrors read-only, so that each topic stays closed when its block ends.
-pub(super) async fn set_read_only(api: &Api, back: &mut ReverseLink) -> ApiResult<()> {
-    let entry = [(Link::READ_ONLY_KEY.to_owned(), "true".to_owned())];
-    if let ReverseLink::New(new) = back {
-        new.configs.extend(entry);
-        return Ok(());
-    }
-    let (_, link) = super::reverse_link::with_link(&api.catalog().catalog, back)?;
-    let mut configs = link.configs.clone();
-    configs.extend(entry);
-    api.submit(
-        Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs },
-        false,
-    )
-    .await
 }

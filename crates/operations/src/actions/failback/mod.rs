@@ -8,10 +8,16 @@
 //! - `reverse_link` chooses or creates the link in the opposite direction, and `reverse_syncs` derives its configs.
 
 pub mod block;
+mod consent;
+pub(super) mod facts;
+pub(super) mod read;
 pub mod restore;
 pub(super) mod reverse_link;
 mod reverse_syncs;
 pub mod revert;
+#[cfg(test)]
+pub(super) mod tests;
+pub(super) mod topics;
 pub mod whole_link;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,8 +71,12 @@ pub fn reverse<'a>(
         api.caller.require_source(catalog, link)?;
         let topics = select_topics(link, selection, false)?;
         let mut rows = TopicResults::new(api, catalog, link, validate_only, topics.len());
-        let options =
-            FailbackOptions { mode: FailbackMode::Reverse, compare_logs: false, allows_writers: false };
+        let options = FailbackOptions {
+            mode: Some(FailbackMode::Reverse),
+            compare_logs: false,
+            allows_writers: false,
+            deadline: None,
+        };
         let mut warnings = PlanWarnings::default();
         for (topic, plan) in plan_failback(api, catalog, link, topics, back_link, options).await {
             let new_mirror = plan
@@ -102,7 +112,8 @@ async fn plan_failback(
     // The former source becomes a destination, and has usually not been tried as one. All routes lead to it.
     let mut prepared: Option<ApiResult<()>> = None;
     for topic in topics {
-        let found = find_sides(catalog, link, &topic, back_link, options.mode);
+        let found =
+            find_sides(catalog, link, &topic, back_link, options.mode.unwrap_or(FailbackMode::Restore));
         if let (Ok(route), None) = (&found, &prepared) {
             let result = api.prepare_destination(route.back).await;
             prepared = Some(result.map_err(ApiError::from));
@@ -132,7 +143,7 @@ async fn plan_routes(
     routes: &[FailbackRoute<'_>],
     options: FailbackOptions,
 ) -> Vec<Result<FailbackPlan, PreflightError>> {
-    let FailbackOptions { mode, compare_logs, allows_writers } = options;
+    let FailbackOptions { mode, compare_logs, allows_writers, .. } = options;
     let deadline = Some(Instant::now() + ALL_PLANS_TIMEOUT);
     let mut by_back_link: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, route) in routes.iter().enumerate() {
@@ -141,7 +152,7 @@ async fn plan_routes(
     let mut sets = Vec::new();
     for indexes in by_back_link.into_values() {
         let FailbackRoute { link, back, .. } = routes[indexes[0]];
-        let topics: Vec<_> = indexes.iter().map(|index| (routes[*index].stopped, Some(mode))).collect();
+        let topics: Vec<_> = indexes.iter().map(|index| (routes[*index].stopped, mode)).collect();
         sets.push(async move {
             let mut plans = Vec::new();
             match &FailbackClients::new(&api.clients, catalog, back) {

@@ -56,7 +56,8 @@ pub fn truncate_and_restore<'a>(
             select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
         let mut rows = TopicResults::new(api, catalog, link, validate_only, topics.len());
         let options = FailbackOptions {
-            mode: FailbackMode::Restore,
+            mode: Some(FailbackMode::Restore),
+            deadline: None,
             compare_logs: !skip_comparison,
             allows_writers: false,
         };

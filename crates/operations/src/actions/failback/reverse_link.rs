@@ -6,7 +6,7 @@ use api_model::names::check_name;
 use catalog::command::NewLink;
 use catalog::link_operation::ReverseLink;
 use catalog::relays::write_refused;
-use catalog::{Action, Catalog, Cluster, Command, Link};
+use catalog::{Action, Catalog, Cluster, Command, Link, LinkId};
 
 use crate::actions::failback::reverse_syncs;
 use crate::actions::links;
@@ -90,4 +90,17 @@ pub fn with_link(catalog: &Catalog, back: &ReverseLink) -> ApiResult<(Catalog, A
     }
     let link = catalog.links.get(back.id()).cloned();
     Ok((catalog, link.ok_or_else(|| ApiError::conflict("the reverse link was deleted; repeat the request"))?))
+}
+
+/// Returns the config that makes a link's mirrors read-only.
+pub fn read_only_config() -> (String, String) {
+    (Link::READ_ONLY_KEY.to_owned(), "true".to_owned())
+}
+
+pub async fn set_read_only(api: &Api, back: LinkId) -> ApiResult<()> {
+    let (_, link) = with_link(&api.catalog().catalog, &ReverseLink::Existing(back))?;
+    let mut configs = link.configs.clone();
+    configs.extend([read_only_config()]);
+    let action = Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs };
+    api.submit(action, false).await
 }

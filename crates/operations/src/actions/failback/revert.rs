@@ -1,15 +1,22 @@
-//! Plans and starts the revert of a link's stopped mirrors. `whole_link` plans it as a failback over the link itself.
+//! Plans and starts the revert of a link's stopped mirrors, as a failback over the link itself. [`start`] reads and
+//! submits, and [`Revert`] decides without I/O.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
 use actors::sync::acls::settings::AclSettings;
 use api_model::{LinkOperationRow, RevertLink, TopicOutcome, text};
 use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
 use catalog::write_blocks::BlockState;
-use catalog::{Action, Link};
+use catalog::{Action, Catalog, Link};
 use futures_util::future::BoxFuture;
 use settings::filters::Filters;
 
-use super::whole_link::{Consent, hand_over_plans, plan_topics};
+use super::consent::Consent;
+use super::facts::{FailbackFacts, FailbackScope, WriteAccess};
+use super::whole_link::hand_over_plans;
+use super::{read, topics};
 use crate::actions::link_operation::{self, Decision, describe, skipping};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
@@ -34,44 +41,95 @@ pub fn start<'a>(
         let catalog = &applied.catalog;
         let link = find_link(catalog, cluster, name)?;
         api.caller.require_source(catalog, link)?;
-        let request = |topics| OperationRequest::Revert { topics, prepares: body.prepare };
-        catalog
-            .may_propose(&Action::RequestOperation { link: link.id.clone(), request: request([].into()) })?;
+        let Some(revert) = Revert::admit(catalog, link, &body, validate_only)? else {
+            return describe(api, cluster, name).await;
+        };
+        let itself = ReverseLink::Existing(link.id.clone());
+        let facts = match revert.needs_facts() {
+            true => Some(read::link(api, revert.scope(), &itself, validate_only).await?),
+            false => None,
+        };
+        let (decision, planned) = revert.decide(facts)?;
+        let row = link_operation::start(api, link, decision, validate_only).await?;
+        if !validate_only {
+            hand_over_plans(api, link, planned).await;
+        }
+        Ok(row)
+    })
+}
+
+/// A request for a revert that is not a repetition.
+pub(super) struct Revert<'a> {
+    catalog: &'a Catalog,
+    link: &'a Link,
+    body: &'a RevertLink,
+    validate_only: bool,
+    /// The link with only the mirrors to revert.
+    selected: Link,
+    skipped: BTreeSet<Arc<str>>,
+    migrated_warning: Option<String>,
+}
+
+impl<'a> Revert<'a> {
+    /// Selects the mirrors, and checks that a revert may start. Returns `None` if the request repeats the latest revert.
+    pub fn admit(
+        catalog: &'a Catalog,
+        link: &'a Link,
+        body: &'a RevertLink,
+        validate_only: bool,
+    ) -> ApiResult<Option<Self>> {
+        let request = OperationRequest::Revert { topics: [].into(), prepares: body.prepare };
+        catalog.may_propose(&Action::RequestOperation { link: link.id.clone(), request })?;
         let mut skipped = skipping::parse(catalog, &body.skip_topics)?;
         let selected = select(link, &body.topics)?.skipping(&skipped)?;
-        let mut migrated = catalog::Link::clone(link);
+        let mut migrated = link.clone();
         migrated
             .mirrors
             .retain(|name, mirror| link.has_migrated(mirror) && !selected.mirrors.contains_key(name));
         skipped.extend(migrated.mirrors.keys().cloned());
-        let migrated = migrated_warning(&migrated);
+        let migrated_warning = migrated_warning(&migrated);
         if is_repetition(&selected) {
-            return describe(api, cluster, name).await;
+            return Ok(None);
         }
         catalog.check_operation_start(link, OperationKind::Revert)?;
-        if let Some(why) = &migrated
+        if let Some(why) = &migrated_warning
             && selected.mirrors.is_empty()
             && link.operations.latest.as_ref().is_none_or(|latest| latest.kind != OperationKind::Revert)
         {
             return Err(ApiError::conflict(why.clone()));
         }
         check_has_work(&selected)?;
+        Ok(Some(Self { catalog, link, body, validate_only, selected, skipped, migrated_warning }))
+    }
+
+    pub fn scope(&self) -> FailbackScope<'_> {
+        FailbackScope { kind: OperationKind::Revert, link: &self.selected, access: WriteAccess::Open }
+    }
+
+    /// Returns false if the catalog alone refuses the revert, so that no cluster is asked.
+    pub fn needs_facts(&self) -> bool {
+        self.plan_from_catalog().refusal().is_none()
+    }
+
+    fn plan_from_catalog(&self) -> OperationPlan {
         let mut plan = OperationPlan::new(OperationKind::Revert);
-        plan.names_writers = validate_only;
-        if body.topics.is_empty() {
-            plan.warnings.extend(migrated);
+        if self.body.topics.is_empty() {
+            plan.warnings.extend(self.migrated_warning.clone());
         }
-        for mirror in selected.mirrors.values() {
-            if let Err(error) = catalog.check_revert(link, mirror) {
+        for mirror in self.selected.mirrors.values() {
+            if let Err(error) = self.catalog.check_revert(self.link, mirror) {
                 plan.topics.set(&mirror.name, TopicOutcome::Failed, error.to_string());
             }
         }
-        let mut planned = Vec::new();
-        if plan.refusal().is_none() {
-            let itself = ReverseLink::Existing(link.id.clone());
-            planned = Box::pin(plan_topics(api, &selected, &itself, &mut plan)).await?;
-        }
-        let skipped = plan.skip(link, skipped);
+        plan
+    }
+
+    /// Fails if the revert would start and delete records without consent. A topic's refusal goes before that.
+    pub fn decide(&self, facts: Option<FailbackFacts<'_>>) -> ApiResult<(Decision, Vec<PlannedTopic>)> {
+        let Self { catalog, link, body, validate_only, .. } = *self;
+        let mut plan = self.plan_from_catalog();
+        let planned = facts.map(|facts| topics::add_to(&mut plan, facts)).unwrap_or_default();
+        let skipped = plan.skip(link, self.skipped.clone());
         let works = planned.iter().map(|topic| (&*topic.name, topic.fill)).collect();
         plan.fill = fills::forecast(works, if body.prepare { Preparing::Chosen } else { Preparing::Offered });
         plan.warnings.extend(unprotected_warning(&planned));
@@ -88,17 +146,13 @@ pub fn start<'a>(
                 .push(format!("the topics' write block on '{source}' is lifted when the revert ends"));
         }
         if !validate_only && plan.refusal().is_none() {
-            let consent = Consent { discard: body.discard, counted_offsets: &body.counted_offsets };
+            let consent = Consent::to_offsets(&body.counted_offsets, body.discard);
             consent.check(&plan.deletions, plan.kind, &link.destination)?;
         }
         let topics = planned.iter().map(|topic| (topic.name.clone(), topic.method.clone())).collect();
-        let request = skipping::request(request(topics), skipped);
-        let row = link_operation::start(api, link, Decision { plan, request }, validate_only).await?;
-        if !validate_only {
-            hand_over_plans(api, link, planned).await;
-        }
-        Ok(row)
-    })
+        let request = OperationRequest::Revert { topics, prepares: body.prepare };
+        Ok((Decision { plan, request: skipping::request(request, skipped) }, planned))
+    }
 }
 
 /// Returns the link with only the mirrors that match the globs and whose stop is final.

@@ -15,7 +15,7 @@ use super::Decision;
 use crate::actions::mirror_deletion::{self, DeleteOptions};
 use crate::api::Api;
 use crate::error::ApiResult;
-use crate::views::link_operation::source_name;
+use crate::views::link_operation::{OperationPlan, source_name};
 
 /// This limit and the limit of the plans stay below the time for which the command line waits.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(45);
@@ -39,10 +39,8 @@ impl WithoutRegistryMirrors {
         link: &Arc<Link>,
         is_affected: impl Fn(&MirrorTopic) -> bool,
     ) -> ApiResult<Self> {
-        let mut rest =
-            Self { catalog: catalog.clone(), link: link.clone(), removed: Vec::new(), search_error: None };
         if !catalog.keeps_registry_topics(link) {
-            return Ok(rest);
+            return Self::new(catalog, link, Ok(Vec::new()), api.clock.now_ms());
         }
         let mut mirrors: Vec<_> = link.mirrors.values().map(Arc::as_ref).collect();
         // The catalog deletes no mirror that is stopping.
@@ -50,7 +48,21 @@ impl WithoutRegistryMirrors {
         let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
         let found =
             tokio::time::timeout(SEARCH_TIMEOUT, Box::pin(registry_topic::among(&source, &mirrors))).await;
-        match found.unwrap_or_else(|_| Err("the search for a schema registry's storage timed out".into())) {
+        let found =
+            found.unwrap_or_else(|_| Err("the search for a schema registry's storage timed out".into()));
+        Self::new(catalog, link, found.map(Vec::from_iter), api.clock.now_ms())
+    }
+
+    /// `found` has the names of the mirrors to remove, or the reason why they are not known.
+    pub fn new(
+        catalog: &Catalog,
+        link: &Arc<Link>,
+        found: Result<Vec<Arc<str>>, String>,
+        now_ms: i64,
+    ) -> ApiResult<Self> {
+        let mut rest =
+            Self { catalog: catalog.clone(), link: link.clone(), removed: Vec::new(), search_error: None };
+        match found {
             Ok(names) => rest.removed = names.iter().map(|name| link.mirrors[name].clone()).collect(),
             Err(message) => {
                 let cluster = format!("cluster '{}'", source_name(catalog, link));
@@ -59,10 +71,17 @@ impl WithoutRegistryMirrors {
         }
         for mirror in &rest.removed {
             let action = Action::DeleteMirror { mirror: link.key(&mirror.name) };
-            rest.catalog.apply(Command { at_ms: api.clock.now_ms(), action })?;
+            rest.catalog.apply(Command { at_ms: now_ms, action })?;
         }
         rest.link = rest.catalog.links[&link.id].clone();
         Ok(rest)
+    }
+
+    /// Adds the removed mirrors to the plan. This can lift a conflict, so it precedes the check of the consent.
+    pub fn add_outcomes(&self, plan: &mut OperationPlan) {
+        for mirror in &self.removed {
+            plan.topics.set(&mirror.name, TopicOutcome::Unchanged, format!("the topic {OUTCOME}"));
+        }
     }
 
     /// Removes the mirrors and starts the operation. A dry run and a refused request remove nothing.
@@ -73,9 +92,6 @@ impl WithoutRegistryMirrors {
         validate_only: bool,
     ) -> ApiResult<LinkOperationRow> {
         let Decision { plan, request } = &mut decision;
-        for mirror in &self.removed {
-            plan.topics.set(&mirror.name, TopicOutcome::Unchanged, format!("the topic {OUTCOME}"));
-        }
         if plan.refusal().is_some() {
             return super::start(api, &self.link, decision, validate_only).await;
         }

@@ -19,7 +19,8 @@ use data_path::config::link_size::LinkSize;
 use futures_util::future::BoxFuture;
 
 use self::wave::Wave;
-use crate::actions::failback::{reverse_link, whole_link};
+use crate::actions::failback::facts::{FailbackScope, WriteAccess};
+use crate::actions::failback::{self, reverse_link};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{Decision, check_each, find_supported_link, repeat, skipping, start};
 use crate::actions::{clients, kept_copies, stop_forecast};
@@ -118,7 +119,7 @@ pub fn promote<'a>(
         }
         let facts = Facts { catalog, link: &observed, snapshot: &snapshot };
         let mut plan = OperationPlan::new(kind);
-        plan.closes_source = blocks_writes && catalog.supports(catalog::Feature::ReadOnlyMirrors);
+        let closes_source = blocks_writes && catalog.supports(catalog::Feature::ReadOnlyMirrors);
         match &wave {
             Some(wave) => wave.add_stops(api, &mut plan, facts, reverse).await?,
             None => plan.add_stops(facts, StopKind::Promote),
@@ -135,7 +136,9 @@ pub fn promote<'a>(
         if let Some(back) = &back
             && plan.refusal().is_none()
         {
-            let planned = Box::pin(whole_link::plan_topics(api, link, back, &mut plan)).await?;
+            let access = if closes_source { WriteAccess::Closed } else { WriteAccess::Open };
+            let facts = failback::read::link(api, FailbackScope { kind, link, access }, back, false).await?;
+            let planned = failback::topics::add_to(&mut plan, facts);
             for topic in planned.iter().filter(|topic| !is_within(&topic.method, &TopicFailback::Reverse)) {
                 let why = "the mirror has stopped, and its source has other records; promote without \
                      --reverse, and then fail back";
@@ -153,6 +156,7 @@ pub fn promote<'a>(
                 request: Box::new(request),
             };
         }
+        rest.add_outcomes(&mut plan);
         rest.start(api, Decision { plan, request: skipping::request(request, skipped) }, validate_only).await
     })
 }

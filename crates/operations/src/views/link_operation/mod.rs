@@ -11,7 +11,7 @@ use catalog::write_blocks::BlockState;
 use catalog::{Catalog, Link};
 
 pub use self::outcomes::describe_failback;
-pub use self::plan::OperationPlan;
+pub use self::plan::{OperationPlan, PlannedReverseLink};
 pub use self::progress::progress;
 
 /// The number of topics that a sentence names.

@@ -27,14 +27,7 @@ pub struct OperationPlan {
     pub is_cancellation: bool,
     /// Only the plan of a wave has this.
     pub shared: Option<SharedWithWave>,
-    /// The name of the reverse link, and whether the operation creates it.
-    pub back_link: Option<(String, bool)>,
-    /// True if the source's topics stay closed when they become mirrors.
-    pub closes_source: bool,
-    /// True if a failback is planned again after its write block, so that a busy topic does not refuse it yet.
-    pub precedes_block: bool,
-    /// True if the plan takes the time to watch for producers.
-    pub names_writers: bool,
+    pub back_link: Option<PlannedReverseLink>,
     pub written: WrittenTopics,
     pub topics: Outcomes,
     pub deletions: Vec<TopicDeletion>,
@@ -44,16 +37,21 @@ pub struct OperationPlan {
     protection: Option<Protection>,
 }
 
+pub struct PlannedReverseLink {
+    pub name: String,
+    /// True if the operation creates the link.
+    pub is_new: bool,
+    /// True if the source's topics stay closed when they become mirrors.
+    pub closes_source: bool,
+}
+
 impl OperationPlan {
     pub fn new(kind: OperationKind) -> Self {
         let (back_link, topics, deletions, warnings, protection) = Default::default();
         Self {
             kind,
             is_cancellation: false,
-            names_writers: false,
             written: WrittenTopics::default(),
-            closes_source: false,
-            precedes_block: false,
             shared: None,
             fill: None,
             clients: None,
@@ -212,7 +210,7 @@ impl OperationPlan {
         let written = (!self.kind.stops_mirrors() && !is_refused).then(|| self.written.clone());
         total.extend(written.iter().map(|written| describe_writes(written, &source, &link.destination)));
         let doubt = if is_refused { None } else { self.doubt_of_direction(link, &source) };
-        if let Some((back, true)) = &self.back_link {
+        if let Some(PlannedReverseLink { name: back, is_new: true, .. }) = &self.back_link {
             total.push_str(&format!(
                 " It would create the link '{back}' from '{}' to '{source}'.",
                 link.destination
@@ -232,7 +230,7 @@ impl OperationPlan {
             operation: OperationSummary {
                 kind: kind_row(self.kind),
                 state: if is_refused { OperationState::Refused } else { OperationState::Planned },
-                back_link: self.back_link.map(|(name, _)| name),
+                back_link: self.back_link.map(|back| back.name),
                 wave: self.shared.is_some(),
                 ..OperationSummary::default()
             },
@@ -294,9 +292,9 @@ impl OperationPlan {
                 link.destination
             ));
         }
-        if self.back_link.is_some() {
+        if let Some(back) = &self.back_link {
             let clients = if self.shared.is_some() { "the wave's clients" } else { "all clients" };
-            limits.push(if self.closes_source { format!(
+            limits.push(if back.closes_source { format!(
                 "stop {clients} of '{source}': the topics there become read-only mirrors, but no ACL stops a super \
                  user, or a consumer's commits"
             ) } else { format!(

@@ -1,0 +1,157 @@
+//! Derives each topic's outcome from the facts of a failback. This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use actors::lifecycle::auto_create::forecast::NewTopic;
+use actors::lifecycle::preflight::PreflightError;
+use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
+use api_model::{TopicOutcome, text};
+use catalog::link_operation::OperationKind;
+use data_path::clusters::registry_topic;
+
+use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess, deletion};
+use super::reverse_syncs;
+use crate::views::link_operation::{NAMED_MAX, OperationPlan, PlannedReverseLink, describe_failback};
+
+/// Adds each topic's failback to the plan, and returns the plans of the topics that can fail back.
+pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<PlannedTopic> {
+    let FailbackScope { kind, link, access } = facts.scope;
+    if kind != OperationKind::Revert {
+        plan.back_link = Some(PlannedReverseLink {
+            name: facts.back.name.to_string(),
+            is_new: facts.is_back_new,
+            closes_source: access != WriteAccess::Open,
+        });
+        plan.warnings.extend(reverse_syncs::warnings(link, &facts.back));
+    }
+    plan.warnings.append(&mut facts.schema_warnings);
+    let mirrors = mem::take(&mut facts.mirrors);
+    let new_topics = facts.new_topics.take();
+    let mut topics =
+        TopicPlans { facts: &facts, plan, accepted: Vec::new(), config_warnings: BTreeMap::new() };
+    for mirror in mirrors {
+        topics.add_mirror(mirror);
+    }
+    if kind == OperationKind::Failback {
+        topics.add_new_topics(new_topics);
+    }
+    let TopicPlans { accepted, config_warnings, .. } = topics;
+    plan.deletions.sort_by(|a, b| a.mirror_topic_name.cmp(&b.mirror_topic_name));
+    plan.warnings.extend(facts.writers_warning);
+    for (warning, topics) in config_warnings {
+        plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), NAMED_MAX)));
+    }
+    plan.warnings.extend(facts.read_only_warnings);
+    accepted
+}
+
+struct TopicPlans<'a> {
+    facts: &'a FailbackFacts<'a>,
+    plan: &'a mut OperationPlan,
+    accepted: Vec<PlannedTopic>,
+    /// The former source topics to which each warning applies.
+    config_warnings: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl TopicPlans<'_> {
+    fn add_mirror(&mut self, MirrorFacts { mirror, read_at, plan, left_out }: MirrorFacts<'_>) {
+        if let Some(topic) = left_out {
+            return self.accept(topic);
+        }
+        let chosen = match plan {
+            Ok(chosen) => chosen,
+            Err(error) => return self.refuse(&mirror.name, &error),
+        };
+        self.plan.written.source.extend(chosen.growth.at_source.then(|| mirror.name.to_string()));
+        self.plan.written.destination.extend(chosen.growth.at_destination.then(|| mirror.name.to_string()));
+        if let Some(why) = self.facts.conflict(mirror, &chosen) {
+            return self.plan.topics.set(&mirror.name, TopicOutcome::Conflict, why);
+        }
+        let overwritten = self.facts.overwritten(mirror);
+        if registry_topic::has_default_name(&mirror.source_topic) {
+            self.plan.warnings.push(format!(
+                "topic '{}' becomes a mirror on '{}', so stop the schema registry that uses it there first",
+                overwritten, self.facts.back.destination
+            ));
+        }
+        let deletion = deletion(mirror, &chosen);
+        if deletion.offsets > 0 {
+            self.plan.deletions.push(deletion);
+        }
+        self.plan.warnings.extend(chosen.offsets.warning.clone());
+        for warning in &chosen.config_warnings {
+            self.config_warnings.entry(warning.clone()).or_default().insert(overwritten.to_string());
+        }
+        self.accept(PlannedTopic::swap(chosen, read_at));
+    }
+
+    fn add_new_topics(&mut self, new_topics: Option<NewTopicFacts>) {
+        let FailbackFacts { scope, back, .. } = self.facts;
+        let Some(NewTopicFacts { found, access_warning, plans }) = new_topics else {
+            return self.plan.warnings.push(format!(
+                "topics that were created on '{}' are not mirrored back, because the link has a prefix \
+                 or no auto-create; add each with 'lockstep mirror create TOPIC --link {}'",
+                scope.link.destination, back.name
+            ));
+        };
+        for (topic, found) in found {
+            let (outcome, message) = match found {
+                NewTopic::Mirror => continue,
+                NewTopic::LeftOut(why) => (TopicOutcome::Unchanged, format!("the topic {why}")),
+                NewTopic::Unclear(why) => (TopicOutcome::Failed, why),
+                NewTopic::Conflict => (
+                    TopicOutcome::Conflict,
+                    format!(
+                        "'{}' has an unrelated topic of the same name; to keep both, leave it out this once with \
+                         --skip-topics",
+                        back.destination
+                    ),
+                ),
+            };
+            self.plan.topics.set(&topic, outcome, message);
+        }
+        self.plan.warnings.extend(access_warning);
+        for (topic, planned) in plans {
+            match planned {
+                Ok(planned) => self.accept(planned),
+                Err(error) => self.refuse(&topic, &error),
+            }
+        }
+    }
+
+    fn accept(&mut self, topic: PlannedTopic) {
+        let FailbackFacts { scope, back, .. } = self.facts;
+        let (outcome, mut message) = describe_failback(scope.kind, &topic.method, &back.destination);
+        if outcome == TopicOutcome::Mirrored {
+            message.push_str(&format!(
+                "; to leave a topic out, first run 'lockstep link update {} --exclude-topics NAMES' \
+                 (NAMES replaces your earlier exclusions, so include them)",
+                scope.link.name
+            ));
+        }
+        self.plan.topics.set(&topic.name, outcome, message);
+        self.accepted.push(topic);
+    }
+
+    fn refuse(&mut self, topic: &str, error: &PreflightError) {
+        let leave_out =
+            || format!("{error}; to go on without the topic, leave it out this once with --skip-topics");
+        let (outcome, message) = match error {
+            PreflightError::TopicExists { .. } => (TopicOutcome::Conflict, leave_out()),
+            PreflightError::TopicNotFound { .. } => (TopicOutcome::Failed, leave_out()),
+            PreflightError::Unreachable { .. } | PreflightError::NotQuiet { .. }
+                if self.facts.scope.access == WriteAccess::ClosedAfterPlan =>
+            {
+                (
+                    TopicOutcome::Pending,
+                    format!(
+                        "its records are counted behind the write block, so the failback may delete more ({error})"
+                    ),
+                )
+            }
+            _ => (TopicOutcome::Failed, error.to_string()),
+        };
+        self.plan.topics.set(topic, outcome, message);
+    }
+}
