@@ -8,11 +8,11 @@ pub(super) mod skipping;
 
 use std::sync::Arc;
 
-use api_model::{LinkOperationRow, TopicOutcome};
+use api_model::LinkOperationRow;
 use assessment::protection::{Facts, is_stop_final};
 use assessment::snapshot::FleetSnapshot;
 use catalog::link_operation::{OperationKind, OperationRequest};
-use catalog::{Action, Catalog, Command, Link, MirrorStatus, MirrorTopic};
+use catalog::{Action, Catalog, Link, MirrorStatus, MirrorTopic};
 
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
@@ -148,19 +148,4 @@ pub(super) async fn start(
     row.clients = plan.clients;
     row.shared = plan.shared;
     Ok(row)
-}
-
-/// Refuses each topic for which the catalog would reject this action.
-pub(super) fn check_each(
-    plan: &mut OperationPlan,
-    catalog: &Catalog,
-    link: &Link,
-    action: impl Fn(catalog::MirrorKey) -> Action,
-) {
-    let mut trial = catalog.clone();
-    for name in link.mirrors.keys() {
-        if let Err(error) = trial.apply(Command { at_ms: 0, action: action(link.key(name)) }) {
-            plan.topics.set(name, TopicOutcome::Failed, error.to_string());
-        }
-    }
 }

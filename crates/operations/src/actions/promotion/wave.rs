@@ -61,23 +61,25 @@ impl Wave {
         Ok(Self { globs, topics: known.into_iter().map(|(name, _)| name.clone()).collect() })
     }
 
+    pub async fn read_shared(&self, api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<SharedWithWave> {
+        let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
+        Ok(wave::shared(&source, catalog, link, &self.topics).await)
+    }
+
     /// Adds the wave to the plan. `facts` has the whole link.
-    pub async fn add_stops(
+    pub fn add_stops(
         &self,
-        api: &Api,
         plan: &mut OperationPlan,
         facts: Facts<'_>,
+        shared: &SharedWithWave,
         reverses: bool,
-    ) -> ApiResult<()> {
-        let Facts { catalog, link, .. } = facts;
-        let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
-        let shared = wave::shared(&source, catalog, link, &self.topics).await;
-        plan.warnings.extend(warnings(link, &shared, reverses));
-        plan.shared = Some(shared);
+    ) {
+        let link = facts.link;
+        plan.warnings.extend(warnings(link, shared, reverses));
+        plan.shared = Some(shared.clone());
         let mirrors: Vec<_> =
             self.topics.iter().filter_map(|name| link.mirrors.get(name)).map(Arc::as_ref).collect();
         plan.add_some_stops(facts, &mirrors, StopKind::Promote, |topic| self.globs.includes(topic));
-        Ok(())
     }
 }
 

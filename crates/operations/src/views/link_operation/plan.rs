@@ -24,7 +24,8 @@ const PREPARED_DIRECTORIES: &str = "the mirrors that wait for prepared directori
 
 pub struct OperationPlan {
     pub kind: OperationKind,
-    pub is_cancellation: bool,
+    /// What the summary calls the operation, unless it is a wave.
+    noun: &'static str,
     /// Only the plan of a wave has this.
     pub shared: Option<SharedWithWave>,
     pub back_link: Option<PlannedReverseLink>,
@@ -50,7 +51,7 @@ impl OperationPlan {
         let (back_link, topics, deletions, warnings, protection) = Default::default();
         Self {
             kind,
-            is_cancellation: false,
+            noun: kind.name(),
             written: WrittenTopics::default(),
             shared: None,
             fill: None,
@@ -61,6 +62,10 @@ impl OperationPlan {
             warnings,
             protection,
         }
+    }
+
+    pub fn of_cancellation() -> Self {
+        Self { noun: "cancellation", ..Self::new(OperationKind::Promotion { blocks_writes: false }) }
     }
 
     /// Adds the stop of every mirror, and its assessment. A topic without a mirror refuses a promotion.
@@ -186,13 +191,7 @@ impl OperationPlan {
     pub fn into_row(self, catalog: &Catalog, link: &Link) -> LinkOperationRow {
         let source = source_name(catalog, link);
         let is_refused = self.refusal().is_some();
-        let name = if self.is_cancellation {
-            "cancellation"
-        } else if self.shared.is_some() {
-            "wave"
-        } else {
-            self.kind.name()
-        };
+        let name = if self.shared.is_some() { "wave" } else { self.noun };
         let mut total = match is_refused {
             true => {
                 format!(
