@@ -1,7 +1,7 @@
-//! The inputs and the result of a failback's plan. [`FailbackSet`] makes the plans.
+//! The inputs and the result of a failback's plan. [`whole_link::FailbackPlanner`] makes the plans.
 //!
 //! - `divergence_point` finds where two logs part, and [`divergent`] reads the records that only the former source has.
-//! - [`whole_link`] plans the failback of all topics of a link, and `writers` names the producers that remain.
+//! - [`whole_link`] has the planner and submits the plans of a whole link, and `writers` names the producers that remain.
 //! - [`revert`] presents a revert to the other modules as a failback.
 
 mod divergence_point;
@@ -27,7 +27,7 @@ use kafka::{Client, ConfigError};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-pub use self::set::FailbackSet;
+use self::set::FailbackSet;
 use super::MirrorPlan;
 use super::deleted_offsets::{self, GroupsByTopic, OffsetsPlan};
 

@@ -19,6 +19,7 @@ pub(super) struct Consent<'a> {
 enum Count<'a> {
     /// The [bounds](api_model::DivergentPartition::bounds) of the offsets that only this topic has.
     Offsets(&'a [[i64; 4]]),
+    LogEnds(&'a [i64]),
 }
 
 impl<'a> Consent<'a> {
@@ -28,9 +29,18 @@ impl<'a> Consent<'a> {
         Self { discard, counts: counts.collect() }
     }
 
+    /// Returns the consent of `truncate-and-restore`. That command gives up the records of each topic that it selects.
+    pub fn to_log_ends(previewed: &'a BTreeMap<String, Vec<i64>>) -> Self {
+        let counts = previewed.iter().map(|(topic, ends)| (topic.as_str(), Count::LogEnds(ends)));
+        Self { discard: true, counts: counts.collect() }
+    }
+
     pub fn allows(&self, deletion: &TopicDeletion) -> bool {
         match self.counts.get(deletion.mirror_topic_name.as_str()) {
             Some(Count::Offsets(counted)) => deletion.beyond(counted).is_some_and(|rest| rest.offsets == 0),
+            Some(Count::LogEnds(ends)) => {
+                ends.iter().eq(deletion.partitions.iter().map(|partition| &partition.log_end_offset))
+            }
             None => self.discard,
         }
     }

@@ -4,23 +4,20 @@
 //! These divergent records can be exported first.
 
 use actors::lifecycle::preflight::failback::divergent::{self, ExportedRecord, ExportedRecordPage};
-use actors::lifecycle::preflight::failback::{FailbackOptions, FailbackPlan, FailbackRoute, revert};
-use api_model::{
-    AlterMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors,
-    TruncatedPartition,
-};
+use actors::lifecycle::preflight::failback::{FailbackRoute, revert};
+use api_model::{AlterMirrors, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use catalog::failback::FailbackMode;
-use catalog::{Action, Catalog, Link};
-use futures_util::future::BoxFuture;
+use catalog::{Catalog, Link};
 
-use crate::actions::failback::{PlanWarnings, find_sides, plan_failback, reverse_link};
-use crate::actions::topic_results::{TopicOutcomes, TopicResults, select_topics};
+use super::consent::Consent;
+use super::mirrors::{self, MirrorCommand, MirrorRequest};
+use super::reverse_link;
+use crate::actions::topic_results::TopicOutcomes;
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
-use crate::views::mirror_path_by_key;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestoreOptions<'a> {
@@ -33,74 +30,20 @@ pub struct RestoreOptions<'a> {
 }
 
 /// Deletes the source topics of stopped mirrors, and recreates them as mirror topics on the reverse link.
-pub fn truncate_and_restore<'a>(
-    api: &'a Api,
-    cluster: &'a str,
-    link: &'a str,
+pub async fn truncate_and_restore(
+    api: &Api,
+    cluster: &str,
+    link: &str,
     body: RestoreMirrors,
-    options: RestoreOptions<'a>,
-) -> BoxFuture<'a, ApiResult<TopicOutcomes>> {
-    Box::pin(async move {
-        let RestoreMirrors {
-            mirror_topic_names,
-            mirror_topic_name_pattern,
-            source_log_ends,
-            skip_comparison,
-        } = body;
-        let RestoreOptions { validate_only, back_link, reports_partitions } = options;
-        let applied = api.catalog();
-        let catalog = &applied.catalog;
-        let link = find_link(catalog, cluster, link)?;
-        api.caller.require_source(catalog, link)?;
-        let topics =
-            select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
-        let mut rows = TopicResults::new(api, catalog, link, validate_only, topics.len());
-        let options = FailbackOptions {
-            mode: Some(FailbackMode::Restore),
-            deadline: None,
-            compare_logs: !skip_comparison,
-            allows_writers: false,
-        };
-        let mut warnings = PlanWarnings::default();
-        for (topic, plan) in plan_failback(api, catalog, link, topics, back_link, options).await {
-            let source_partitions = plan.as_ref().ok().map(FailbackPlan::partitions);
-            let new_mirror = plan
-                .as_ref()
-                .ok()
-                .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
-            let warnings = warnings.of(catalog, link, &plan);
-            let groups: Vec<String> =
-                plan.iter().flat_map(|plan| plan.offsets.kept.keys().cloned()).collect();
-            let command = plan.and_then(|FailbackPlan { command: requested, offsets, .. }| {
-                let counted = source_log_ends.get(&topic);
-                match counted {
-                    Some(ends) if *ends != requested.ends => Err(ApiError::conflict(format!(
-                        "the source of mirror topic '{topic}' has changed since the preview; check \
-                     again which records would be deleted"
-                    ))),
-                    _ if offsets.kept.is_empty() => Ok(Action::Failback(requested)),
-                    _ => Ok(Action::RestoreWithOffsets { request: requested, offsets: offsets.kept }),
-                }
-            });
-            rows.submit(topic, command).await?;
-            if let Some(row) = rows.data.last_mut() {
-                if let Some(cut) = &source_partitions
-                    && row.body.error_code.is_none()
-                {
-                    row.body.warnings = warnings;
-                    row.body.restored_groups = groups;
-                    row.body.messages_truncated = Some(cut.iter().map(DivergentPartition::offsets).sum());
-                    if reports_partitions {
-                        row.body.partition_level_truncation_data =
-                            cut.iter().map(TruncatedPartition::from).collect();
-                    }
-                }
-                row.body.source_partitions = source_partitions;
-                row.body.reversed_mirror = if row.body.error_code.is_none() { new_mirror } else { None };
-            }
-        }
-        Ok(rows.finish())
-    })
+    options: RestoreOptions<'_>,
+) -> ApiResult<TopicOutcomes> {
+    let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends, skip_comparison } =
+        body;
+    let RestoreOptions { validate_only, back_link, reports_partitions } = options;
+    let selection = &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern };
+    let consent = Consent::to_log_ends(&source_log_ends);
+    let command = MirrorCommand::Restore { consent, compare_logs: !skip_comparison, reports_partitions };
+    mirrors::run(api, cluster, link, MirrorRequest { selection, back_link, validate_only, command }).await
 }
 
 /// Reads records from the source topic of a stopped mirror, starting at `offset`.
@@ -127,7 +70,7 @@ pub async fn divergent_records(
         ..Link::default()
     };
     let route = match back_link.filter(|name| applied.catalog.link_on(&source.name, name).is_some()) {
-        Some(_) => find_sides(&applied.catalog, link, topic, back_link, FailbackMode::Restore)?,
+        Some(_) => reverse_link::route(&applied.catalog, link, topic, back_link, FailbackMode::Restore)?,
         None => FailbackRoute { link, stopped, back },
     };
     let found = read_page(api, &applied.catalog, route, partition, offset).await?;

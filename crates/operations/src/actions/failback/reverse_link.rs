@@ -1,12 +1,14 @@
-//! Finds or drafts the link over which the source of a whole link follows its destination.
+//! Finds or drafts the link over which the source of a mirror or of a whole link follows its destination.
 
 use std::sync::Arc;
 
+use actors::lifecycle::preflight::failback::{FailbackRoute, reverse_links};
 use api_model::names::check_name;
 use catalog::command::NewLink;
+use catalog::failback::FailbackMode;
 use catalog::link_operation::ReverseLink;
 use catalog::relays::write_refused;
-use catalog::{Action, Catalog, Cluster, Command, Link, LinkId};
+use catalog::{Action, Catalog, Cluster, Command, Link, LinkId, MirrorTopic};
 
 use crate::actions::failback::reverse_syncs;
 use crate::actions::links;
@@ -103,4 +105,66 @@ pub async fn set_read_only(api: &Api, back: LinkId) -> ApiResult<()> {
     configs.extend([read_only_config()]);
     let action = Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs };
     api.submit(action, false).await
+}
+
+/// Returns the mirror topic and its reverse link. For a restore, the mirror must have stopped.
+pub fn route<'a>(
+    catalog: &'a Catalog,
+    link: &'a Link,
+    topic: &str,
+    back_link: Option<&str>,
+    mode: FailbackMode,
+) -> ApiResult<FailbackRoute<'a>> {
+    let stopped = link.mirrors.get(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
+    if let Some(relay) = catalog.source_relay(link) {
+        let source = format!("the source of link '{}'", link.name);
+        return Err(write_refused(&source, relay, "the target of a failback").into());
+    }
+    if mode == FailbackMode::Restore {
+        stopped.stopped()?;
+    }
+    Ok(FailbackRoute { link, stopped, back: find_reverse_link(catalog, link, stopped, back_link)? })
+}
+
+fn find_reverse_link<'a>(
+    catalog: &'a Catalog,
+    link: &Link,
+    stopped: &MirrorTopic,
+    wanted: Option<&str>,
+) -> ApiResult<&'a Arc<Link>> {
+    let all = reverse_links(catalog, link, stopped);
+    let named = |name: &str| all.iter().copied().find(|back| &*back.name == name);
+    let conflict = |message: String| Err(ApiError::conflict(message));
+    let source = catalog.cluster(&link.source_cluster_id).map(|cluster| cluster.name.clone());
+    match (wanted, &all[..], source) {
+        (Some(name), ..) => named(name).ok_or_else(|| {
+            let message =
+                format!("link '{name}' is not a reverse link to the source of link '{}'", link.name);
+            ApiError::invalid("back_link", message)
+        }),
+        (None, [only], _) => Ok(only),
+        (None, [], Some(source)) => conflict(format!(
+            "no reverse link can hold mirror topic '{}'; create one with: lockstep link create \
+             {source}-back --source {} --destination {source}{}",
+            stopped.source_topic,
+            link.destination,
+            reverse_syncs::create_flags(link)
+        )),
+        (None, [], None) => conflict(format!(
+            "the source of link '{}' is not a registered cluster, so it cannot become a destination; \
+             register it with 'lockstep cluster create', then create the reverse link with: lockstep \
+             link create NAME --source {} --destination CLUSTER{}",
+            link.name,
+            link.destination,
+            reverse_syncs::create_flags(link)
+        )),
+        (None, several, _) => named(&link.name).ok_or_else(|| {
+            let mut names: Vec<&str> = several.iter().map(|back| &*back.name).collect();
+            names.sort_unstable();
+            ApiError::invalid(
+                "back_link",
+                format!("there are several reverse links; specify one of {}", names.join(", ")),
+            )
+        }),
+    }
 }

@@ -1,5 +1,6 @@
 //! Tests the decisions of failbacks and reverts on given facts.
 
+mod mirrors;
 mod revert;
 mod whole_link;
 
