@@ -4,7 +4,7 @@ use broker::{ApiKey, Caller, Fault, Profile};
 use kafka_protocol::messages::CreateTopicsRequest;
 use serde_json::{Value, json};
 
-use super::clusters::PARTITIONS;
+use super::clusters::{PARTITIONS, read_grant};
 use super::{MIRRORS, TestNode};
 
 const LINKS_TO_EAST: &str = "/kafka/v3/clusters/east/links";
@@ -202,10 +202,7 @@ async fn a_running_mirror_is_neither_reverted_nor_exported() {
 
 #[tokio::test(start_paused = true)]
 async fn the_plan_of_a_links_failback_counts_the_records_that_only_the_source_has() {
-    let node = TestNode::mirroring().await;
-    let operation = "/lockstep/v1/clusters/west/links/east-west/operation";
-    node.post(&format!("{operation}:failover"), json!({})).await;
-    node.wait_for(operation, |row| row["operation"]["state"] == "DONE").await;
+    let (node, operation) = failed_over_link().await;
     let path = format!("{operation}:failback?validate_only=true");
     let plan = node.post(&path, json!({})).await.body;
     assert_eq!(plan["outcomes"][0]["outcome"], "REVERSED", "{plan:#}");
@@ -215,4 +212,39 @@ async fn the_plan_of_a_links_failback_counts_the_records_that_only_the_source_ha
     assert_eq!(plan["deletions"][0]["offsets"], 3, "{plan:#}");
     let refused = node.post(&format!("{operation}:failback"), json!({})).await;
     assert!(refused.error().2.contains("would delete 3 offsets of topic 'orders'"), "{refused:?}");
+}
+
+/// Starts a node whose link has failed over, and returns the path of the link's operation.
+async fn failed_over_link() -> (TestNode, &'static str) {
+    let node = TestNode::mirroring().await;
+    let operation = "/lockstep/v1/clusters/west/links/east-west/operation";
+    node.post(&format!("{operation}:failover"), json!({})).await;
+    node.wait_for(operation, |row| row["operation"]["state"] == "DONE").await;
+    (node, operation)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revert_deletes_the_destinations_own_records_only_with_consent() {
+    let (node, operation) = failed_over_link().await;
+    node.west().write_until("orders", 1, 10);
+    let refused = node.post(&format!("{operation}:revert"), json!({})).await;
+    assert!(refused.body["message"].to_string().contains("that only cluster 'west' holds"), "{refused:?}");
+    let started = node.post(&format!("{operation}:revert"), json!({"discard": true})).await;
+    assert_eq!(started.body["operation"]["kind"], "REVERT", "{started:?}");
+    node.wait_for(operation, |row| row["operation"]["state"] == "DONE").await;
+    assert_eq!(node.get(operation).await.body["outcomes"][0]["outcome"], "RESTORED");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failback_behind_a_write_block_makes_an_existing_reverse_link_read_only() {
+    let (node, operation) = failed_over_link().await;
+    node.east().with(|state| state.acls = Some([read_grant("User:ANONYMOUS")].into()));
+    node.create_reverse_link("west-east").await;
+    let is_read_only = || node.catalog().link_on("east", "west-east").expect("a link").is_read_only();
+    let body = json!({"block_writes": true});
+    node.post(&format!("{operation}:failback?validate_only=true"), body.clone()).await;
+    assert!(!is_read_only());
+    let started = node.post(&format!("{operation}:failback"), body).await;
+    assert_eq!(started.body["operation"]["back_link"], "west-east", "{started:?}");
+    assert!(is_read_only());
 }
