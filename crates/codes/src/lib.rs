@@ -3,6 +3,7 @@
 mod explanation;
 pub mod families;
 pub mod keys;
+pub mod placeholders;
 pub mod problems;
 pub mod search;
 #[cfg(test)]

@@ -98,39 +98,10 @@ impl Finding {
     }
 
     pub fn fix(&self, link: &Link) -> String {
-        if let Some(cause) = self.cause {
-            return format!("This follows from {}, so fix that first.", cause.code());
-        }
-        let is_reversing = link.running_operation().is_some_and(|operation| operation.back.is_some());
-        if matches!(self.kind, ProblemKind::Stopped) && is_reversing {
-            return "The link is being reversed. Check whether the reverse link needs a step from you."
-                .to_owned();
-        }
-        if self.kind == ProblemKind::Stopped && self.circumstances.is_chosen {
-            return format!(
-                "To protect these topics again, run 'lockstep link promote {} --topics NAMES --reverse'.",
-                link.name
-            );
-        }
-        if self.kind == ProblemKind::ActiveAtSource && self.circumstances.is_chosen {
-            return format!(
-                "Move each group with its last topic. Before it starts, run 'lockstep link sync-offsets {} --late GROUP'.",
-                link.name
-            );
-        }
-        let mut fix = self.row().fix.replace("LINK", &link.name);
-        if self.kind == ProblemKind::Stopped {
-            let name = &link.name;
-            fix.push_str(&format!(
-                " If production has stayed at the source, run 'lockstep link revert {name}' instead."
-            ));
-        }
-        // With a prefix, a new mirror and its source topic have different names.
-        let is_ambiguous = matches!(self.kind, ProblemKind::MirrorDeleted | ProblemKind::PossibleSuccessor)
-            && !link.prefix().is_empty();
-        match self.topics.first.first() {
-            Some(topic) if self.topics.count == 1 && !is_ambiguous => with_topic(&fix, topic),
-            _ => fix,
+        let only_topic = self.topics.first.first().filter(|_| self.topics.count == 1);
+        match self.cause {
+            Some(cause) => problems::fix_of_symptom(cause),
+            None => problems::fix(self.kind, self.circumstances, link, only_topic.map(|topic| &**topic)),
         }
     }
 
@@ -161,11 +132,6 @@ impl Finding {
             observed_at: self.observed_at_ms.and_then(rfc3339),
         })
     }
-}
-
-/// Names the topic in the commands of a fix, unless its name would be read as a flag.
-pub(super) fn with_topic(fix: &str, topic: &str) -> String {
-    if topic.starts_with('-') { fix.to_owned() } else { fix.replace(" TOPIC -", &format!(" {topic} -")) }
 }
 
 fn named(noun: &str, Names { first, count }: &Names) -> Option<String> {

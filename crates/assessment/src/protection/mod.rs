@@ -38,7 +38,7 @@ pub use self::cut::{RESTART_ADVICE, lands_on_cut};
 pub use self::finding::Finding;
 pub use self::link::standby_for;
 pub use self::loss::{lags_without_foreign_records, last_known_lag, left_out_offsets};
-pub use self::schemas::{is_schema_pass_delayed, schema_conflict_kind, schema_dependents};
+pub use self::schemas::{is_schema_pass_delayed, schema_dependents};
 pub use self::tasks::task_errors;
 use crate::schema_rows;
 use crate::snapshot::FleetSnapshot;

@@ -3,6 +3,7 @@
 use api_model::Protection;
 use catalog::Link;
 use catalog::stop::StopKind;
+use codes::placeholders::with_topic;
 
 use super::{Assessment, Effect, Finding, Scope, finding};
 
@@ -52,7 +53,7 @@ impl Assessment {
     pub fn to_mirror_row(&self, link: &Link, topic: &str) -> Protection {
         let mut row = self.to_row(link);
         for risk in &mut row.risks {
-            risk.fix = finding::with_topic(&risk.fix, topic);
+            risk.fix = with_topic(&risk.fix, topic);
         }
         row
     }

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use api_model::ProblemKind::*;
 use api_model::RiskSeverity::Notice;
 use api_model::text;
-use catalog::schemas::{ConflictKind, FEW_IDS_LEFT, REPORT_REFRESH_MS, SchemaPhase};
+use catalog::schemas::{FEW_IDS_LEFT, REPORT_REFRESH_MS, SchemaPhase};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
+use codes::problems::kind_of_conflict;
 use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENABLE, SCHEMA_SYNC_MS};
 
 use super::finding::{Finding, NAMED_MAX};
@@ -190,19 +191,10 @@ fn few_ids(link: &Link) -> Option<Finding> {
     Some(Finding::new(SchemasNotSynced, format!("on link '{}', {remark}", link.name)))
 }
 
-pub fn schema_conflict_kind(conflict: ConflictKind) -> api_model::ProblemKind {
-    match conflict {
-        ConflictKind::IdTaken | ConflictKind::NotImported => SchemaConflict,
-        // After the release, a version that the destination had refused is only at the source too.
-        ConflictKind::OnlyAtSource | ConflictKind::Altered | ConflictKind::VersionTaken => SchemaDiffers,
-        ConflictKind::Setting => SchemaMinorConflict,
-    }
-}
-
 fn conflicts(link: &Link) -> Option<Finding> {
     let report = link.schemas.report.as_ref()?;
     let worst = report.conflicts.first()?;
-    let kind = schema_conflict_kind(worst.kind);
+    let kind = kind_of_conflict(worst.kind);
     let start = match report.conflict_count {
         0 | 1 => "the schema conflict".to_owned(),
         count => format!("{count} schema conflicts, of which the worst is"),

@@ -1,10 +1,13 @@
 //! Rates each kind of problem. Every view takes a problem's severity, effect and fix from here.
 
+mod fix;
 mod table;
 
 use api_model::{ProblemKind, RiskSeverity, Severity};
 use catalog::risks::RiskKind;
+use catalog::schemas::ConflictKind;
 
+pub use self::fix::{fix, fix_of_symptom};
 pub use self::table::row;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,5 +107,16 @@ pub fn kind_of(risk: RiskKind) -> ProblemKind {
         HeldForReaders LateStart RepartitionPurged NotChecked Behind RefusedConfig ActiveAtSource
         OffsetsNotOrdered OffsetsOld NotConsistent CutOld RecordsLeftOut SchemasNotSynced SchemaConflict
         SchemaRegistryNotWritable AccessNotCopied OutdatedAcls TopicSkipped RecoveryRecordNotWritten
+    }
+}
+
+pub fn kind_of_conflict(conflict: ConflictKind) -> ProblemKind {
+    match conflict {
+        ConflictKind::IdTaken | ConflictKind::NotImported => ProblemKind::SchemaConflict,
+        // After the release, a version that the destination had refused is only at the source too.
+        ConflictKind::OnlyAtSource | ConflictKind::Altered | ConflictKind::VersionTaken => {
+            ProblemKind::SchemaDiffers
+        }
+        ConflictKind::Setting => ProblemKind::SchemaMinorConflict,
     }
 }

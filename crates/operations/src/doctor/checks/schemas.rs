@@ -2,9 +2,9 @@
 
 use api_model::Finding;
 use api_model::Severity::{self, Error, NotChecked, Warning};
-use assessment::protection::schema_conflict_kind;
 use assessment::schema_rows;
 use catalog::schemas::{ConflictKind, SchemaConflict, SchemaPhase};
+use codes::problems::kind_of_conflict;
 use settings::link_keys::{SCHEMA_SUBJECT_FILTERS, SCHEMA_SYNC_ENABLE};
 
 use super::count;
@@ -98,6 +98,6 @@ fn conflict(conflict: &SchemaConflict) -> Finding {
             "Records decode. Make the same change at the destination before producers move."
         }
     };
-    rated(schema_conflict_kind(conflict.kind), SCHEMAS, schema_rows::conflict(conflict).to_string())
+    rated(kind_of_conflict(conflict.kind), SCHEMAS, schema_rows::conflict(conflict).to_string())
         .fix(advice, [])
 }

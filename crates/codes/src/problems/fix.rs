@@ -1,0 +1,41 @@
+//! Adapts the fix of a problem to its cause and to the state of its link.
+
+use api_model::ProblemKind;
+use catalog::Link;
+
+use super::{Circumstances, row};
+use crate::placeholders::{with_link, with_topic};
+
+/// Returns the fix for a problem that follows from another.
+pub fn fix_of_symptom(cause: ProblemKind) -> String {
+    format!("This follows from {}, so fix that first.", cause.code())
+}
+
+/// `topic` is the problem's topic, if it concerns exactly one.
+pub fn fix(kind: ProblemKind, circumstances: Circumstances, link: &Link, topic: Option<&str>) -> String {
+    let is_reversing = link.running_operation().is_some_and(|operation| operation.back.is_some());
+    let fix = match kind {
+        ProblemKind::Stopped if is_reversing => {
+            "The link is being reversed. Check whether the reverse link needs a step from you."
+        }
+        ProblemKind::Stopped if circumstances.is_chosen => {
+            "To protect these topics again, run 'lockstep link promote LINK --topics NAMES --reverse'."
+        }
+        ProblemKind::Stopped => &format!(
+            "{} If production has stayed at the source, run 'lockstep link revert LINK' instead.",
+            row(kind).fix
+        ),
+        ProblemKind::ActiveAtSource if circumstances.is_chosen => {
+            "Move each group with its last topic. Before it starts, run 'lockstep link sync-offsets LINK --late GROUP'."
+        }
+        _ => row(kind).fix,
+    };
+    let fix = with_link(fix, &link.name);
+    // With a prefix, a new mirror and its source topic have different names.
+    let is_ambiguous = matches!(kind, ProblemKind::MirrorDeleted | ProblemKind::PossibleSuccessor)
+        && !link.prefix().is_empty();
+    match topic {
+        Some(topic) if !is_ambiguous => with_topic(&fix, topic),
+        _ => fix,
+    }
+}
