@@ -83,22 +83,8 @@ pub struct FailoverForecast {
     pub remarks: Vec<String>,
 }
 
-impl Severity {
-    pub fn of(self, check: &str, message: impl Into<String>) -> Finding {
-        Finding {
-            severity: self,
-            check: check.to_owned(),
-            message: message.into(),
-            advice: None,
-            commands: Vec::new(),
-            code: None,
-            caused_by: None,
-        }
-    }
-}
-
 impl Finding {
-    pub fn fix(self, advice: impl Into<String>, commands: impl IntoIterator<Item = String>) -> Self {
-        Self { advice: Some(advice.into()), commands: commands.into_iter().collect(), ..self }
+    pub fn with_commands(self, commands: impl IntoIterator<Item = String>) -> Self {
+        Self { commands: commands.into_iter().collect(), ..self }
     }
 }

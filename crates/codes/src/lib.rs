@@ -1,5 +1,6 @@
 //! Rates and explains the codes that Lockstep reports. No task depends on this crate, so a changed text rebuilds little.
 
+pub mod doctor;
 mod explanation;
 pub mod families;
 pub mod keys;

@@ -44,6 +44,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("/promotion", &["link promote"]),
     ("views/link_operation/plan", &["link promote"]),
     ("codes/src/problems/", &["link failover", "link promote", "mirror failover", "mirror promote"]),
+    ("codes/src/doctor/", &["doctor"]),
     ("doctor/checks/", &["doctor"]),
     ("doctor/checks/clusters", &["cluster update", "link update"]),
     ("doctor/checks/mirrors", &["mirror create"]),
@@ -58,7 +59,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("preflight/replicas", &["mirror create"]),
     ("preflight/tiered", &["mirror create"]),
     ("health/slow_fill", &["mirror create"]),
-    ("doctor/checks/clusters", &["link delete"]),
+    ("codes/src/doctor/table", &["link delete"]),
     ("/rebuilt_cluster", &["link delete"]),
     ("/links.rs", &["cluster create"]),
 ];

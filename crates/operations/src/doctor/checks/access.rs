@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actors::sync::acls::access::needs::covered;
 use actors::sync::acls::staging;
 use api_model::Finding;
-use api_model::Severity::{NotChecked, Warning};
+use codes::doctor::{Check, Diagnosis, MissingPermission};
 use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
@@ -13,10 +13,8 @@ use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concer
 
 use super::{count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, Scope};
-use crate::doctor::needs::Need;
+use crate::doctor::needs::{Necessity, Need};
 
-const PERMISSIONS: &str = "permissions";
-const WRITERS: &str = "writers";
 /// The search for writers ends after this many, because each may be compared with every mirror.
 const WRITERS_MAX: usize = 100;
 
@@ -46,26 +44,29 @@ pub fn permissions(cluster: &ClusterFacts) -> Vec<Finding> {
     }
     let label = cluster.label();
     if !cluster.is_reached {
-        return vec![NotChecked.of(PERMISSIONS, format!("{label} cannot be asked"))];
+        return vec![Check::Permissions.not_checked(format!("{label} cannot be asked"))];
     }
     let mut findings: Vec<_> =
         alike.iter().map(|((.., missing), resources)| lacks(cluster, resources, missing)).collect();
     findings.extend(unknown.first().map(|(resource, operation)| {
         let number = count(unknown.len(), "permission");
         let example = describe(&[resource]);
-        NotChecked
-            .of(PERMISSIONS, format!("{label} did not report {number}, such as {operation} on {example}"))
+        Check::Permissions
+            .not_checked(format!("{label} did not report {number}, such as {operation} on {example}"))
     }));
     let who = cluster.shown_principal().unwrap_or("Lockstep");
-    or_ok(findings, PERMISSIONS, format!("{who} has what it needs at {label} ({checked} checked)"))
+    or_ok(findings, Check::Permissions, format!("{who} has what it needs at {label} ({checked} checked)"))
 }
 
 fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation, Need)]) -> Finding {
     let operations: Vec<Operation> = missing.iter().map(|(operation, _)| *operation).collect();
     let names: Vec<&str> = operations.iter().map(|operation| operation.name()).collect();
-    let severity = missing.iter().map(|(_, need)| need.severity).max().unwrap_or(Warning);
-    let purposes: BTreeSet<&str> =
-        missing.iter().filter(|(_, need)| need.severity == severity).map(|(_, need)| need.purpose).collect();
+    let necessity = missing.iter().map(|(_, need)| need.necessity).max();
+    let purposes: BTreeSet<&str> = missing
+        .iter()
+        .filter(|(_, need)| Some(need.necessity) == necessity)
+        .map(|(_, need)| need.purpose)
+        .collect();
     let message = format!(
         "{} lacks {} on {} at {}, so it cannot {}",
         cluster.shown_principal().unwrap_or("Lockstep"),
@@ -86,23 +87,19 @@ fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation,
     // A caller without access to the cluster does not see its ACLs.
     let acls = if cluster.bootstrap.is_some() { cluster.listed_acls() } else { None };
     let denies: Vec<&Acl> = acls.into_iter().flatten().filter(is_cause).collect();
-    let mut advice = match (denies.first(), acls) {
-        (Some(deny), _) => {
-            format!("The ACL \"{deny}\" overrides any grant. Check what else it protects, then remove it.")
-        }
-        (None, Some(_)) => "Grant it.".to_owned(),
-        (None, None) => "Grant it. If it is granted already, look for a DENY ACL.".to_owned(),
+    let missing = &MissingPermission {
+        deny: denies.first().map(ToString::to_string),
+        are_acls_known: acls.is_some(),
+        includes_cluster_action: operations.contains(&Operation::ClusterAction),
+        is_principal_known: cluster.shown_principal().is_some(),
     };
-    if operations.contains(&Operation::ClusterAction) {
-        advice
-            .push_str(" From Kafka 3.8 on, ALTER can replace CLUSTER_ACTION. gap.fill=record needs neither.");
-    }
-    if cluster.shown_principal().is_none() {
-        advice.push_str(" Set the PRINCIPAL variable to Lockstep's principal first, such as User:lockstep.");
-    }
+    let diagnosis = match necessity {
+        Some(Necessity::Required) => Diagnosis::RequiredPermissionMissing { missing },
+        _ => Diagnosis::OptionalPermissionMissing { missing },
+    };
     let commands =
         denies.iter().map(|deny| cluster.revoke(deny)).chain(cluster.grant(resources, &operations));
-    severity.of(PERMISSIONS, message).fix(advice, commands)
+    diagnosis.finding(message).with_commands(commands)
 }
 
 /// Describes resources of one type and pattern type.
@@ -130,14 +127,10 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
     }
     let Some(acls) = cluster.listed_acls() else { return vec![writers_unknown(cluster)] };
     if cluster.principal.is_none() && cluster.own_principals.is_empty() {
-        let finding = NotChecked.of(
-            WRITERS,
+        let finding = Diagnosis::OwnPrincipalUnknown.finding(
             "Lockstep cannot tell its own ACLs from others, because the login does not show its principal",
         );
-        return vec![finding.fix(
-            "Name the principal in place of NAME.",
-            [scope.set_command("acl.sync.own.principals", "User:NAME")],
-        )];
+        return vec![finding.with_commands([scope.set_command("acl.sync.own.principals", "User:NAME")])];
     }
     let authorizer = Authorizer::new(&cluster.rules, acls);
     let allows =
@@ -166,15 +159,12 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
         .chain(without_acl(cluster, &authorizer, topics.iter()))
         .chain(without_acl(cluster, &authorizer, staging.iter()))
         .chain(cluster.rules.custom_class.iter().map(|class| {
-            NotChecked.of(
-                WRITERS,
-                format!(
-                    "{} has the custom authorizer {class}, which may admit other writers",
-                    cluster.label()
-                ),
-            )
+            Check::Writers.not_checked(format!(
+                "{} has the custom authorizer {class}, which may admit other writers",
+                cluster.label()
+            ))
         }));
-    or_ok(findings.collect(), WRITERS, "no ACL allows another principal to write to a mirror")
+    or_ok(findings.collect(), Check::Writers, "no ACL allows another principal to write to a mirror")
 }
 
 /// Reports the topics that may be open to every user, because no ACL covers them.
@@ -187,40 +177,31 @@ fn without_acl<'a>(
     open.first()?;
     let message = format!("no ACL covers {}, so every user may read and write there", describe(&open));
     Some(match cluster.rules.is_open() {
-        None => NotChecked.of(WRITERS, format!("{message} if {} sets {OPEN_KEY}, which its brokers hide", cluster.label())),
-        Some(_) => Warning.of(WRITERS, message).fix(
-            "Grant Lockstep its access (see --print-acls), which closes these topics, and then grant their readers theirs.",
-            [],
-        ),
+        None => Check::Writers
+            .not_checked(format!("{message} if {} sets {OPEN_KEY}, which its brokers hide", cluster.label())),
+        Some(_) => Diagnosis::TopicsWithoutAcl.finding(message),
     })
 }
 
 fn writer(cluster: &ClusterFacts, who: &str, acls: &[&Acl], topics: &[&Resource]) -> Finding {
-    let finding = Warning.of(
-        WRITERS,
-        format!("{who} may write to mirror {}, and one write would fail a partition", describe(topics)),
-    );
+    let message =
+        format!("{who} may write to mirror {}, and one write would fail a partition", describe(topics));
     let revoke = acls.iter().map(|acl| cluster.revoke(acl));
     if who == EVERY_PRINCIPAL {
-        // A DENY for everyone would stop Lockstep too.
-        finding.fix("First give Lockstep (see --print-acls) and the other clients ACLs of their own. Then remove the shared one.", revoke)
+        Diagnosis::EveryoneMayWrite.finding(message).with_commands(revoke)
     } else if acls.iter().all(|acl| acl.operation == Operation::Write && Resource::of(acl).prefix().is_none())
     {
-        finding.fix("Set mirror.read.only=true on the link. Otherwise remove the ACL, and add it again after a promotion or failover.", revoke)
+        Diagnosis::WriterWithNarrowAcls.finding(message).with_commands(revoke)
     } else {
-        let advice = "Set mirror.read.only=true on the link. Otherwise deny these writes yourself, and remove the DENY after \
-            a promotion or failover.";
-        finding.fix(advice, cluster.deny_writes(who, topics))
+        Diagnosis::WriterWithWideAcls.finding(message).with_commands(cluster.deny_writes(who, topics))
     }
 }
 
 fn writers_unknown(cluster: &ClusterFacts) -> Finding {
     let label = cluster.label();
     if cluster.has_no_authorizer() {
-        let finding =
-            Warning.of(WRITERS, format!("{label} has no authorizer, so any client may write to a mirror"));
-        return finding
-            .fix("Keep producers away from the mirrors, or set authorizer.class.name on the brokers.", []);
+        return Diagnosis::NoAuthorizer
+            .finding(format!("{label} has no authorizer, so any client may write to a mirror"));
     }
     let why = match &cluster.acls {
         Some(Err(error)) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -229,5 +210,5 @@ fn writers_unknown(cluster: &ClusterFacts) -> Finding {
         Some(Err(error)) => format!(": {error}"),
         _ => String::new(),
     };
-    NotChecked.of(WRITERS, format!("the ACLs of {label} could not be read{why}"))
+    Check::Writers.not_checked(format!("the ACLs of {label} could not be read{why}"))
 }

@@ -1,11 +1,10 @@
 //! Reports whether clients could work at the destination.
 
-use api_model::{ClientDifferenceKind as Kind, Finding, Severity};
+use api_model::{ClientDifferenceKind as Kind, Finding};
+use codes::doctor::{Check, Diagnosis};
 
 use crate::doctor::facts::LinkFacts;
 use crate::views::clients::{Summary, summaries};
-
-const CLIENTS: &str = "clients";
 
 fn all(facts: &LinkFacts) -> impl Iterator<Item = Summary> {
     facts.clients.iter().flat_map(summaries)
@@ -21,13 +20,15 @@ pub fn findings(facts: &LinkFacts) -> Vec<Finding> {
     let mut found = Vec::new();
     for summary in all(facts) {
         if let Some(advice) = advice_for_now(&summary) {
-            found.push(Severity::Warning.of(CLIENTS, summary.message).fix(advice, summary.commands));
+            found.push(
+                Diagnosis::ClientsDiffer { advice }.finding(summary.message).with_commands(summary.commands),
+            );
         }
     }
-    found.extend(comparison.not_checked.iter().map(|text| Severity::NotChecked.of(CLIENTS, text)));
+    found.extend(comparison.not_checked.iter().map(|text| Check::Clients.not_checked(text)));
     if comparison.differences.is_empty() && !comparison.compared.is_empty() {
         let message = format!("the destination has the clients' {}", comparison.compared.join(", "));
-        found.push(Severity::Ok.of(CLIENTS, message));
+        found.push(Check::Clients.passed(message));
     }
     found
 }

@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
-use api_model::{FailoverForecast, Finding, Protection, Readiness, Severity};
+use api_model::{FailoverForecast, Finding, Protection, Readiness};
+use codes::doctor::Diagnosis;
 
 use super::{clients, count, mirrors, named, syncs};
 use crate::doctor::facts::{LinkFacts, Scope};
+use crate::doctor::needs::Necessity;
 
 const NO_MAJORITY: &str = "no majority of the fleet's voters responds, so the fleet accepts no command";
 
 pub fn majority(facts: &LinkFacts) -> Vec<Finding> {
-    let advice = "Find the silent nodes and start them. Do not restart the running ones. If they are lost for good, see 'lockstep node recover --help'.";
     let finding =
-        || Severity::Error.of("failover", NO_MAJORITY).fix(advice, ["lockstep node list".to_owned()]);
+        || Diagnosis::NoMajority.finding(NO_MAJORITY).with_commands(["lockstep node list".to_owned()]);
     Vec::from_iter((!facts.has_majority).then(finding))
 }
 
@@ -85,7 +86,7 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
         found.push(format!("partitions are on {}, which could not be checked", named("node", unchecked)));
     }
     let required = destination.needs.iter().flat_map(|(resource, needs)| {
-        let required = needs.iter().filter(|(_, need)| need.severity == Severity::Error);
+        let required = needs.iter().filter(|(_, need)| need.necessity == Necessity::Required);
         required.map(move |(operation, _)| destination.is_allowed(resource, *operation))
     });
     let results: BTreeSet<Option<bool>> = required.collect();

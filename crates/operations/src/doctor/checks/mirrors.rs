@@ -4,24 +4,19 @@ use std::collections::BTreeMap;
 
 use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
-use api_model::Severity::{Error, NotChecked, Warning};
 use api_model::states::{Health, MirrorStatus};
 use api_model::{Finding, MirrorRow, ProblemKind, Subject};
 use assessment::protection::{BEHIND_FROM_MS, is_stop_final, standby_for};
 use assessment::snapshot::ObservedLink;
 use catalog::{MirrorError, MirrorTopic, NodeState};
+use codes::doctor::{self, Check, Diagnosis};
 use data_path::config::auto_create::{describe_owner, parallel_mirror};
 use kafka::PartitionMetadata;
 use settings::filters::Filters;
 
-use super::problems::rated;
 use super::{NAMES_MAX, count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::shell::flag;
-
-const MIRRORS: &str = "mirrors";
-const PARTITIONS: &str = "partitions";
-const LIMITS: &str = "limits";
 
 /// Returns why a link has no mirror for a source topic. `filters` is `None` unless the link creates mirrors automatically.
 pub fn why_unmirrored(
@@ -70,72 +65,69 @@ pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     if let Some((other, mirror)) = parallel_mirror(scope.catalog, scope.link, topic) {
         let command = Scope::new(scope.catalog, other, None).topic_command("doctor", topic, "");
         let message = format!("topic '{topic}' {}", describe_owner(other, mirror));
-        return vec![NotChecked.of(MIRRORS, message).fix("Check it on that link.", [command])];
+        return vec![Diagnosis::TopicOnOtherLink.finding(message).with_commands([command])];
     }
     let why = why_unmirrored(scope.link, scope.topic_filters().as_ref(), facts.observed.as_ref(), topic);
-    let finding = |why: &str| Error.of(MIRRORS, format!("topic '{topic}' has no mirror: {why}"));
+    let message = |why: &str| format!("topic '{topic}' has no mirror: {why}");
     let create = |flags| [scope.topic_command("mirror create", topic, flags)];
     let error = match &facts.dry_run {
         None => {
-            return vec![finding(&why).fix(
-                "The dry run could not be made. Repeat it when both clusters respond.",
-                create(" --dry-run"),
-            )];
+            let finding = Diagnosis::UnmirroredWithoutDryRun.finding(message(&why));
+            return vec![finding.with_commands(create(" --dry-run"))];
         }
         Some(Ok(plan)) => {
             let left_out =
                 plan.left_out.iter().map(|config| data_path::config::topic::left_out::explain([config]));
-            let warnings = plan.warnings.iter().cloned().chain(left_out).map(|text| Warning.of(LIMITS, text));
-            return warnings
-                .chain([finding(&why).fix("The dry run passes. Create the mirror.", create(""))])
-                .collect();
+            let warnings = plan.warnings.iter().cloned().chain(left_out);
+            let ready = Diagnosis::UnmirroredButReady.finding(message(&why)).with_commands(create(""));
+            return warnings.map(|text| Diagnosis::DryRunWarns.finding(text)).chain([ready]).collect();
         }
         Some(Err(error)) => error,
     };
-    let finding = finding(&error.to_string());
-    vec![match error {
+    let (diagnosis, commands) = match error {
         PreflightError::TopicNotFound { .. } => {
-            finding.fix("Check the name.", [facts.source.tool("kafka-topics", " --list")])
+            (Diagnosis::SourceTopicNotFound, [facts.source.tool("kafka-topics", " --list")])
         }
-        PreflightError::TopicExists { .. } => {
-            finding.fix("See whether the existing topic can be adopted.", create(" --adopt --dry-run"))
-        }
-        PreflightError::Unauthorized { .. } => {
-            finding.fix("Grant the missing permissions, then create the mirror.", create(""))
-        }
-        _ => finding.fix("Fix this, then create the mirror.", create("")),
-    }]
+        PreflightError::TopicExists { .. } => (Diagnosis::MirrorNameTaken, create(" --adopt --dry-run")),
+        PreflightError::Unauthorized { .. } => (Diagnosis::MirrorNotAuthorized, create("")),
+        _ => (Diagnosis::MirrorRefused, create("")),
+    };
+    vec![diagnosis.finding(message(&error.to_string())).with_commands(commands)]
 }
 
 pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     if scope.link.is_paused() {
         findings.push(
-            rated(ProblemKind::Paused, MIRRORS, "the link is paused")
-                .fix("Resume it.", [scope.link_command("resume", "")]),
+            Diagnosis::LinkPaused
+                .finding("the link is paused")
+                .with_commands([scope.link_command("resume", "")]),
         );
     }
     if let Some(other) = standby_for(scope.catalog, scope.link) {
         return or_ok(
             findings,
-            MIRRORS,
+            Check::Mirrors,
             format!("the link is on standby while link '{}' mirrors its topics", other.name),
         );
     }
     if facts.mirrors.is_empty() {
         findings.extend(match scope.topic {
-            None => Some(Warning.of(MIRRORS, "the link has no running mirror").fix(
-                "Check a topic that you want to mirror, in place of TOPIC.",
-                [scope.topic_command("doctor", "TOPIC", "")],
-            )),
+            None => Some(
+                Diagnosis::NoRunningMirror
+                    .finding("the link has no running mirror")
+                    .with_commands([scope.topic_command("doctor", "TOPIC", "")]),
+            ),
             Some(_) => scope.mirrors.first().map(|mirror| {
                 let message = format!(
                     "mirror '{}' was promoted or failed over, and is an ordinary topic now",
                     mirror.name
                 );
-                Warning
-                    .of(MIRRORS, message)
-                    .fix("See how it stopped.", [scope.topic_command("mirror describe", &mirror.name, "")])
+                Diagnosis::MirrorStopped.finding(message).with_commands([scope.topic_command(
+                    "mirror describe",
+                    &mirror.name,
+                    "",
+                )])
             }),
         });
         return findings;
@@ -160,62 +152,70 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         alike.iter().rev().map(|((health, error), rows)| unhealthy(scope, health.clone(), *error, rows)),
     );
     if facts.source.is_another_cluster() || facts.destination.is_another_cluster() {
-        let advice = "Follow the findings about the connection first.";
-        return findings.into_iter().map(|finding| finding.fix(advice, [])).collect();
+        return findings.into_iter().map(doctor::after_connection).collect();
     }
     // Owners need some seconds to notice an outage, so their silence proves nothing then.
     if !facts.source.is_reached || !facts.destination.is_reached {
         return findings;
     }
-    or_ok(findings, MIRRORS, format!("nothing holds back {}", count(facts.mirrors.len(), "mirror")))
+    or_ok(findings, Check::Mirrors, format!("nothing holds back {}", count(facts.mirrors.len(), "mirror")))
 }
 
 fn unhealthy(scope: &Scope<'_>, health: Health, error: Option<MirrorError>, rows: &[&MirrorRow]) -> Finding {
-    use MirrorError::*;
-    let names = || rows.iter().map(|row| row.mirror_topic_name.as_str());
-    let each = |verb| names().map(|name| scope.topic_command(verb, name, "")).collect::<Vec<_>>();
-    let subject = format!("{} {}", named("mirror", names()), if rows.len() == 1 { "is" } else { "are" });
-    if health == Health::Off {
-        return rated(ProblemKind::Paused, MIRRORS, format!("{subject} paused"))
-            .fix("Resume mirroring.", each("mirror resume"));
-    }
+    let names = Vec::from_iter(rows.iter().map(|row| row.mirror_topic_name.as_str()));
+    let subject = format!("{} {}", named("mirror", &names), if rows.len() == 1 { "is" } else { "are" });
     let reason = rows.first().and_then(|row| row.health_reason.as_deref()).unwrap_or_default();
-    let severity = if health >= Health::Stalled { Error } else { Warning };
-    let example = if rows.len() == 1 { "" } else { "; the first" };
-    let message = format!("{subject} {}{example}: {reason}", health.name());
-    let mut finding = match (&health, error) {
-        (_, Some(SourceTopicMayBeDeleted)) => rated(ProblemKind::SourceTopicMissing, MIRRORS, message),
-        (Health::Failed, Some(ForeignWrite)) => rated(ProblemKind::LogsDiverged, MIRRORS, message),
-        (Health::Failed, Some(_)) => rated(ProblemKind::MirrorFailed, MIRRORS, message),
-        _ => severity.of(MIRRORS, message),
+    let message = match health {
+        Health::Off => format!("{subject} paused"),
+        _ if rows.len() == 1 => format!("{subject} {}: {reason}", health.name()),
+        _ => format!("{subject} {}; the first: {reason}", health.name()),
     };
+    let link = &*scope.link.name;
+    let topic = names.first().copied().filter(|_| names.len() == 1);
+    let diagnosis = match (&health, error) {
+        (Health::Off, _) => Diagnosis::MirrorPaused,
+        (Health::Failed, Some(error)) => Diagnosis::MirrorFailed { error, link, topic },
+        (Health::Parked, Some(error)) => Diagnosis::MirrorParked { error, link, topic },
+        (Health::Failed | Health::Parked, None) => Diagnosis::MirrorStuck,
+        (Health::SourceUnavailable | Health::DestinationUnavailable, _) => Diagnosis::MirrorWithoutCluster,
+        (Health::Stalled, _) => Diagnosis::MirrorStalled,
+        (Health::Undetermined, _) => Diagnosis::MirrorHealthUnknown,
+        _ => Diagnosis::MirrorHeldBack,
+    };
+    let mut finding = diagnosis.finding(message).with_commands(next_steps(scope, &health, error, &names));
     finding.caused_by = match health {
         Health::SourceUnavailable => Some(ProblemKind::SourceUnavailable.code().to_owned()),
         Health::DestinationUnavailable => Some(ProblemKind::ClusterUnusable.code().to_owned()),
         _ => None,
     };
+    finding
+}
+
+/// Returns the commands for mirrors that have the same health and the same error.
+fn next_steps(scope: &Scope<'_>, health: &Health, error: Option<MirrorError>, names: &[&str]) -> Vec<String> {
+    use MirrorError::*;
+    let each = |verb| names.iter().map(|name| scope.topic_command(verb, name, "")).collect::<Vec<_>>();
     match (health, error) {
-        (Health::SourceUnavailable | Health::DestinationUnavailable, _) => finding.fix("Restore the connection. Mirroring then continues automatically.", []),
-        (Health::Undetermined, _) => finding.fix("Check the nodes.", ["lockstep node list".to_owned()]),
-        (_, Some(SourceTopicIdChanged | SourcePartitionsDecreased | UnexpectedTruncation | UnsupportedMessageFormat | ForeignWrite | DestinationLogDiverged)) => finding.fix(
-            "Mirroring cannot continue. A failover keeps the records as an ordinary topic. To copy the source again instead, save the records with 'mirror export', and run 'mirror delete --delete-topic' and 'mirror create'.",
-            each("mirror failover"),
-        ),
-        (_, Some(SourceTopicMayBeDeleted)) => finding.fix(
-            "If the topic was deleted, delete its mirror, which keeps the copy. If the same topic returns, resume the mirror instead.",
-            each("mirror delete"),
-        ),
-        (_, Some(DestinationTopicChanged)) => finding.fix("Delete the mirror, and then create it again.", each("mirror delete")),
-        (Health::Failed, Some(RetentionGap | GapFillRefused)) => finding.fix(
-            "Allow gaps to be filled. A mirror with its own gap.fill must be created again instead.",
-            [vec![scope.set_command("gap.fill", "auto")], each("mirror resume")].concat(),
-        ),
-        (_, Some(HeldForReaders)) => finding.fix(
-            "Stop the named consumers until the mirror is ACTIVE, or accept that they receive fillers.",
-            [scope.set_command("gap.fill.prefix", "record")],
-        ),
-        (Health::Failed | Health::Parked, _) => finding.fix("Fix the cause, then retry.", each("mirror resume")),
-        _ => finding.fix("See each partition.", each("mirror describe").into_iter().take(1)),
+        (Health::SourceUnavailable | Health::DestinationUnavailable, _) => Vec::new(),
+        (Health::Undetermined, _) => vec!["lockstep node list".to_owned()],
+        (
+            _,
+            Some(
+                SourceTopicIdChanged
+                | SourcePartitionsDecreased
+                | UnexpectedTruncation
+                | UnsupportedMessageFormat
+                | ForeignWrite
+                | DestinationLogDiverged,
+            ),
+        ) => each("mirror failover"),
+        (_, Some(SourceTopicMayBeDeleted | DestinationTopicChanged)) => each("mirror delete"),
+        (Health::Failed, Some(RetentionGap | GapFillRefused)) => {
+            [vec![scope.set_command("gap.fill", "auto")], each("mirror resume")].concat()
+        }
+        (_, Some(HeldForReaders)) => vec![scope.set_command("gap.fill.prefix", "record")],
+        (Health::Off | Health::Failed | Health::Parked, _) => each("mirror resume"),
+        _ => each("mirror describe").into_iter().take(1).collect(),
     }
 }
 
@@ -251,11 +251,7 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             cluster.label()
         );
         let command = cluster.tool("kafka-topics", &format!(" --describe{}", flag("topic", first)));
-        findings.push(
-            Error
-                .of(PARTITIONS, message)
-                .fix("Find the brokers of the missing replicas, and start them.", [command]),
-        );
+        findings.push(Diagnosis::PartitionsUnavailable.finding(message).with_commands([command]));
     }
     let short: Vec<_> = scope
         .running()
@@ -267,10 +263,14 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             "the source has {missing} more than {}",
             named("mirror", short.iter().map(|mirror| &mirror.name))
         );
-        findings.push(rated(ProblemKind::MissingPartitions, PARTITIONS, message).fix(
-            "A running mirror adds them within seconds, if it has ALTER on its topic and the destination has room.",
-            short.iter().take(NAMES_MAX).map(|mirror| scope.topic_command("mirror describe", &mirror.name, "")),
-        ));
+        findings.push(
+            Diagnosis::PartitionsMissing.finding(message).with_commands(
+                short
+                    .iter()
+                    .take(NAMES_MAX)
+                    .map(|mirror| scope.topic_command("mirror describe", &mirror.name, "")),
+            ),
+        );
     }
     findings.extend(too_few_for_nodes(scope, facts));
     let is_unknown = |mirror: &MirrorTopic| {
@@ -280,14 +280,14 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         scope.running().filter(|mirror| is_unknown(mirror)).map(|mirror| &mirror.name).collect();
     if !unknown.is_empty() {
         findings.push(
-            NotChecked.of(PARTITIONS, format!("a cluster did not describe {}", named("topic", unknown))),
+            Check::Partitions.not_checked(format!("a cluster did not describe {}", named("topic", unknown))),
         );
     }
     match facts.mirrors.is_empty() {
         true => findings,
         false => or_ok(
             findings,
-            PARTITIONS,
+            Check::Partitions,
             "every source partition has a mirror partition, and both have a leader",
         ),
     }
@@ -305,10 +305,12 @@ fn too_few_for_nodes(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         let name = &row.mirror_topic_name;
         let partitions = count(row.num_partitions as usize, "partition");
         let flags = format!(" --alter{} --partitions {nodes}", flag("topic", &row.source_topic_name));
-        Warning.of(PARTITIONS, format!("mirror '{name}' is over a minute behind, and with {partitions} it cannot use all {nodes} nodes")).fix(
-            "Only if the lag keeps growing, add partitions at the source. That moves keys to other partitions, and cannot be undone.",
-            [facts.source.tool("kafka-topics", &flags)],
-        )
+        let message = format!(
+            "mirror '{name}' is over a minute behind, and with {partitions} it cannot use all {nodes} nodes"
+        );
+        Diagnosis::FewerPartitionsThanNodes
+            .finding(message)
+            .with_commands([facts.source.tool("kafka-topics", &flags)])
     };
     facts.mirrors.iter().filter(is_limited).map(finding).collect()
 }
@@ -329,11 +331,8 @@ pub fn limits(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let mut findings = Vec::new();
     for ((is_serious, message), topics) in by_message {
         let message = format!("{}: {message}", named("mirror", topics));
-        findings.push(if is_serious {
-            rated(ProblemKind::RefusedConfig, LIMITS, message)
-        } else {
-            Warning.of(LIMITS, message)
-        });
+        let diagnosis = if is_serious { Diagnosis::NeededConfigRefused } else { Diagnosis::ConfigLeftOut };
+        findings.push(diagnosis.finding(message));
     }
     let batch_bytes = |mirror: &MirrorTopic| mirror.configs.get("max.message.bytes")?.parse::<i64>().ok();
     let largest = scope.running().filter_map(|mirror| Some((batch_bytes(mirror)?, &mirror.name))).max();
@@ -343,11 +342,7 @@ pub fn limits(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         let message = format!(
             "mirror '{name}' allows records of {bytes} bytes, and the destination has {REQUEST_BYTES}={limit}"
         );
-        findings.push(
-            Warning
-                .of(LIMITS, message)
-                .fix("If records are that large, raise the limit in each broker's server.properties.", []),
-        );
+        findings.push(Diagnosis::RequestLimitBelowRecords.finding(message));
     }
     findings
 }

@@ -1,4 +1,6 @@
 //! Derives a report from facts. Causes come before their symptoms, and similar problems share one finding.
+//!
+//! A check supplies messages and commands. Every severity and all advice come from `codes::doctor`.
 
 mod access;
 mod clients;
@@ -13,10 +15,11 @@ mod syncs;
 use std::cmp::Reverse;
 use std::fmt::Display;
 
-use api_model::{DoctorReport, Finding, Severity};
+use api_model::{DoctorReport, Finding, text};
 use assessment::protection::Facts;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Cluster};
+use codes::doctor::{self, Check};
 
 use super::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::{shell, views};
@@ -114,21 +117,18 @@ fn ordered(checks: impl IntoIterator<Item = Vec<Finding>>) -> Vec<Finding> {
         findings.sort_by_key(|finding| Reverse(finding.severity));
         let rest = findings.split_off(FINDINGS_MAX.min(findings.len()));
         all.extend(findings);
-        all.extend(rest.first().map(|first| {
-            let message = format!("and {}", count(rest.len(), "more finding"));
-            first
-                .severity
-                .of(&first.check, message)
-                .fix("Fix the others and check again, or check one topic.", [])
-        }));
+        all.extend(
+            rest.first()
+                .map(|worst| doctor::left_out(worst, format!("and {}", count(rest.len(), "more finding")))),
+        );
     }
     all.sort_by_key(|finding| Reverse(finding.severity));
     all
 }
 
 /// Returns the findings, or one that says that the check passed.
-fn or_ok(findings: Vec<Finding>, check: &str, message: impl Into<String>) -> Vec<Finding> {
-    if findings.is_empty() { vec![Severity::Ok.of(check, message)] } else { findings }
+fn or_ok(findings: Vec<Finding>, check: Check, message: impl Into<String>) -> Vec<Finding> {
+    if findings.is_empty() { vec![check.passed(message)] } else { findings }
 }
 
 fn count(number: usize, noun: &str) -> String {
@@ -137,13 +137,5 @@ fn count(number: usize, noun: &str) -> String {
 
 /// Returns text such as `topics 'a', 'b' and 7 more`.
 fn named(noun: &str, names: impl IntoIterator<Item = impl Display>) -> String {
-    let mut names = names.into_iter();
-    let listed: Vec<String> = names.by_ref().take(NAMES_MAX).map(|name| format!("'{name}'")).collect();
-    let more = Some(names.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-    format!(
-        "{noun}{} {}{}",
-        if listed.len() == 1 { "" } else { "s" },
-        listed.join(", "),
-        more.unwrap_or_default()
-    )
+    text::named(noun, names.into_iter(), NAMES_MAX)
 }

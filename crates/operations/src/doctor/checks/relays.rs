@@ -1,23 +1,19 @@
 //! Checks the relay through which the nodes reach a cluster.
 
-use api_model::Severity::{self, Error, Warning};
 use api_model::{Finding, RelayRow, RelayState};
+use codes::doctor::{Check, Diagnosis};
 
 use super::{count, named};
 use crate::doctor::facts::ClusterFacts;
 use crate::shell::{self, flag};
-
-const RELAY: &str = "relay";
 
 pub fn relay(cluster: &ClusterFacts) -> Vec<Finding> {
     let Some(relay) = &cluster.relay else { return Vec::new() };
     let subject = format!("relay '{}' of {}", relay.name, cluster.label());
     if relay.state == RelayState::Deleted {
         let create = format!("{} > relay.token", shell::lockstep("relay create", &relay.name, ""));
-        let advice = "Create it, and run it beside the source with the new token.";
-        return vec![
-            Error.of(RELAY, format!("{subject} does not exist")).fix(advice, [create, run_command(cluster)]),
-        ];
+        let finding = Diagnosis::RelayDeleted.finding(format!("{subject} does not exist"));
+        return vec![finding.with_commands([create, run_command(cluster)])];
     }
     let mut findings = Vec::new();
     if !relay.not_listening.is_empty() {
@@ -25,20 +21,17 @@ pub fn relay(cluster: &ClusterFacts) -> Vec<Finding> {
             "{subject} cannot connect to {} without --relay-listen",
             named("node", &relay.not_listening)
         );
-        findings.push(Error.of(RELAY, message).fix(
-            "Add these flags to each of those nodes, with its own public name in place of HOST, and restart it.",
-            ["lockstep server --relay-listen 0.0.0.0:7783 --relay-advertise HOST:7783".to_owned()],
-        ));
+        findings.push(Diagnosis::NodesAcceptNoRelay.finding(message).with_commands([
+            "lockstep server --relay-listen 0.0.0.0:7783 --relay-advertise HOST:7783".to_owned(),
+        ]));
     }
     if !relay.missing_on.is_empty() {
-        let advice = match relay.processes.is_empty() {
-            true => "Run the relay beside the source. If it runs, its log says why it cannot connect.",
-            false => {
-                "The relay's log says why. Check those nodes' --relay-advertise and the firewalls, or name them in --connect."
-            }
+        let diagnosis = match relay.processes.is_empty() {
+            true => Diagnosis::RelayNotRunning,
+            false => Diagnosis::RelayMissesNodes,
         };
         let message = format!("{subject} is not connected to {}", named("node", &relay.missing_on));
-        findings.push(Error.of(RELAY, message).fix(advice, [run_command(cluster)]));
+        findings.push(diagnosis.finding(message).with_commands([run_command(cluster)]));
     }
     if findings.is_empty() {
         findings.push(redundancy(cluster, relay, &subject));
@@ -53,13 +46,10 @@ fn redundancy(cluster: &ClusterFacts, relay: &RelayRow, subject: &str) -> Findin
     with_one.sort_unstable();
     if with_one.is_empty() {
         let copies = count(relay.processes.len(), "running instance");
-        return Severity::Ok
-            .of(RELAY, format!("{subject} has {copies}, and every responding node has several"));
+        return Check::Relay.passed(format!("{subject} has {copies}, and every responding node has several"));
     }
     let message = format!("only one process of {subject} is connected to {}", named("node", with_one));
-    let advice =
-        "Mirroring stops while that process is down. Run a second one with the same token on another host.";
-    Warning.of(RELAY, message).fix(advice, [run_command(cluster)])
+    Diagnosis::RelayNotRedundant.finding(message).with_commands([run_command(cluster)])
 }
 
 /// Returns the command that runs the cluster's relay for the brokers that are known.

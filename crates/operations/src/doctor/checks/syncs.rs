@@ -8,19 +8,16 @@ use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::Finding;
-use api_model::Severity::{self, NotChecked, Warning};
+use codes::doctor::{Check, Diagnosis};
 use kafka::api::acls::{Operation, ResourceType};
 use kafka::authorizer::Resource;
 use settings::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
-use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE};
+use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
 
 use super::{count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::shell::flag;
 
-const FILTERS: &str = "filters";
-const GROUPS: &str = "groups";
-const ACLS: &str = "acls";
 const NEEDS_BOTH: &str = "a comparison needs both clusters";
 const EVERY_ACL: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any"},"accessFilter":{"operation":"any","permissionType":"any"}}]}"#;
 
@@ -54,41 +51,33 @@ fn by_name(scope: &Scope<'_>, kind: ResourceType, filters: &Filters, facts: &Lin
     let selected: BTreeSet<&str> =
         names.into_iter().flatten().map(String::as_str).filter(|name| filters.includes(name)).collect();
     let idle = filters.unmatched(&selected);
-    let mut finding = match selected.is_empty() || idle.is_empty() {
-        true => selection(scope, key, noun, every, names.map(|_| selected.len())),
-        false => Warning
-            .of(
-                FILTERS,
-                format!("no {noun} that Lockstep can see matches {} of {key}", named("filter", idle)),
-            )
-            .fix("Check the names and their patternType.", [scope.link_command("configuration list", "")]),
+    if names.is_none() || (!selected.is_empty() && idle.is_empty()) {
+        return selection(scope, key, noun, every, names.map(|_| selected.len()));
+    }
+    let mut finding = match selected.is_empty() {
+        true => selection(scope, key, noun, every, Some(0)),
+        false => Diagnosis::FilterMatchesNothing
+            .finding(format!("no {noun} that Lockstep can see matches {} of {key}", named("filter", idle)))
+            .with_commands([scope.link_command("configuration list", "")]),
     };
-    if let Some(warning) = filters.warnings().first()
-        && finding.severity == Warning
-    {
+    if let Some(warning) = filters.warnings().first() {
         finding.message = format!("{}; {warning}", finding.message);
     }
     // Brokers list only what the client may describe, so the filter may be right.
     let is_hidden = |filter: Resource| facts.source.is_allowed(&filter, Operation::Describe) == Some(false);
-    if finding.severity == Warning && needs::included(filters, kind, "").any(is_hidden) {
-        return finding.fix(
-            format!("First grant the missing DESCRIBE at the source, without which {noun}s are hidden."),
-            [],
-        );
+    if needs::included(filters, kind, "").any(is_hidden) {
+        return Diagnosis::NamesHidden { noun }.finding(finding.message);
     }
     finding
 }
 
 fn selection(scope: &Scope<'_>, key: &str, noun: &str, every: &str, selected: Option<usize>) -> Finding {
     match selected {
-        None => NotChecked.of(FILTERS, format!("the source's {noun}s were not listed")),
-        Some(0) => {
-            Warning.of(FILTERS, format!("{key} selects no {noun} that Lockstep can see at the source")).fix(
-                format!("Correct the filters. This command selects every {noun}, so narrow it as needed."),
-                [scope.set_command(key, every)],
-            )
-        }
-        Some(number) => Severity::Ok.of(FILTERS, format!("{key} selects {}", count(number, noun))),
+        None => Check::Filters.not_checked(format!("the source's {noun}s were not listed")),
+        Some(0) => Diagnosis::NothingSelected { noun }
+            .finding(format!("{key} selects no {noun} that Lockstep can see at the source"))
+            .with_commands([scope.set_command(key, every)]),
+        Some(number) => Check::Filters.passed(format!("{key} selects {}", count(number, noun))),
     }
 }
 
@@ -109,32 +98,21 @@ fn difference(scope: &Scope<'_>, state: OffsetState, groups: &BTreeSet<&String>)
             let place = if state == OffsetState::Ahead { "ahead" } else { "kept behind" };
             let message =
                 format!("the destination is {place} for {groups}, so the sync leaves these offsets alone");
-            Warning.of(GROUPS, message).fix(
-                "That is right for consumers that have moved. Reset only a group that should follow the source again.",
-                resets,
-            )
+            Diagnosis::OffsetsLeftAlone.finding(message).with_commands(resets)
         }
-        OffsetState::Obsolete => Warning
-            .of(
-                GROUPS,
-                format!("the destination has synced offsets of {groups} that the source no longer has"),
-            )
-            .fix("Remove the offsets of a group that was deleted so that it starts again.", resets),
-        OffsetState::NotSyncedBack => Warning
-            .of(
-                GROUPS,
-                format!("the offsets of {groups} on the opposite link's mirrors do not reach the originals"),
-            )
-            .fix(
-                format!("Set {OFFSET_SYNC_BACK_ENABLE}=true on the opposite link, and compare again."),
-                compare,
-            ),
+        OffsetState::Obsolete => Diagnosis::OffsetsObsolete
+            .finding(format!("the destination has synced offsets of {groups} that the source no longer has"))
+            .with_commands(resets),
+        OffsetState::NotSyncedBack => Diagnosis::OffsetsNotSyncedBack
+            .finding(format!(
+                "the offsets of {groups} on the opposite link's mirrors do not reach the originals"
+            ))
+            .with_commands(compare),
         OffsetState::Pending | OffsetState::PendingBack => {
             let side = if state == OffsetState::Pending { "destination" } else { "source" };
-            Warning.of(GROUPS, format!("the {side} does not have the latest offsets of {groups}")).fix(
-                "An active group is usually one round behind. Wait for the sync, and see what remains.",
-                compare,
-            )
+            Diagnosis::OffsetsPending
+                .finding(format!("the {side} does not have the latest offsets of {groups}"))
+                .with_commands(compare)
         }
     }
 }
@@ -142,8 +120,8 @@ fn difference(scope: &Scope<'_>, state: OffsetState, groups: &BTreeSet<&String>)
 pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let report = match &facts.offsets {
         _ if OffsetSettings::of(&scope.link.configs).is_none() => return Vec::new(),
-        None => return vec![NotChecked.of(GROUPS, NEEDS_BOTH)],
-        Some(Err(why)) => return vec![NotChecked.of(GROUPS, why)],
+        None => return vec![Check::Groups.not_checked(NEEDS_BOTH)],
+        Some(Err(why)) => return vec![Check::Groups.not_checked(why)],
         Some(Ok(report)) => report,
     };
     let mut by_state: BTreeMap<OffsetState, BTreeSet<&String>> = BTreeMap::new();
@@ -156,50 +134,45 @@ pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         report
             .errors
             .first()
-            .map(|error| NotChecked.of(GROUPS, format!("not all offsets were compared: {error}"))),
+            .map(|error| Check::Groups.not_checked(format!("not all offsets were compared: {error}"))),
     );
     if report.more > 0 {
-        findings.push(NotChecked.of(GROUPS, format!("{} more offsets of the link differ", report.more)));
+        findings.push(Check::Groups.not_checked(format!("{} more offsets of the link differ", report.more)));
     }
     if report.groups == 0 {
         return findings;
     }
-    or_ok(findings, GROUPS, format!("the offsets of {} are in step", count(report.groups, "group")))
+    or_ok(findings, Check::Groups, format!("the offsets of {} are in step", count(report.groups, "group")))
 }
 
 pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let preview = match &facts.acl_preview {
         _ if AclSettings::of(&scope.link.configs).is_none() => return Vec::new(),
-        None => return vec![NotChecked.of(ACLS, NEEDS_BOTH)],
-        Some(Err(why)) => return vec![NotChecked.of(ACLS, why)],
+        None => return vec![Check::Acls.not_checked(NEEDS_BOTH)],
+        Some(Err(why)) => return vec![Check::Acls.not_checked(why)],
         Some(Ok(preview)) => preview,
     };
     let pending = preview.first_change.as_ref().map(|line| {
-        Warning.of(ACLS, format!("the destination's ACLs are not in step; for example, {line}")).fix(
-            "If this stays after the next round, see what holds the sync back.",
-            [scope.link_command("task list", "")],
-        )
+        Diagnosis::AclsPending
+            .finding(format!("the destination's ACLs are not in step; for example, {line}"))
+            .with_commands([scope.link_command("task list", "")])
     });
     let access = &preview.findings;
     let mut findings = Vec::from_iter(pending);
     findings.extend(needed_grants(&facts.destination, access));
-    findings.extend(access.unchecked.iter().map(|what| NotChecked.of(ACLS, what)));
+    findings.extend(access.unchecked.iter().map(|what| Check::Acls.not_checked(what)));
     // With narrow filters, the task does not see every reader.
     let errors = || facts.observed.iter().flat_map(|link| link.problems.values()).flatten();
     let unreported = access
         .exposures
         .iter()
         .filter(|text| !errors().any(|error| error.is_error() && error.detail.contains(*text)));
-    findings.extend(
-        unreported.map(|text| {
-            Warning.of(ACLS, text).fix("Change the destination's ACLs, or accept the reader.", [])
-        }),
-    );
+    findings.extend(unreported.map(|text| Diagnosis::ReaderAdmitted.finding(text)));
     // The task's errors and the link's risks name the other differences, and they rule out an OK.
     if !access.exposures.is_empty() || !access.not_copied.is_empty() {
         return findings;
     }
-    or_ok(findings, ACLS, "the ACL sync has nothing to create or delete")
+    or_ok(findings, Check::Acls, "the ACL sync has nothing to create or delete")
 }
 
 fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<Finding> {
@@ -210,26 +183,16 @@ fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<
     for alike in resources.chunk_by(|one, other| one.kind == other.kind && one.pattern == other.pattern) {
         commands.extend(destination.grant(alike, needs::operations(alike[0].kind)));
     }
-    let advice = "Set the variables to principals such as User:admin, and run the commands in this order. Each grant \
-                  closes its resources to all other users, so grant the destination's own users their access too.";
-    Some(Warning.of(ACLS, message).fix(format!("{advice}{}", later_names(destination, access)), commands))
+    let patterns = &wider_patterns(destination, access);
+    Some(Diagnosis::GrantsNeeded { patterns }.finding(message).with_commands(commands))
 }
 
-/// Returns the advice for the names that the link's filters will select later. A grant on a filter's whole pattern can
-/// lock out the destination's own users, so it is not among the finding's commands.
-fn later_names(destination: &ClusterFacts, access: &AccessFindings) -> String {
+/// Returns the patterns of the link's filters that cover a needed grant, and also the names that will be selected later.
+fn wider_patterns(destination: &ClusterFacts, access: &AccessFindings) -> Vec<String> {
     let patterns = destination
         .needs
         .keys()
         .filter(|pattern| pattern.prefix().is_some() && !access.needed_grants.contains(*pattern));
     let wider = patterns.filter(|pattern| access.needed_grants.iter().any(|grant| pattern.covers(grant)));
-    let named: Vec<String> = wider.map(ToString::to_string).collect();
-    if named.is_empty() {
-        return String::new();
-    }
-    format!(
-        " These commands cover only today's names, and each later one will need a grant too. To grant them all at once, \
-         run the commands of --print-acls instead. That closes {} to users without an ACL.",
-        named.join(" and ")
-    )
+    wider.map(ToString::to_string).collect()
 }

@@ -43,38 +43,18 @@ pub fn routine_warnings(comparison: &ClientComparison) -> Vec<String> {
 
 impl Summary {
     fn of(kind: &Kind, alike: &[&ClientDifference]) -> Self {
-        let (start, advice) = match kind {
-            Kind::LoginMissing => (
-                "the destination lacks SCRAM users, so their clients cannot log in there",
-                Some(
-                    "Create the users whose clients will move, with their passwords in the commands' variables.",
-                ),
-            ),
-            Kind::QuotaMissing => (
-                "the destination lacks quotas that the source has",
-                Some("Create the quotas. A rate applies to each broker, so adapt it to their number."),
-            ),
-            Kind::AccessLost => (
-                "users would lose access at the destination",
-                Some(
-                    "Grant the access, or narrow the DENY that refuses it. A renamed mirror needs its own ACLs.",
-                ),
-            ),
-            Kind::WriteLost => (
-                "the destination would refuse producers",
-                Some("Allow these writes only after the stop, because a write fails a running mirror."),
-            ),
-            Kind::AccessReturns => (
-                "access would return that was revoked while the clients were away, or granted only at the destination",
-                Some(
-                    "Revoke it at the destination, or grant it at the source. Narrow a pattern that is still in use.",
-                ),
-            ),
-            Kind::AccessNotSynced => ("users would lose access that no synced ACL grants", None),
-            Kind::AccessGained | Kind::Unknown(_) => {
-                ("users would have more access at the destination", None)
+        let start = match kind {
+            Kind::LoginMissing => "the destination lacks SCRAM users, so their clients cannot log in there",
+            Kind::QuotaMissing => "the destination lacks quotas that the source has",
+            Kind::AccessLost => "users would lose access at the destination",
+            Kind::WriteLost => "the destination would refuse producers",
+            Kind::AccessReturns => {
+                "access would return that was revoked while the clients were away, or granted only at the destination"
             }
+            Kind::AccessNotSynced => "users would lose access that no synced ACL grants",
+            Kind::AccessGained | Kind::Unknown(_) => "users would have more access at the destination",
         };
+        let advice = codes::doctor::client_advice(kind);
         let named = listed(alike.iter().map(|difference| difference.message.clone()), "; ");
         let mut seen = BTreeSet::new();
         let commands = alike.iter().flat_map(|difference| &difference.commands);
