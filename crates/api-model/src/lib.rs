@@ -17,6 +17,7 @@ mod forecasts;
 mod gaps;
 mod group_offsets;
 mod kept_copies;
+pub mod limits;
 mod link_operations;
 mod link_plan;
 mod link_requests;

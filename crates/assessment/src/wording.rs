@@ -2,14 +2,13 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-/// The maximum number of partitions that a message names.
-const LISTED_PARTITIONS_MAX: usize = 8;
+use api_model::limits::MESSAGE_NAMES_MAX;
 
 /// Returns `partitions 0, 3`, or `None` for an empty list.
 pub fn format_partitions(partitions: &[u32]) -> Option<String> {
     let mut indexes: Vec<String> = partitions.iter().map(u32::to_string).collect();
-    let more = indexes.len().saturating_sub(LISTED_PARTITIONS_MAX);
-    indexes.truncate(LISTED_PARTITIONS_MAX);
+    let more = indexes.len().saturating_sub(MESSAGE_NAMES_MAX);
+    indexes.truncate(MESSAGE_NAMES_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     (!indexes.is_empty()).then(|| format!("partitions {}{more}", indexes.join(", ")))
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
@@ -25,8 +26,6 @@ const TASK: &str = "SourceActivity";
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A topic counts as written to for this long after its log has grown.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
-/// The number of topics whose producers are read, and the number of producers that are named.
-const NAMED_MAX: usize = 8;
 
 /// The last high watermarks of the source topics, and the partition and time of each topic's last growth.
 #[derive(Default)]
@@ -118,7 +117,7 @@ async fn observe(
     consumers.retain(|topic, _| growth.ends.contains_key(topic));
     let mut sentences = Vec::new();
     if !growth.grown.is_empty() {
-        let topics = api_model::text::named("topic", growth.grown.keys(), NAMED_MAX);
+        let topics = api_model::text::named("topic", growth.grown.keys(), MESSAGE_NAMES_MAX);
         let ids = producer_ids(context, growth).await;
         let ids = if ids.is_empty() {
             String::new()
@@ -150,7 +149,7 @@ async fn observe(
 async fn producer_ids(context: &LinkContext, growth: &Growth) -> Vec<String> {
     let (source, mut ids) = (context.clusters.group_source(), BTreeSet::new());
     let since_ms = context.clusters.now_ms() - (ACTIVE_FOR + INTERVAL).as_millis() as i64;
-    for (topic, (partition, _)) in growth.grown.iter().take(NAMED_MAX) {
+    for (topic, (partition, _)) in growth.grown.iter().take(MESSAGE_NAMES_MAX) {
         let latest = latest_producer(source, topic, *partition);
         ids.extend(
             latest

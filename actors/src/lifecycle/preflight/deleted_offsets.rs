@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::LISTED_MAX;
 use catalog::restored_offsets::RestoredOffsets;
 use data_path::status::registry::TaskError;
 use kafka::Client;
@@ -18,8 +19,6 @@ const READ_TIMEOUT: Duration = Duration::from_secs(12);
 /// A cluster that has just returned needs a few seconds to load its groups.
 const READ_ATTEMPTS: u32 = 5;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// The maximum number of groups that a message names.
-const NAMED_MAX: usize = 50;
 
 /// The effect of a restore on the committed offsets of the topic that it deletes.
 #[derive(Clone, Debug, Default)]
@@ -182,7 +181,7 @@ fn unread(cluster: &str, topic: &str, error: &TaskError) -> String {
 
 /// Returns text such as `groups 'a', 'b' and 7 more`.
 pub fn named_groups<'a>(groups: impl Iterator<Item = &'a String>) -> String {
-    api_model::text::groups(groups, NAMED_MAX)
+    api_model::text::groups(groups, LISTED_MAX)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use tokio::time::Instant;
 
 /// The time for which the source must receive no records. A producer that is only slow writes again within
@@ -14,9 +15,6 @@ pub const QUIET: Duration = Duration::from_secs(10);
 
 /// The time after which a lag that does not change is explained. It exceeds the waits of a handover.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
-
-/// The maximum number of partitions that a message names.
-const NAMED_MAX: usize = 8;
 
 /// The log end offsets of one partition. The mirror's offset was read first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,8 +146,8 @@ impl CatchUp {
 }
 
 fn format_partitions(partitions: &[u32]) -> String {
-    let names: Vec<String> = partitions.iter().take(NAMED_MAX).map(u32::to_string).collect();
-    let more = match partitions.len().checked_sub(NAMED_MAX) {
+    let names: Vec<String> = partitions.iter().take(MESSAGE_NAMES_MAX).map(u32::to_string).collect();
+    let more = match partitions.len().checked_sub(MESSAGE_NAMES_MAX) {
         None | Some(0) => String::new(),
         Some(more) => format!(" and {more} more"),
     };

@@ -4,6 +4,7 @@
 use std::mem::discriminant;
 use std::sync::Arc;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
 use catalog::link_operation::{OperationStep, Phase};
 use catalog::write_blocks::BlockState;
@@ -20,9 +21,6 @@ use crate::lifecycle::link_operation::{TASK, set_remark};
 use crate::sync::group_offsets::at_stop::backlogs;
 use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::wait::Wait;
-
-/// The number of topics or groups that a message names.
-const NAMED_MAX: usize = 8;
 
 pub(crate) fn is_held(link: &Link) -> bool {
     link.running_operation().is_some_and(|operation| operation.phase == Phase::Held)
@@ -88,7 +86,7 @@ impl Hold {
         if groups.is_empty() {
             Ok(())
         } else {
-            Err(Wait::UnfinishedGroups(text::groups(groups.iter(), NAMED_MAX)))
+            Err(Wait::UnfinishedGroups(text::groups(groups.iter(), MESSAGE_NAMES_MAX)))
         }
     }
 
@@ -135,14 +133,14 @@ fn describe(promotions: &[Promotion]) -> String {
         .collect();
     let Some((topic, wait)) = obstacles.first() else {
         let busy = held(promotions).filter(|promotion| promotion.catch_up.quiet_at().is_some());
-        let topics = text::named("topic", busy.map(|promotion| &promotion.mirror.name), NAMED_MAX);
+        let topics = text::named("topic", busy.map(|promotion| &promotion.mirror.name), MESSAGE_NAMES_MAX);
         return format!("{} s without a write to {topics} at the source", QUIET.as_secs());
     };
     if concerns_whole_link(wait) {
         return wait.to_string();
     }
     let similar = obstacles.iter().filter(|(_, other)| discriminant(*other) == discriminant(*wait));
-    let topics = text::named("topic", similar.clone().map(|(topic, _)| topic), NAMED_MAX);
+    let topics = text::named("topic", similar.clone().map(|(topic, _)| topic), MESSAGE_NAMES_MAX);
     match similar.count() {
         1 => format!("{topics}, which waits for {wait}"),
         _ => format!("{topics}, of which '{topic}' waits for {wait}"),

@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::MirrorTopic;
 
 /// The time limit of a request for the source's log starts. The source has just responded.
 pub(super) const LIMIT: Duration = Duration::from_secs(5);
-
-/// The maximum number of partitions that the remark names.
-const NAMED_MAX: usize = 8;
 
 /// Returns a remark if the source holds offsets below the mirror's log start, or if that could not be checked.
 ///
@@ -39,9 +37,9 @@ fn remark(missing: &[Range<i64>]) -> Option<String> {
     let name = |(partition, range): &(usize, &Range<i64>)| {
         format!("partition {partition} offsets {} to {}", range.start, range.end - 1)
     };
-    let mut named: Vec<String> = missing.iter().take(NAMED_MAX).map(name).collect();
-    if missing.len() > NAMED_MAX {
-        named.push(format!("{} more partitions", missing.len() - NAMED_MAX));
+    let mut named: Vec<String> = missing.iter().take(MESSAGE_NAMES_MAX).map(name).collect();
+    if missing.len() > MESSAGE_NAMES_MAX {
+        named.push(format!("{} more partitions", missing.len() - MESSAGE_NAMES_MAX));
     }
     (count > 0).then(|| {
         format!("the source still holds {count} offsets below this topic's log start ({})", named.join(", "))

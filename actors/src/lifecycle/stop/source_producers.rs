@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::EXAMPLES_MAX;
 use catalog::MirrorTopic;
 use data_path::clusters::link_clusters::LinkClusters;
 use kafka::api::producers::{self, ProducerState};
@@ -20,9 +21,6 @@ use crate::sync::wait::Wait;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The maximum number of requests in flight. A pass starts no more than that.
 const READS_MAX: usize = 4;
-
-/// The maximum number of producers that the message names.
-const NAMED_MAX: usize = 3;
 
 /// The description of one source topic's producers, and the time at which it was last requested.
 #[derive(Default)]
@@ -94,10 +92,10 @@ fn format_producers(mut producers: Vec<ProducerState>, partition: i32, now_ms: i
     }
     producers.retain(|producer| silent_s(producer) < QUIET.as_secs() as i64);
     producers.sort_by_key(|producer| (silent_s(producer), producer.producer_id));
-    let named = producers.iter().take(NAMED_MAX);
+    let named = producers.iter().take(EXAMPLES_MAX);
     let named: Vec<String> =
         named.map(|producer| format!("{} ({} s ago)", producer.producer_id, silent_s(producer))).collect();
-    let more = match producers.len().saturating_sub(NAMED_MAX) {
+    let more = match producers.len().saturating_sub(EXAMPLES_MAX) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use api_model::limits::DETAILED_MAX;
 use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::status::registry::TaskError;
@@ -18,8 +19,6 @@ use super::scope::Scopes;
 use super::settings::{AclSettings, AclSyncMode};
 use super::{deny_overlap, record};
 
-/// The maximum number of lines of each kind.
-const LINES_MAX: usize = 100;
 const NO_DELETION: &str = "AclSync would delete nothing now";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,8 +77,8 @@ pub(super) async fn plan_now(
 fn describe(plan: &AclPlan, mode: AclSyncMode) -> AclPreview {
     let mut lines = plan.findings.warnings();
     let mut add = |all: Vec<String>| {
-        let more = all.len().saturating_sub(LINES_MAX);
-        lines.extend(all.into_iter().take(LINES_MAX));
+        let more = all.len().saturating_sub(DETAILED_MAX);
+        lines.extend(all.into_iter().take(DETAILED_MAX));
         if more > 0 {
             lines.push(format!("and {more} more"));
         }

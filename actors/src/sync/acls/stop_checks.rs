@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::acls::AclState;
 use catalog::{Catalog, Link};
 use data_path::status::registry::TaskError;
@@ -19,8 +20,6 @@ use crate::sync::round_report::RoundReport;
 
 /// The check of patterns lists the destination's topics and ACLs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
-/// The remarks share one line, because the remarks on withheld ACLs can fill the task's list.
-const NAMED_MAX: usize = 5;
 
 #[derive(Default)]
 pub(super) struct StopChecks {
@@ -65,13 +64,13 @@ impl StopChecks {
                            could not move; grant ALTER on the cluster";
             found.add_general_error(TaskError::authorization(message.to_owned()));
         }
-        for remark in self.remarks.iter().take(NAMED_MAX) {
+        for remark in self.remarks.iter().take(SUMMARY_NAMES_MAX) {
             found.add_general_remark(remark.clone());
         }
-        if self.remarks.len() > NAMED_MAX {
+        if self.remarks.len() > SUMMARY_NAMES_MAX {
             found.add_general_remark(format!(
                 "{} more patterns would stay expanded",
-                self.remarks.len() - NAMED_MAX
+                self.remarks.len() - SUMMARY_NAMES_MAX
             ));
         }
     }

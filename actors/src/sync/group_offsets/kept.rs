@@ -1,14 +1,13 @@
 //! Formats the remark that lists the destination offsets of a group that the sync does not overwrite, and the
 //! reason.
 
+use api_model::limits::MESSAGE_NAMES_MAX;
+
 use super::plan::{Author, KeptOffset};
 use super::settings::KEEP_DESTINATION;
 
 /// Every remark about positions that are ahead starts with this word. Released nodes rely on that.
 pub const AHEAD: &str = "AHEAD";
-
-/// The largest number of partitions that are named for one cause.
-const NAMED_MAX: usize = 8;
 
 pub fn remark(kept: &[KeptOffset]) -> Option<String> {
     let other = named(kept, Author::Other).map(|named| format!("Another client committed {named}. "));
@@ -57,7 +56,7 @@ fn named(kept: &[KeptOffset], author: Author) -> Option<String> {
 
 /// Joins the first few items and counts the rest. Returns `None` if there are no items.
 pub(super) fn list(mut items: impl Iterator<Item = String>) -> Option<String> {
-    let named: Vec<String> = items.by_ref().take(NAMED_MAX).collect();
+    let named: Vec<String> = items.by_ref().take(MESSAGE_NAMES_MAX).collect();
     let more = match items.count() {
         0 => String::new(),
         more => format!(" and {more} more"),

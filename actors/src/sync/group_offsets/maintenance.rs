@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::LISTED_MAX;
 use catalog::positions::UPDATES_MAX;
 use catalog::{Action, Catalog, Feature, Link};
 use consensus::Applied;
@@ -107,7 +108,7 @@ impl Maintenance {
         }
         self.sweeps.swept(&mirrors, remaining.is_empty(), Instant::now());
         let new = remaining.iter().filter(|(group, _)| !marks.remaining.contains_key(*group));
-        for (group, cause) in new.take(super::REPORTED_MAX) {
+        for (group, cause) in new.take(LISTED_MAX) {
             let group = group.as_deref().unwrap_or_default();
             tracing::warn!(link = %link.name, %group, %cause, "{TASK}: legacy commit metadata may remain");
         }

@@ -98,9 +98,6 @@ pub(super) use self::commit::IN_USE;
 /// The task name that users see.
 pub const TASK: &str = "ConsumerOffsetSync";
 
-/// The maximum number of errors and remarks that are reported. The rest are only counted.
-const REPORTED_MAX: usize = 50;
-
 /// The dependencies of one round or one sweep.
 #[derive(Clone)]
 struct OffsetSyncContext {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_model::limits::LISTED_MAX;
 use catalog::positions::SavedPosition;
 use catalog::risks::RiskKind;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
@@ -22,7 +23,7 @@ use super::plan::{self, Author, Rules, Targets};
 use super::read::{self, Side, Wanted};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
-use super::{REPORTED_MAX, format_error, kept, obsolete, opposite, share_groups};
+use super::{format_error, kept, obsolete, opposite, share_groups};
 use crate::sync::round_report::RoundReport;
 
 /// The maximum number of out-of-sync partitions that a report lists.
@@ -202,7 +203,7 @@ pub fn compare<'a>(
             in_sync: differences.in_sync,
             more_in_sync: differences.more_in_sync,
             commits_below_start,
-            errors: TaskView::of(super::TASK, found.into_problems(Subject::Group), REPORTED_MAX)
+            errors: TaskView::of(super::TASK, found.into_problems(Subject::Group), LISTED_MAX)
                 .errors
                 .into_iter()
                 // The view has the keys of the peer message, in which the name of the link is empty.

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use api_model::limits::REVIEW_NAMES_MAX;
 use catalog::Link;
 use catalog::risks::{Names, ObservedRisk, RiskChange, RiskKind};
 use data_path::status::problem::stored::SHARE_GROUPS;
-
-/// The maximum number of groups that the remark names.
-const NAMED_MAX: usize = 20;
 
 /// Sets or clears the link's risk.
 pub(super) fn risk(groups: &BTreeSet<String>) -> RiskChange {
@@ -30,8 +28,8 @@ pub fn remark(groups: &BTreeSet<String>) -> Option<String> {
 
 fn describe(groups: &Names) -> Option<String> {
     let mut named: Vec<String> =
-        groups.first.iter().take(NAMED_MAX).map(|group| format!("'{group}'")).collect();
-    if let more @ 1.. = groups.count.saturating_sub(NAMED_MAX as u64) {
+        groups.first.iter().take(REVIEW_NAMES_MAX).map(|group| format!("'{group}'")).collect();
+    if let more @ 1.. = groups.count.saturating_sub(REVIEW_NAMES_MAX as u64) {
         named.push(format!("and {more} more"));
     }
     (!named.is_empty()).then(|| {

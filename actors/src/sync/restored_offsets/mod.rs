@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::LISTED_MAX;
 use catalog::restored_offsets::{RestoredOffset, RestoredOffsets};
 use catalog::{Action, Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
@@ -40,8 +41,6 @@ const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 const DELETION_SETTLES_AFTER: Duration = Duration::from_secs(10);
 /// While other offsets are still to come, those that have arrived leave the catalog at this interval.
 const REMOVAL_INTERVAL: Duration = Duration::from_secs(20);
-/// The maximum number of offsets that an error names.
-const REPORTED_MAX: usize = 50;
 
 /// Committed offsets by group.
 pub(crate) type Groups = BTreeMap<String, GroupOffsets>;
@@ -282,7 +281,7 @@ async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors 
 fn commit_error(error: &kafka::Error, offsets: &GroupOffsets) -> TaskError {
     let named = offsets
         .iter()
-        .take(REPORTED_MAX)
+        .take(LISTED_MAX)
         .map(|(at, to)| format!("{}[{}] at {}", at.topic, at.partition, to.offset));
     let failed = format!("cannot commit {}", named.collect::<Vec<_>>().join(", "));
     match error.code() {

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{ProblemKind, Risk, RiskSeverity};
 use catalog::Link;
 use catalog::risks::{NAMES_MAX, Names, RecordedRisk, RiskKind};
@@ -11,8 +12,6 @@ use codes::problems::{self, Circumstances, Effect, Row};
 
 use crate::wording::rfc3339;
 
-/// The number of names in a message.
-pub(super) const NAMED_MAX: usize = 5;
 /// The number of different messages for one kind and severity. The remaining topics share one more risk.
 const MESSAGES_MAX: usize = 5;
 
@@ -135,7 +134,7 @@ impl Finding {
 }
 
 fn named(noun: &str, Names { first, count }: &Names) -> Option<String> {
-    let listed: Vec<String> = first.iter().take(NAMED_MAX).map(|name| format!("'{name}'")).collect();
+    let listed: Vec<String> = first.iter().take(SUMMARY_NAMES_MAX).map(|name| format!("'{name}'")).collect();
     match (*count, count.saturating_sub(listed.len() as u64)) {
         (0, _) => None,
         _ if listed.is_empty() => Some(format!("{count} {noun}s")),

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use api_model::ProblemKind::*;
 use api_model::RiskSeverity::Notice;
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::text;
 use catalog::schemas::{FEW_IDS_LEFT, REPORT_REFRESH_MS, SchemaPhase};
 use catalog::stop::StopKind;
@@ -14,7 +15,7 @@ use catalog::{Catalog, Link, MirrorTopic};
 use codes::problems::kind_of_conflict;
 use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENABLE, SCHEMA_SYNC_MS};
 
-use super::finding::{Finding, NAMED_MAX};
+use super::finding::Finding;
 use super::{BEHIND_FROM_MS, Facts, completed_stop, is_stop_final};
 use crate::wording::rfc3339;
 use crate::{registries, schema_rows};
@@ -32,7 +33,7 @@ pub fn schema_dependents(catalog: &Catalog, link: &Link) -> Option<String> {
         format!(
             "when the schema sync of link '{}' ends, new schemas no longer arrive for {} either",
             link.name,
-            text::named("link", names.iter(), NAMED_MAX)
+            text::named("link", names.iter(), SUMMARY_NAMES_MAX)
         )
     })
 }

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use api_model::ProblemKind::{StepPending, StepRefused};
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{UnfinishedStop, text};
 use catalog::unfinished::{Step, Unfinished};
 use catalog::{Catalog, Link, MirrorTopic};
 
-use super::finding::{Finding, NAMED_MAX};
+use super::finding::Finding;
 
 /// The number of refusals in a mirror's row. Those of ACLs and configs come first.
 const REFUSALS_MAX: usize = 20;
@@ -43,7 +44,7 @@ pub fn waiting_for(steps: &Unfinished) -> Option<String> {
         }
     }
     if !groups.is_empty() {
-        parts.push(format!("the offsets of {}", text::groups(groups.iter(), NAMED_MAX)));
+        parts.push(format!("the offsets of {}", text::groups(groups.iter(), SUMMARY_NAMES_MAX)));
     }
     (!parts.is_empty()).then(|| format!("the destination to accept {}", parts.join(" and ")))
 }

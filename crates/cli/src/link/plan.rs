@@ -1,12 +1,10 @@
 //! Formats the plan of a new link.
 
+use api_model::limits::REVIEW_NAMES_MAX;
 use api_model::text::{self, printable};
 use api_model::{LinkPlan, PlannedMirror};
 
 use crate::output;
-
-/// The number of topics that a line names after a real creation. A dry run names all.
-const NAMED_MAX: usize = 20;
 
 /// Returns the topics that get no mirror, and the totals. A dry run first lists the mirrors.
 pub fn describe(plan: &LinkPlan, is_dry_run: bool) -> String {
@@ -22,7 +20,7 @@ pub fn describe(plan: &LinkPlan, is_dry_run: bool) -> String {
         ("CONFLICT", &plan.conflicts),
     ] {
         for group in groups {
-            let named_max = if is_dry_run { group.topics.len() } else { NAMED_MAX };
+            let named_max = if is_dry_run { group.topics.len() } else { REVIEW_NAMES_MAX };
             let topics = text::named("topic", group.topics.iter(), named_max);
             lines.push_str(&printable(&format!("{label}: {topics}: {}", group.reason)));
             lines.push('\n');

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text::{named, printable, quote};
 use api_model::{PreparationAction, PreparationRow, PreparationState};
 use clap::Args;
@@ -16,8 +17,6 @@ use crate::{Remote, Scope};
 
 /// A script needs all topics, so it waits for them even without `--wait`.
 const SCRIPT_WAIT: Duration = Duration::from_secs(60);
-/// The number of topics that a sentence names.
-const NAMED_MAX: usize = 8;
 
 #[derive(Debug, Args)]
 pub struct Prepare {
@@ -102,7 +101,7 @@ impl Prepare {
         let plan = client.prepare_link(link, action, true)?;
         let topics = match plan.changed_topics.is_empty() {
             true => "no topic".to_owned(),
-            false => printable(&named("topic", plan.changed_topics.iter(), NAMED_MAX)),
+            false => printable(&named("topic", plan.changed_topics.iter(), MESSAGE_NAMES_MAX)),
         };
         let cluster = &link.destination;
         let effect = match action {
@@ -179,7 +178,10 @@ fn check_result(row: &PreparationRow, ends_wait: bool) -> Result<(), Failure> {
     if names.is_empty() {
         return Ok(());
     }
-    Err(Failure::new(format!("the link does not protect {} yet", named("topic", names.iter(), NAMED_MAX))))
+    Err(Failure::new(format!(
+        "the link does not protect {} yet",
+        named("topic", names.iter(), MESSAGE_NAMES_MAX)
+    )))
 }
 
 fn table(row: &PreparationRow) -> String {

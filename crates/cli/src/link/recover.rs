@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use api_model::limits::REVIEW_NAMES_MAX;
 use api_model::text::{named, printable};
 use api_model::{RecoverLink, RecoveryPlan, RecoveryRecordRow};
 use clap::Args;
@@ -12,8 +13,6 @@ use crate::failure::Failure;
 use crate::output::{self, Format, or_dash, print_message};
 use crate::{Remote, times};
 
-/// The number of topics that the plan names for each status. Its JSON has all of them.
-const NAMED_MAX: usize = 20;
 /// The end of the year 9999. A record can claim any time, and a later one cannot be formatted.
 const TIME_MS_MAX: i64 = 253_402_300_799_000;
 
@@ -121,7 +120,7 @@ fn describe(plan: &RecoveryPlan) -> String {
     rows.extend(plan.configs.iter().map(|(key, value)| ("Config", format!("{key}={value}"))));
     rows.extend(plan.topic_configs.iter().map(|config| ("Topic config", config.clone())));
     for (status, topics) in &plan.topics {
-        rows.push(("Mirrors", format!("{status}: {}", named("topic", topics.iter(), NAMED_MAX))));
+        rows.push(("Mirrors", format!("{status}: {}", named("topic", topics.iter(), REVIEW_NAMES_MAX))));
     }
     rows.push(("Source", or_dash(plan.record.source_cluster.as_ref())));
     rows.extend(plan.addresses.iter().map(|(key, value)| ("Address", format!("{key}={value}"))));

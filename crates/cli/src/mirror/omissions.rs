@@ -1,9 +1,7 @@
 //! The lines of `lockstep mirror describe` about records that the source has and the mirror lacks.
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{DeletedEarlyRow, KeylessRecordsRow};
-
-/// A line names at most this many partitions. The JSON output has all of them.
-const NAMED_MAX: usize = 8;
 
 pub fn deleted_early(rows: &[DeletedEarlyRow]) -> Option<(&'static str, String)> {
     let ranges = list(rows, |row| {
@@ -29,9 +27,9 @@ pub fn keyless_records(rows: &[KeylessRecordsRow]) -> Option<(&'static str, Stri
 }
 
 pub(super) fn list<T>(rows: &[T], show: impl Fn(&T) -> String) -> Option<String> {
-    let mut named: Vec<String> = rows.iter().take(NAMED_MAX).map(show).collect();
-    if rows.len() > NAMED_MAX {
-        named.push(format!("and some in {} more partitions", rows.len() - NAMED_MAX));
+    let mut named: Vec<String> = rows.iter().take(MESSAGE_NAMES_MAX).map(show).collect();
+    if rows.len() > MESSAGE_NAMES_MAX {
+        named.push(format!("and some in {} more partitions", rows.len() - MESSAGE_NAMES_MAX));
     }
     (!named.is_empty()).then(|| named.join(", "))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api_model::limits::LISTED_MAX;
 use api_model::text::printable;
 use api_model::{AlterMirrorRow, DivergentPartition, RestoreMirrors};
 use clap::Args;
@@ -14,9 +15,6 @@ use super::stop::{Reporting, abbreviated_list, annotated, finish, print_rejected
 use super::{Client, Failure, Remote, TopicSelection, output, print_message, print_warnings};
 use crate::client::{ExportSide, Received};
 use crate::record_export::RecordExport;
-
-/// A message names at most this many groups.
-const GROUPS_NAMED_MAX: usize = 50;
 
 #[derive(Debug, Args)]
 pub struct Restore {
@@ -148,7 +146,7 @@ fn print_restored_groups(rows: &[AlterMirrorRow]) {
         print_message(&printable(&format!(
             "The restore keeps the committed offsets of {}, capped where the logs diverge, unless the offset sync \
              brings newer ones. Keep their consumers stopped on that cluster until the mirror has caught up.",
-            api_model::text::groups(groups.into_iter(), GROUPS_NAMED_MAX)
+            api_model::text::groups(groups.into_iter(), LISTED_MAX)
         )));
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use api_model::limits::REVIEW_NAMES_MAX;
 use api_model::{AlterMirrorRow, LinkRow, MirrorRow, Protection, ProtectionLevel, StopResult};
 use clap::Args;
 
@@ -18,9 +19,6 @@ use crate::{protection, times};
 
 /// For more topics than this, the command lists all mirror topics of the link instead of fetching each one.
 const ONE_BY_ONE_MAX: usize = 3;
-
-/// A confirmation prompt names at most this many topics.
-const NAMED_MAX: usize = 20;
 
 const MOVE_CLIENTS: &str = "Stop the clients, then change their address, then start them. Without a restart, they can \
      lose or repeat records.";
@@ -304,10 +302,10 @@ fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, Topi
     )
 }
 
-/// Joins the first `NAMED_MAX` items and appends the number of the remaining ones.
+/// Joins the first `REVIEW_NAMES_MAX` items and appends the number of the remaining ones.
 pub fn abbreviated_list(descriptions: &[String]) -> String {
-    let named: Vec<&str> = descriptions.iter().take(NAMED_MAX).map(String::as_str).collect();
-    let more = match descriptions.len().checked_sub(NAMED_MAX) {
+    let named: Vec<&str> = descriptions.iter().take(REVIEW_NAMES_MAX).map(String::as_str).collect();
+    let more = match descriptions.len().checked_sub(REVIEW_NAMES_MAX) {
         None | Some(0) => String::new(),
         Some(more) => format!(" and {more} more"),
     };

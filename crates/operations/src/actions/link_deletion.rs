@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::REVIEW_NAMES_MAX;
 use api_model::{LinkRow, Resource};
 use assessment::protection::{RESTART_ADVICE, is_stop_final};
 use catalog::write_blocks::BlockState;
@@ -26,8 +27,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of command rounds. A mirror that is not set up needs two, and concurrent changes can
 /// require more.
 const ROUNDS_MAX: u32 = 5;
-/// The maximum number of topics that an error message names.
-const LISTED_TOPICS_MAX: usize = 20;
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeleteOptions {
@@ -252,8 +251,8 @@ fn current_link<'a>(catalog: &'a Catalog, link: &Link) -> ApiResult<&'a Arc<Link
 
 fn still_stopping(link: &Link, limit: Duration) -> ApiError {
     let describe = |mirror: &MirrorTopic| format!("'{}' ({})", mirror.name, mirror.display_status());
-    let named: Vec<String> = unstopped_mirrors(link).take(LISTED_TOPICS_MAX).map(describe).collect();
-    let more = match unstopped_mirrors(link).count().saturating_sub(LISTED_TOPICS_MAX) {
+    let named: Vec<String> = unstopped_mirrors(link).take(REVIEW_NAMES_MAX).map(describe).collect();
+    let more = match unstopped_mirrors(link).count().saturating_sub(REVIEW_NAMES_MAX) {
         0 => String::new(),
         more => format!(" and {more} more"),
     };

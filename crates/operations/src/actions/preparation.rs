@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actors::lifecycle::auto_create::forecast::unseen_topics;
 use actors::lifecycle::preflight::PreflightError;
+use api_model::limits::DETAILED_MAX;
 use api_model::{PreparationAction, PreparationRow};
 use assessment::snapshot::FleetSnapshot;
 use catalog::preparation::PreparationRequest;
@@ -16,8 +17,6 @@ use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::preparation as view;
 
-/// A response says what this many mirrors wait for.
-const DETAILED_MAX: usize = 100;
 /// The command line asks another node if a read takes much longer.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use actors::sync::acls::read_only::{self, Topics};
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
 use catalog::{Catalog, Link};
 
 use crate::api::Api;
-use crate::views::link_operation::NAMED_MAX;
 
 /// The link's task needs about a second to delete the ACLs of a deleted mirror.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub(super) async fn before_link_deletion(api: &Api, link: &Link) -> Option<Strin
     (!topics.is_empty()).then(|| {
         format!(
             "the DENY WRITE ACLs of read-only mirrors stay on {}; remove them with kafka-acls",
-            text::named("topic", topics.iter(), NAMED_MAX)
+            text::named("topic", topics.iter(), MESSAGE_NAMES_MAX)
         )
     })
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use actors::lifecycle::auto_create::preview;
 use actors::sync::acls::prerequisites::{self, AclSyncObstacle};
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{ConfigChange, ConfigOperation, CreateLinkRequest, LinkPlan, Selection, text};
 use catalog::{Catalog, Feature, Link};
 use data_path::config::auto_create::filters_of;
@@ -16,7 +17,6 @@ use crate::api::Api;
 use crate::api::preflight::{CHECK_TIMEOUT, no_response};
 use crate::error::ApiResult;
 use crate::views::fills::Preparing;
-use crate::views::link_operation::NAMED_MAX;
 use crate::views::link_plan;
 
 /// With the other checks of a new link, this stays below the minute for which the CLI waits.
@@ -75,7 +75,7 @@ fn still_mirrored(link: &Link, changes: &[ConfigChange]) -> Option<String> {
     Some(format!(
         "the link still mirrors {}, because an exclusion ends no mirror; to end one, run \
          'lockstep mirror delete TOPIC --link {}'",
-        text::named("topic", excluded, NAMED_MAX),
+        text::named("topic", excluded, MESSAGE_NAMES_MAX),
         link.name
     ))
 }

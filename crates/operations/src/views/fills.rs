@@ -2,11 +2,10 @@
 
 use std::cmp::Reverse;
 
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{FillForecast, TopicFill};
 use assessment::wording::rough_time;
 use data_path::config::fill_rates::{FillWork, LONG_FILL};
-
-const NAMED_MAX: usize = 5;
 
 /// Says whether the topics with a long fill wait for prepared directories.
 #[derive(Clone, Copy, Debug)]
@@ -37,7 +36,7 @@ pub fn forecast(mut topics: Vec<(&str, FillWork)>, preparing: Preparing<'_>) -> 
         return None;
     }
     let long_topics = topics.partition_point(|(_, work)| work.time() > LONG_FILL);
-    let slowest = topics.iter().take(NAMED_MAX).map(|(name, work)| TopicFill {
+    let slowest = topics.iter().take(SUMMARY_NAMES_MAX).map(|(name, work)| TopicFill {
         mirror_topic_name: (*name).to_owned(),
         offsets: work.offsets,
         seconds: work.time().as_secs(),

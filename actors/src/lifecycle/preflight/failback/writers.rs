@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
 use catalog::TopicId;
 use data_path::clusters::high_watermarks;
@@ -15,8 +16,6 @@ use crate::lifecycle::link_operation::source_activity::latest_producer;
 const WATCH_TIME: Duration = Duration::from_secs(2);
 /// The check only adds a warning, so it must not hold the plan up.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of topics whose producers are read.
-const NAMED_MAX: usize = 8;
 
 pub(super) async fn warning(client: &Client, cluster: &str, topics: &[Arc<str>]) -> Option<String> {
     if topics.is_empty() {
@@ -39,7 +38,7 @@ async fn describe(client: &Client, topics: &[Arc<str>]) -> Result<Option<String>
         let Some(partition) = earlier.iter().zip(&ends).position(|(earlier, end)| end > earlier) else {
             continue;
         };
-        if grown.len() < NAMED_MAX {
+        if grown.len() < MESSAGE_NAMES_MAX {
             ids.extend(
                 latest_producer(client, &topic, partition as i32).await.map(|producer| producer.producer_id),
             );
@@ -51,7 +50,10 @@ async fn describe(client: &Client, topics: &[Arc<str>]) -> Result<Option<String>
     }
     let known = match ids.is_empty() {
         true => String::new(),
-        false => format!(" (last known: {})", text::named("producer id", ids.iter(), NAMED_MAX)),
+        false => format!(" (last known: {})", text::named("producer id", ids.iter(), MESSAGE_NAMES_MAX)),
     };
-    Ok(Some(format!("producers{known} still write to {}", text::named("topic", grown.iter(), NAMED_MAX))))
+    Ok(Some(format!(
+        "producers{known} still write to {}",
+        text::named("topic", grown.iter(), MESSAGE_NAMES_MAX)
+    )))
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api_model::limits::EXAMPLES_MAX;
 use catalog::MirrorTopic;
 use kafka::api::acls::Operation::{Alter, Read};
 use kafka::api::acls::{Acl, Permission, ResourceType};
@@ -19,8 +20,6 @@ use crate::sync::acls::{after_move, staging};
 
 /// The search for readers ends after this many ACLs, because each may be compared with every mirror.
 const EXPOSURES_MAX: usize = 10;
-/// The number of resources that one message names.
-const NAMED_MAX: usize = 3;
 
 /// Each text is a message for the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,7 +82,7 @@ impl AccessFindings {
 }
 
 fn named(resources: &[impl ToString]) -> String {
-    let first: Vec<String> = resources.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    let first: Vec<String> = resources.iter().take(EXAMPLES_MAX).map(ToString::to_string).collect();
     match resources.len() - first.len() {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api_model::limits::REVIEW_NAMES_MAX;
 use catalog::acls::{AclBinding, AclState};
 use catalog::unfinished::Owed;
 use catalog::{Catalog, Link, MirrorTopic};
@@ -20,9 +21,6 @@ use crate::sync::acls::read::{is_former_source, topic_acls_from_destination};
 use crate::sync::acls::record;
 use crate::sync::acls::settings::AclSettings;
 use crate::sync::stop_set::StepOutcome;
-
-/// The maximum number of ACLs that a stop names for one topic.
-const NAMED_MAX: usize = 20;
 
 pub const IGNORED_RANGE: &str = "the destination ignores its address range";
 
@@ -141,8 +139,8 @@ impl TopicAcls<'_> {
                 .risks
                 .push(BlanketDenies::new(&present, blocking.iter().flatten()).risk(self.mirror, |_| false));
         }
-        let more = remarks.len().saturating_sub(NAMED_MAX);
-        remarks.truncate(NAMED_MAX);
+        let more = remarks.len().saturating_sub(REVIEW_NAMES_MAX);
+        remarks.truncate(REVIEW_NAMES_MAX);
         remarks.extend((more > 0).then(|| format!("and {more} more ACLs")));
         outcome.problems = remarks.into_iter().map(|text| remark(self.mirror, text)).collect();
         outcome.unfinished.acls = owed(&missing, &destination.refusals);
@@ -168,11 +166,11 @@ pub fn remark(mirror: &MirrorTopic, text: String) -> Problem {
     Problem::of_topic(ProblemKind::StopRemark, &mirror.name, text)
 }
 
-/// Formats up to [`NAMED_MAX`] ACLs and a count of the rest.
+/// Formats up to [`REVIEW_NAMES_MAX`] ACLs and a count of the rest.
 pub fn listed(acls: &BTreeSet<Acl>) -> String {
-    let mut named: Vec<String> = acls.iter().take(NAMED_MAX).map(ToString::to_string).collect();
-    if acls.len() > NAMED_MAX {
-        named.push(format!("{} more", acls.len() - NAMED_MAX));
+    let mut named: Vec<String> = acls.iter().take(REVIEW_NAMES_MAX).map(ToString::to_string).collect();
+    if acls.len() > REVIEW_NAMES_MAX {
+        named.push(format!("{} more", acls.len() - REVIEW_NAMES_MAX));
     }
     named.join(", ")
 }

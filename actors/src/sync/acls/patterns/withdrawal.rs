@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::EXAMPLES_MAX;
 use catalog::acls::AclState;
 use catalog::{Catalog, Link, LinkId};
 use data_path::support::catalog_port::CatalogPort;
@@ -179,7 +180,6 @@ pub async fn kept_grants_warning(
     link: &Link,
     topics: &Topics,
 ) -> Result<Option<String>, String> {
-    const NAMED_MAX: usize = 3;
     let settings = AclSettings::configured(&link.configs);
     let own = own_principals(source, destination, &settings).await.map_err(|error| error.message)?;
     let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
@@ -193,7 +193,7 @@ pub async fn kept_grants_warning(
     Ok(Some(format!(
         "clients could write to the new mirrors of {} on '{}' through its own ACLs, such as {example}, and a write fails \
          a mirror",
-        api_model::text::named("topic", opened.iter(), NAMED_MAX),
+        api_model::text::named("topic", opened.iter(), EXAMPLES_MAX),
         link.destination
     )))
 }

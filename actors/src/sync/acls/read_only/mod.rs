@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Action, Catalog, Link};
 use futures_util::future::BoxFuture;
@@ -30,8 +31,6 @@ use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::permit;
 
-/// The number of topics or principals that a message names.
-const NAMED_MAX: usize = 8;
 /// A plan is shown without this check if the destination is slower.
 const PREVIEW_LIMIT: Duration = Duration::from_secs(10);
 
@@ -166,8 +165,11 @@ pub(super) async fn open_at_stop(
         result => return result.map(|()| BTreeMap::new()),
     };
     let describe = |writers: &[DeniedWriter]| {
-        let names =
-            api_model::text::named("principal", writers.iter().map(|writer| &writer.principal), NAMED_MAX);
+        let names = api_model::text::named(
+            "principal",
+            writers.iter().map(|writer| &writer.principal),
+            MESSAGE_NAMES_MAX,
+        );
         let refusal = format!("the read-only mirror's DENY WRITE for {names} was not deleted ({why})");
         (writers[0].topic.clone(), refusal)
     };

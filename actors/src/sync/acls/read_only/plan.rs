@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
 use catalog::read_only::DeniedWriter;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, concerns, host};
 
-use super::{NAMED_MAX, Topics};
+use super::Topics;
 use crate::sync::acls::mirrors::grants_write;
 
 const OPEN_BY_GRANT: &str = "an ACL lets User:* write, and a DENY for User:* would stop Lockstep too; replace that \
@@ -52,7 +53,7 @@ impl DenyPlan {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (why, topics) in &self.open {
-            let topics = text::named("topic", topics.iter(), NAMED_MAX);
+            let topics = text::named("topic", topics.iter(), MESSAGE_NAMES_MAX);
             warnings.push(format!("Lockstep cannot close {topics} to other writers: {why}"));
         }
         warnings

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_model::limits::LISTED_MAX;
 use catalog::MirrorTopic;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::unfinished::{Owed, OwedOffset, OwedOffsets, Unfinished};
@@ -16,7 +17,7 @@ use crate::sync::group_offsets::ledger::{Ledger, fingerprint};
 use crate::sync::group_offsets::owed::{UNKNOWN, identity, owe};
 use crate::sync::group_offsets::plan::KeptOffset;
 use crate::sync::group_offsets::scan::Topics;
-use crate::sync::group_offsets::{REPORTED_MAX, kept, with_group};
+use crate::sync::group_offsets::{kept, with_group};
 use crate::sync::stop_set::StepOutcome;
 use crate::sync::wait::Wait;
 
@@ -246,8 +247,8 @@ impl TopicOutcome {
         {
             return Err(Wait::GroupOffsets(hold.message));
         }
-        if self.remarks.len() > REPORTED_MAX {
-            let more = self.remarks.drain(..self.remarks.len() - REPORTED_MAX).count();
+        if self.remarks.len() > LISTED_MAX {
+            let more = self.remarks.drain(..self.remarks.len() - LISTED_MAX).count();
             self.remarks.push(format!("and {more} more groups"));
         }
         let problem = |remark| {

@@ -2,13 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::Capabilities;
 use settings::link_keys::{GAP_FILL, GAP_FILL_MARKERS_MAX, GAP_FILL_PREFIX};
 
 use crate::config::link::GapFill;
-
-/// The number of groups that a message names. The others are counted.
-const NAMED_MAX: usize = 5;
 
 /// The way to fill a prefix that has readers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,7 +74,7 @@ pub fn hold_reason(readers: &[&str], no_markers: &str) -> String {
 }
 
 pub fn name_groups(groups: &[&str]) -> String {
-    api_model::text::groups(groups.iter(), NAMED_MAX)
+    api_model::text::groups(groups.iter(), SUMMARY_NAMES_MAX)
 }
 
 #[cfg(test)]

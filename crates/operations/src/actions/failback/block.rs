@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::acls::write_block;
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{FailBackLink, LinkOperationRow, OperationState, TopicOutcome, text};
 use catalog::write_blocks::BlockState;
 use catalog::{Action, Link, MirrorTopic, TopicId};
@@ -18,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::whole_link;
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::NAMED_MAX;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// By default, a transaction times out after 60 s, and its coordinator looks for such transactions every 10 s.
@@ -75,7 +75,7 @@ pub fn start<'a>(
 fn check_plan(plan: &LinkOperationRow, body: &FailBackLink) -> ApiResult<()> {
     if plan.operation.state == OperationState::Refused {
         let reason = plan.outcomes.last().map(|group| {
-            format!("{}: {}", text::named("topic", group.topics.iter(), NAMED_MAX), group.message)
+            format!("{}: {}", text::named("topic", group.topics.iter(), MESSAGE_NAMES_MAX), group.message)
         });
         let reason = reason.unwrap_or_default();
         return Err(ApiError::conflict(format!(
@@ -152,7 +152,7 @@ async fn wait_until_quiet(
             Ok(busy) if busy.is_empty() => return Ok(()),
             Ok(busy) => format!(
                 "the former source has an open transaction, a super user's writes or an unreadable partition in {}",
-                text::named("topic", busy.iter(), NAMED_MAX)
+                text::named("topic", busy.iter(), MESSAGE_NAMES_MAX)
             ),
             Err(error) => format!("the former source cannot be read: {error}"),
         };

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{TopicDeletion, text};
 use catalog::link_operation::OperationKind;
 
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::NAMED_MAX;
 
 /// The deletions that a request allows.
 pub(super) struct Consent<'a> {
@@ -53,7 +53,7 @@ impl<'a> Consent<'a> {
         }
         let offsets: i64 = refused.iter().map(|deletion| deletion.offsets).sum();
         let names = refused.iter().map(|deletion| deletion.deleted_name(kind == OperationKind::Revert));
-        let topics = text::named("topic", names, NAMED_MAX);
+        let topics = text::named("topic", names, MESSAGE_NAMES_MAX);
         let fix = match self.counts.is_empty() {
             true => "save them with --export DIR (counted_offsets), or give them up with --discard (discard)",
             false => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
 use actors::sync::acls::settings::AclSettings;
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{LinkOperationRow, RevertLink, TopicOutcome, text};
 use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
 use catalog::write_blocks::BlockState;
@@ -21,7 +22,7 @@ use crate::actions::link_operation::{self, Decision, describe, skipping};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::fills::{self, Preparing};
-use crate::views::link_operation::{NAMED_MAX, OperationPlan, source_name};
+use crate::views::link_operation::{OperationPlan, source_name};
 
 const PREPARED_RESTORE: &str = "a restored topic with a long fill is deleted first, and then waits for \
     'lockstep link prepare'; until then it is not protected, and the revert does not end";
@@ -188,7 +189,7 @@ fn migrated_warning(migrated: &Link) -> Option<String> {
     }
     Some(format!(
         "an earlier promotion has moved {} to '{}', and a revert takes such a topic only if --topics matches it",
-        text::named("topic", migrated.mirrors.values().map(|mirror| &mirror.source_topic), NAMED_MAX),
+        text::named("topic", migrated.mirrors.values().map(|mirror| &mirror.source_topic), MESSAGE_NAMES_MAX),
         migrated.destination
     ))
 }
@@ -229,7 +230,7 @@ fn unprotected_warning(planned: &[PlannedTopic]) -> Option<String> {
     Some(format!(
         "nothing protects {} until up to {offsets} offsets are copied again, which takes {} at {ASSUMED_OFFSETS_PER_S} \
          records a second, plus any fill",
-        text::named("topic", restored.iter().map(|topic| &topic.name), NAMED_MAX),
+        text::named("topic", restored.iter().map(|topic| &topic.name), MESSAGE_NAMES_MAX),
         if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
     ))
 }

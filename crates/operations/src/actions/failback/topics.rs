@@ -6,13 +6,14 @@ use std::mem;
 use actors::lifecycle::auto_create::forecast::NewTopic;
 use actors::lifecycle::preflight::PreflightError;
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{TopicOutcome, text};
 use catalog::link_operation::OperationKind;
 use data_path::clusters::registry_topic;
 
 use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess, deletion};
 use super::reverse_syncs;
-use crate::views::link_operation::{NAMED_MAX, OperationPlan, PlannedReverseLink, describe_failback};
+use crate::views::link_operation::{OperationPlan, PlannedReverseLink, describe_failback};
 
 /// Adds each topic's failback to the plan, and returns the plans of the topics that can fail back.
 pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<PlannedTopic> {
@@ -40,7 +41,7 @@ pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<Pla
     plan.deletions.sort_by(|a, b| a.mirror_topic_name.cmp(&b.mirror_topic_name));
     plan.warnings.extend(facts.writers_warning);
     for (warning, topics) in config_warnings {
-        plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), NAMED_MAX)));
+        plan.warnings.push(format!("{}: {warning}", text::named("topic", topics.iter(), MESSAGE_NAMES_MAX)));
     }
     plan.warnings.extend(facts.read_only_warnings);
     accepted

@@ -9,6 +9,7 @@ pub(super) mod skipping;
 use std::sync::Arc;
 
 use api_model::LinkOperationRow;
+use api_model::limits::DETAILED_MAX;
 use assessment::protection::{Facts, is_stop_final};
 use assessment::snapshot::FleetSnapshot;
 use catalog::link_operation::{OperationKind, OperationRequest};
@@ -17,9 +18,6 @@ use catalog::{Action, Catalog, Link, MirrorStatus, MirrorTopic};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::views::link_operation::{self as view, OperationPlan};
-
-/// Progress says what this many mirrors of a link wait for.
-const DETAILED_MAX: usize = 100;
 
 /// What an operation would do, and the request that starts it unless the plan has a refusal.
 pub(super) struct Decision {

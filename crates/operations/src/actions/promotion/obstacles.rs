@@ -7,6 +7,7 @@ use std::time::Duration;
 use actors::lifecycle::stalled_groups;
 use actors::sync::group_offsets;
 use api_model::RiskSeverity;
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
 use assessment::protection::{BEHIND_FROM_MS, Facts, is_stop_final};
 use catalog::{Link, MirrorTopic};
@@ -16,8 +17,6 @@ use kafka::api::acls::Operation;
 use kafka::api::authorized;
 use settings::filters::Filters;
 use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_FILTERS};
-
-use crate::views::link_operation::NAMED_MAX;
 
 /// A check delays only the start of the command, and no producer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -37,7 +36,7 @@ pub(super) async fn warnings(
         Ok(groups) => vec![format!(
             "{BLOCKED} by {}, whose members have committed nothing in a partition or are more than a \
              minute behind; stop them or let them catch up first",
-            text::groups(groups.iter(), NAMED_MAX)
+            text::groups(groups.iter(), MESSAGE_NAMES_MAX)
         )],
         Err(why) => vec![format!("it is not known whether a group would keep producers blocked: {why}")],
     };
@@ -101,7 +100,7 @@ fn running_topics(link: &Link, is_selected: impl Fn(&MirrorTopic) -> bool) -> Op
     let mut mirrors =
         link.mirrors.values().filter(|mirror| !is_stop_final(mirror) && is_selected(mirror)).peekable();
     mirrors.peek()?;
-    Some(text::named("topic", mirrors.map(|mirror| &mirror.name), NAMED_MAX))
+    Some(text::named("topic", mirrors.map(|mirror| &mirror.name), MESSAGE_NAMES_MAX))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actors::lifecycle::preflight::{PreflightError, wave};
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{SharedWithWave, text};
 use assessment::protection::Facts;
 use catalog::risks::RiskKind;
@@ -14,7 +15,7 @@ use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::{NAMED_MAX, OperationPlan};
+use crate::views::link_operation::OperationPlan;
 
 const FIELD: &str = "topics";
 /// Each pattern is compared with every mirror.
@@ -102,7 +103,7 @@ fn warnings(link: &Link, shared: &SharedWithWave, reverses: bool) -> Vec<String>
         ("ACL", &shared.grants, of_grants),
     ] {
         if !names.is_empty() {
-            let named = text::named(noun, names.iter(), NAMED_MAX);
+            let named = text::named(noun, names.iter(), MESSAGE_NAMES_MAX);
             warnings.push(format!("the wave shares {named} with other topics. {advice}"));
         }
     }

@@ -1,11 +1,10 @@
 //! Finds the signs that a record is older than the destination's topics.
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text::named;
 use catalog::{Catalog, Link};
 use data_path::config::auto_create::filters_of;
 use kafka::Metadata;
-
-use crate::views::link_operation::NAMED_MAX;
 
 /// `destination` must list all topics.
 pub fn warnings(catalog: &Catalog, link: &Link, destination: &Metadata) -> Vec<String> {
@@ -24,7 +23,7 @@ pub fn warnings(catalog: &Catalog, link: &Link, destination: &Metadata) -> Vec<S
         }
     }
     let unrecorded = unrecorded(catalog, link, destination);
-    let topics = |names: &[&str]| named("topic", names.iter(), NAMED_MAX);
+    let topics = |names: &[&str]| named("topic", names.iter(), MESSAGE_NAMES_MAX);
     let mut warnings = Vec::new();
     if !unrecorded.is_empty() {
         warnings.push(format!(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actors::sync::acls::recovery_topics::RecordAccess;
 use api_model::RecoveryPlan;
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text::named;
 use catalog::recovery::LinkRecord;
 use catalog::{Catalog, Cluster, Link, MirrorStatus, codec};
@@ -13,7 +14,6 @@ use settings::cluster_keys::REGISTRY_URL;
 use settings::validate::is_client_key;
 
 use super::records::Found;
-use crate::views::link_operation::NAMED_MAX;
 
 pub fn of(catalog: &Catalog, destination: &Cluster, found: &Found, access: RecordAccess) -> RecoveryPlan {
     let record = &found.record;
@@ -86,13 +86,13 @@ fn warnings(catalog: &Catalog, destination: &Cluster, record: &LinkRecord) -> Ve
     }
     let mut pending = link.mirrors.values().filter(|mirror| mirror.producer.is_none()).peekable();
     if pending.peek().is_some() {
-        let topics = named("topic", pending.map(|mirror| &mirror.name), NAMED_MAX);
+        let topics = named("topic", pending.map(|mirror| &mirror.name), MESSAGE_NAMES_MAX);
         warnings.push(format!("a failover will not open {topics}, whose set-up had not ended"));
     }
     let mut stopping =
         link.mirrors.values().filter(|mirror| mirror.status == MirrorStatus::PendingStopped).peekable();
     if stopping.peek().is_some() {
-        let topics = named("topic", stopping.map(|mirror| &mirror.name), NAMED_MAX);
+        let topics = named("topic", stopping.map(|mirror| &mirror.name), MESSAGE_NAMES_MAX);
         warnings.push(format!("the recovery will complete the stop of {topics}, and create the ACLs for it"));
     }
     if let blocked @ 1.. = record.blocked_topics() {

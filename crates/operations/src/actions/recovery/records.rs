@@ -6,6 +6,7 @@ use std::time::Duration;
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::recovery::input;
 use api_model::RecoveryRecordRow;
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text::named;
 use catalog::ownership::RECORD_PREFIX;
 use catalog::recovery::LinkRecord;
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep};
 
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
-use crate::views::link_operation::NAMED_MAX;
 
 /// A cluster is the destination of at most this many links. Further records are listed without being read.
 const READ_MAX: usize = 1_000;
@@ -124,7 +124,7 @@ impl Records {
 
 fn choose(rows: &[RecoveryRecordRow], name: &str, cluster: &str) -> ApiResult<LinkId> {
     let matching = Vec::from_iter(rows.iter().filter(|row| row.link_name.as_deref() == Some(name)));
-    let errors = Vec::from_iter(rows.iter().filter_map(|row| row.error.as_deref()).take(NAMED_MAX));
+    let errors = Vec::from_iter(rows.iter().filter_map(|row| row.error.as_deref()).take(MESSAGE_NAMES_MAX));
     match matching[..] {
         [only] => Ok(LinkId(only.link_id.as_str().into())),
         [] if errors.is_empty() => Err(ApiError {
@@ -141,7 +141,7 @@ fn choose(rows: &[RecoveryRecordRow], name: &str, cluster: &str) -> ApiResult<Li
         ))),
         _ => Err(ApiError::conflict(format!(
             "several records belong to a link '{name}'; instead of the name, give one of the {}",
-            named("id", matching.iter().map(|row| &row.link_id), NAMED_MAX)
+            named("id", matching.iter().map(|row| &row.link_id), MESSAGE_NAMES_MAX)
         ))),
     }
 }

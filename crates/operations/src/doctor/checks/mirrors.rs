@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::states::{Health, MirrorStatus};
 use api_model::{Finding, MirrorRow, ProblemKind, Subject};
 use assessment::protection::{BEHIND_FROM_MS, is_stop_final, standby_for};
@@ -14,7 +15,7 @@ use data_path::config::auto_create::{describe_owner, parallel_mirror};
 use kafka::PartitionMetadata;
 use settings::filters::Filters;
 
-use super::{NAMES_MAX, count, named, or_ok};
+use super::{count, named, or_ok};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::shell::flag;
 
@@ -267,7 +268,7 @@ pub fn partitions(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             Diagnosis::PartitionsMissing.finding(message).with_commands(
                 short
                     .iter()
-                    .take(NAMES_MAX)
+                    .take(SUMMARY_NAMES_MAX)
                     .map(|mirror| scope.topic_command("mirror describe", &mirror.name, "")),
             ),
         );

@@ -15,6 +15,7 @@ mod syncs;
 use std::cmp::Reverse;
 use std::fmt::Display;
 
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{DoctorReport, Finding, text};
 use assessment::protection::Facts;
 use catalog::stop::StopKind;
@@ -24,8 +25,6 @@ use codes::doctor::{self, Check};
 use super::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::{shell, views};
 
-/// The number of names that a message lists.
-const NAMES_MAX: usize = 5;
 /// The number of findings that one check reports. More would not be read.
 const FINDINGS_MAX: usize = 12;
 
@@ -137,5 +136,5 @@ fn count(number: usize, noun: &str) -> String {
 
 /// Returns text such as `topics 'a', 'b' and 7 more`.
 fn named(noun: &str, names: impl IntoIterator<Item = impl Display>) -> String {
-    text::named(noun, names.into_iter(), NAMES_MAX)
+    text::named(noun, names.into_iter(), SUMMARY_NAMES_MAX)
 }

@@ -6,10 +6,9 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{ClientComparison, ClientDifference, ClientDifferenceKind as Kind};
 
-/// The number of differences or resources that a message names.
-const NAMED_MAX: usize = 5;
 /// The number of commands in a plan's warning.
 const COMMANDS_MAX: usize = 5;
 
@@ -78,7 +77,7 @@ impl Summary {
 }
 
 fn listed(mut texts: impl ExactSizeIterator<Item = String>, separator: &str) -> String {
-    let named = texts.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(separator);
+    let named = texts.by_ref().take(SUMMARY_NAMES_MAX).collect::<Vec<_>>().join(separator);
     match texts.len() {
         0 => named,
         more => format!("{named}{separator}and {more} more"),

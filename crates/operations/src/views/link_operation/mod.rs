@@ -14,9 +14,6 @@ pub use self::outcomes::describe_failback;
 pub use self::plan::{OperationPlan, PlannedReverseLink};
 pub use self::progress::progress;
 
-/// The number of topics that a sentence names.
-pub const NAMED_MAX: usize = 8;
-
 /// Returns true until the operation has ended and no step of its stops is pending. A cancellation lasts until the
 /// writers are unblocked.
 pub fn is_running(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{
     ClientComparison, FillForecast, LinkOperationRow, OperationState, OperationSummary, Protection,
     RiskSeverity, SharedWithWave, TopicDeletion, TopicOutcome, WrittenTopics, text,
@@ -16,7 +17,7 @@ use data_path::config::fill_rates::LONG_FILL;
 use settings::link_keys::ACL_SYNC_ENABLE;
 
 use super::outcomes::{Outcomes, describe_lost};
-use super::{NAMED_MAX, kind_row, overwritten_name, source_name};
+use super::{kind_row, overwritten_name, source_name};
 use crate::views::{clients, truncate_list};
 
 const PREPARED_DIRECTORIES: &str = "the mirrors that wait for prepared directories are removed; if their script has \
@@ -180,7 +181,7 @@ impl OperationPlan {
             .filter(|group| matches!(group.outcome, TopicOutcome::Conflict | TopicOutcome::Failed));
         let reasons: Vec<_> = refusing
             .map(|group| {
-                format!("{}: {}", text::named("topic", group.topics.iter(), NAMED_MAX), group.message)
+                format!("{}: {}", text::named("topic", group.topics.iter(), MESSAGE_NAMES_MAX), group.message)
             })
             .collect();
         (!reasons.is_empty()).then(|| {
@@ -315,7 +316,7 @@ impl OperationPlan {
 fn describe_writes(written: &WrittenTopics, source: &str, destination: &str) -> String {
     let topics = |names: &[String]| match names {
         [] => "no topic".to_owned(),
-        _ => text::named("topic", names.iter(), NAMED_MAX),
+        _ => text::named("topic", names.iter(), MESSAGE_NAMES_MAX),
     };
     format!(
         " Since mirroring ended, '{source}' was written to in {}, and '{destination}' in {}.",
