@@ -9,13 +9,15 @@ use std::time::Duration;
 use catalog::{Action, Feature, Link, MirrorKey, MirrorTopic, NodeId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::partition_leaders;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::{ErrorCode, Metadata};
 
 use super::empty_logs::{self, EmptyStarts};
 use crate::sync::SyncWriter;
 use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 use crate::sync::topic_configs::ConfigSync;
 
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
@@ -56,18 +58,6 @@ fn already_has_partitions(error: &TopicAdminError) -> bool {
     matches!(error, TopicAdminError::Refused { code: INVALID_PARTITIONS, .. })
 }
 
-/// Converts a failed CreatePartitions request to the task error that the user sees.
-fn to_task_error(partitions: u32, error: &TopicAdminError) -> TaskError {
-    let what =
-        format!("the source topic now has {partitions} partitions, and the new partitions are not mirrored");
-    match error {
-        TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. } => {
-            TaskError::authorization(format!("{what}: grant ALTER on the topic at the destination"))
-        }
-        error => TaskError::internal(format!("{what}: the destination did not add them: {error}")),
-    }
-}
-
 /// Adds partitions to the destination topic and then records them in the catalog. Failures appear among the
 /// link's task errors.
 pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions: u32) {
@@ -90,7 +80,7 @@ pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions
     }
     let configs = ConfigSync { context: context.clone() };
     if let Err(error) = configs.sync_before_adding_partitions(&mirror).await {
-        tracing::warn!(topic, partitions, error = error.message, "cannot add partitions yet");
+        tracing::warn!(topic, partitions, error = error.detail, "cannot add partitions yet");
         registry.set_add_partition_error(&mirror, error);
         return;
     }
@@ -103,7 +93,8 @@ pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions
         && !already_has_partitions(&error)
     {
         tracing::warn!(topic, partitions, %error, "cannot add partitions to the mirror topic; retrying");
-        registry.set_add_partition_error(&mirror, to_task_error(partitions, &error));
+        let request = Request::AddPartitions { total: partitions };
+        registry.set_add_partition_error(&mirror, problems::of_request(Side::Destination, request, &error));
         return;
     }
     let starts = match Box::pin(checked_starts(clusters, known, partitions)).await {
@@ -116,7 +107,7 @@ pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions
                 "cannot use the new partitions of the mirror topic; retrying"
             );
             let message = format!("the source topic's new partitions are not mirrored: {why}");
-            registry.set_add_partition_error(&mirror, TaskError::internal(message));
+            registry.set_add_partition_error(&mirror, Problem::of_link(ProblemKind::Failed, message));
             return;
         }
     };
@@ -212,11 +203,18 @@ mod tests {
 
     #[test]
     fn a_missing_grant_is_named() {
-        let refused = |code| to_task_error(4, &TopicAdminError::Refused { code, message: String::new() });
+        let request = Request::AddPartitions { total: 4 };
+        let refused = |code| {
+            problems::of_request(
+                Side::Destination,
+                request,
+                &TopicAdminError::Refused { code, message: String::new() },
+            )
+        };
         let missing = refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-        assert_eq!(missing.code, "AUTHORIZATION_ERROR");
-        assert!(missing.message.contains("4 partitions") && missing.message.contains("grant ALTER"));
-        assert_eq!(refused(ErrorCode(44)).code, "INTERNAL_ERROR");
+        assert_eq!(missing.kind, ProblemKind::NotAuthorized);
+        assert!(missing.detail.contains("4 partitions") && missing.detail.contains("grant ALTER"));
+        assert_eq!(refused(ErrorCode(44)).kind, ProblemKind::Failed);
     }
 
     #[test]

@@ -6,7 +6,6 @@ mod contexts;
 mod registries;
 mod work;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,15 +13,15 @@ use catalog::schemas::SchemaPhase;
 use catalog::{Catalog, Link, LinkId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::config::client::cluster_configs;
-use data_path::status::problem::{Problem, Subject};
-use data_path::status::registry::{StatusRegistry, TaskError};
+use data_path::status::problem::{Problem, ProblemKind, Subject};
+use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::client::Dial;
 use tokio::time::sleep;
 
 pub use self::registries::{check_destination, check_source, preview_sync};
 use crate::sync::duty::Duty;
-use crate::sync::round_report::RoundReport;
+use crate::sync::problems;
 use crate::sync::runner;
 
 pub const TASK: &str = "SchemaSync";
@@ -136,12 +135,18 @@ impl SchemaTask {
 
 /// Lists the most severe conflict of each subject as a remark. The link's assessment rates the conflicts.
 fn problems(link: &Link) -> Vec<Problem> {
-    let errors =
-        link.schemas.error.iter().map(|error| (None, TaskError::internal(error.to_string()))).collect();
-    let mut remarks = BTreeMap::new();
-    for conflict in link.schemas.report.iter().flat_map(|report| &report.conflicts) {
+    let mut found = Vec::from_iter(
+        link.schemas.error.as_deref().map(|error| Problem::of_link(ProblemKind::Failed, error)),
+    );
+    let conflicts = link.schemas.report.iter().flat_map(|report| &report.conflicts);
+    let remarks = conflicts.map(|conflict| {
         let version = conflict.version.map(|version| format!("version {version}: ")).unwrap_or_default();
-        remarks.entry(Some(conflict.subject.as_str().into())).or_insert(version + &conflict.detail);
-    }
-    RoundReport { errors, remarks }.into_problems(Subject::Schema)
+        Problem::new(
+            ProblemKind::Remark,
+            Subject::Schema(conflict.subject.as_str().into()),
+            version + &conflict.detail,
+        )
+    });
+    problems::add_first_remarks(&mut found, remarks);
+    found
 }

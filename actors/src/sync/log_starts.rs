@@ -23,15 +23,14 @@ use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::config::topic;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
-use data_path::status::registry::TaskError;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{offsets, topics};
-use kafka::{Error, ErrorCode, Metadata};
+use kafka::{Error, Metadata};
 use settings::link_keys::{LOG_START_SYNC_ENABLE, PURGE_SYNC_ENABLE};
 
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::{self, Side};
-use crate::sync::round_report::{Errors, RoundReport, add_general_error};
+use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 use crate::sync::{SyncWriter, is_synced_by};
@@ -84,7 +83,7 @@ impl LinkTask for LogStartSync {
 
     async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         self.pause = Duration::ZERO;
-        let mut problems = trim_mirrors(context, link, &mut self.pause).await.into_problems(Subject::Topic);
+        let mut problems = problems::merge(trim_mirrors(context, link, &mut self.pause).await);
         if !follows_all(&link.configs) {
             // A purge that is not followed costs only disk space, so it must not lower the link's protection.
             for problem in problems.iter_mut().filter(|problem| problem.is_error()) {
@@ -95,8 +94,8 @@ impl LinkTask for LogStartSync {
     }
 }
 
-async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) -> RoundReport {
-    let mut found = RoundReport::default();
+async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) -> Vec<Problem> {
+    let mut found = Vec::new();
     let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, context.node));
     let own_mirrors: Vec<Arc<MirrorTopic>> =
         managed.filter(|mirror| follows(link, mirror)).cloned().collect();
@@ -106,7 +105,7 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
     let applied = context.catalog.applied();
     let capabilities = applied.catalog.capabilities_of(&link.destination_cluster_id);
     if let Some(remark) = capabilities.explain("the destination", catalog::Capability::DeleteRecords) {
-        found.add_general_remark(remark);
+        found.push(Problem::of_link(ProblemKind::Remark, remark));
         return found;
     }
     let (source, destination, mirrors, errors) = match read::verify_topics(
@@ -118,12 +117,12 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
     {
         Ok(topics) => topics,
         Err(error) => {
-            found.add_general_error(error);
+            found.push(error);
             return found;
         }
     };
-    found.add(errors);
-    let starts = read_offsets(context, &mirrors, &source, &destination, &mut found.errors).await;
+    found.extend(errors);
+    let starts = read_offsets(context, &mirrors, &source, &destination, &mut found).await;
     let behind: Vec<PartitionOffsets> =
         starts.into_iter().filter(|log| log.trim_offset(None).is_some()).collect();
     let behind = if behind.is_empty() { behind } else { keep_trimmable(context, behind, &mut found).await };
@@ -141,7 +140,7 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
     {
         Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
         Err(error) => {
-            found.add_general_error(error);
+            found.push(error);
             return found;
         }
     };
@@ -149,17 +148,18 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
         read::groups(Side::Destination, context.clusters.group_destination(), &destination, |_| true).await;
     *pause = Duration::from_secs((groups.listed.len() / GROUPS_PER_SECOND) as u64);
     if !groups.is_complete || !groups.errors.is_empty() {
-        found.add(groups.errors);
-        found.add_general_remark(
-            "no log is trimmed until the committed offsets of every group at the destination are known"
-                .into(),
-        );
+        found.extend(groups.errors);
+        found.push(Problem::of_link(
+            ProblemKind::Remark,
+            "no log is trimmed until the committed offsets of every group at the destination are known",
+        ));
         return found;
     }
     let lowest = lowest_committed_offsets(groups.positions.iter().flat_map(|(group, offsets)| {
         offsets.iter().map(move |(at, position)| (at, position.offset, group.as_str()))
     }));
     let mut by_leader: BTreeMap<i32, Vec<Trim<'_>>> = BTreeMap::new();
+    let mut remarks = Vec::new();
     for log in behind.iter().filter(|log| same.contains(&log.mirror.topic)) {
         let held_by = lowest.get(&log.mirror).filter(|(offset, _)| *offset < log.source_start);
         if let Some((offset, group)) = held_by {
@@ -169,7 +169,7 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
                      of group '{group}'; the source's log starts at {}",
                 at.partition, log.source_start
             );
-            found.remarks.entry(Some(at.topic.clone())).or_insert(remark);
+            remarks.push(Problem::of_topic(ProblemKind::Remark, &at.topic, remark));
         }
         let topic = destination.topics.get(&*log.mirror.topic).and_then(|topic| topic.as_ref().ok());
         // If the partition has no leader, the next round tries again.
@@ -179,9 +179,10 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
             by_leader.entry(leader).or_default().push(Trim { log, to });
         }
     }
+    problems::add_first_remarks(&mut found, remarks);
     for (leader, trims) in &by_leader {
         for trims in trims.chunks(TRIMS_PER_REQUEST) {
-            found.add(trim(context, *leader, trims).await);
+            found.extend(trim(context, *leader, trims).await);
         }
     }
     found
@@ -192,7 +193,7 @@ async fn trim_mirrors(context: &LinkContext, link: &Link, pause: &mut Duration) 
 async fn keep_trimmable(
     context: &LinkContext,
     behind: Vec<PartitionOffsets>,
-    found: &mut RoundReport,
+    found: &mut Vec<Problem>,
 ) -> Vec<PartitionOffsets> {
     const POLICY: &str = "cleanup.policy";
     let names: BTreeSet<&str> = behind.iter().map(|log| &*log.mirror.topic).collect();
@@ -201,7 +202,7 @@ async fn keep_trimmable(
         match topics::topics_configs(context.clusters.group_destination(), some, &[POLICY]).await {
             Ok(some) => described.extend(some),
             Err(error) => {
-                found.add_general_error(to_task_error(&error));
+                found.push(problems::of_request(Side::Destination, Request::DeleteRecords, &error));
                 return Vec::new();
             }
         }
@@ -220,7 +221,7 @@ async fn read_offsets(
     mirrors: &[&Arc<MirrorTopic>],
     source: &Metadata,
     destination: &Metadata,
-    errors: &mut Errors,
+    errors: &mut Vec<Problem>,
 ) -> Vec<PartitionOffsets> {
     let partitions_of = |mirror: &Arc<MirrorTopic>| {
         let mirror = mirror.clone();
@@ -248,7 +249,7 @@ async fn read_offsets(
         )
     );
     let mut known = |side: Side, (found, failures): (BTreeMap<TopicPartition, i64>, Vec<Arc<Error>>)| {
-        failures.iter().for_each(|error| add_general_error(errors, read::cluster_error(side, error)));
+        failures.iter().for_each(|error| errors.push(problems::of_request(side, Request::Read, &**error)));
         found
     };
     let known_starts = known(Side::Source, source_starts);
@@ -267,7 +268,7 @@ struct Trim<'a> {
 }
 
 /// Trims logs of one partition leader with one request.
-async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Errors {
+async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Vec<Problem> {
     let writer = SyncWriter::Sync(context.clone());
     let _write_guard = writer.write_guard(&context.locks).await;
     let log_starts: Vec<_> = trims.iter().map(|trim| (trim.log.mirror.clone(), trim.to)).collect();
@@ -285,7 +286,7 @@ async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Errors 
         offsets::delete_records_of(&connection, &log_starts, Some(gate)).await
     };
     let results = done.await.unwrap_or_else(|error| vec![Err(error); trims.len()]);
-    let mut errors = Errors::new();
+    let mut errors = Vec::new();
     for (Trim { log, to }, result) in trims.iter().zip(results) {
         let TopicPartition { topic, partition } = &log.mirror;
         match result {
@@ -298,25 +299,13 @@ async fn trim(context: &LinkContext, leader: i32, trims: &[Trim<'_>]) -> Errors 
             }
             // The gate is closed: this node may not write to one of the topics at the moment.
             Err(Error::NotSent { .. }) => {}
-            Err(error) => drop(errors.insert(Some(topic.clone()), to_task_error(&error))),
+            Err(error) => {
+                let problem = problems::of_request(Side::Destination, Request::DeleteRecords, &error);
+                errors.push(problem.about(Subject::Topic(topic.clone())));
+            }
         }
     }
     errors
-}
-
-fn to_task_error(error: &Error) -> TaskError {
-    match error.code() {
-        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-            TaskError::authorization(format!("the destination: {error}; grant DELETE on the mirror topic"))
-        }
-        Some(ErrorCode::POLICY_VIOLATION) => {
-            let message = format!(
-                "the destination: {error}; a topic whose cleanup.policy lacks delete cannot be trimmed"
-            );
-            TaskError::misconfiguration(message)
-        }
-        _ => TaskError::internal(format!("the destination: {error}")),
-    }
 }
 
 /// Returns true if the partition may be trimmed: it is being mirrored, it has not failed, and its
@@ -446,15 +435,5 @@ mod tests {
         let at = topic_partition(&"orders".into(), 0);
         let committed = [(&at, 7, "b"), (&at, 5, "a"), (&at, 9, "c")];
         assert_eq!(lowest_committed_offsets(committed.into_iter()), BTreeMap::from([(&at, (5, "a"))]));
-    }
-
-    #[test]
-    fn every_delete_records_error_is_reported_with_its_next_step() {
-        for code in ErrorCode::every() {
-            let task_error = to_task_error(&Error::Broker { what: "DeleteRecords".into(), code });
-            assert!(task_error.message.contains(&code.to_string()), "{}", task_error.message);
-            assert_eq!(task_error.message.contains("grant DELETE"), code.0 == 29);
-            assert_eq!(task_error.code == "MISCONFIGURATION_ERROR", code.0 == 44);
-        }
     }
 }

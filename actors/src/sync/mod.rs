@@ -7,6 +7,7 @@
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
+//! - [`problems`] turns failed requests into problems, and merges those of a round.
 //! - [`runner`] runs the rounds of these tasks, and [`duty`] names the node of each.
 //! - `permit` builds the gate of every write.
 //! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
@@ -21,9 +22,9 @@ pub(crate) mod locks;
 pub mod log_starts;
 pub(crate) mod missed_tombstones;
 pub(crate) mod permit;
+pub mod problems;
 pub mod recovery;
 pub mod restored_offsets;
-pub(crate) mod round_report;
 pub mod runner;
 pub mod set_up_wait;
 pub mod stop_set;

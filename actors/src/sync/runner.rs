@@ -1,16 +1,16 @@
 //! Runs the rounds of a link's tasks. A task says when it is due and returns its problems. The runner waits, logs,
 //! counts the rounds and keeps the task's row in the task list.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_model::limits::LISTED_MAX;
 use catalog::{Catalog, Link, LinkId};
 use consensus::Applied;
 use data_path::status::problem::Problem;
-use data_path::status::registry::{StatusRegistry, TaskError, TaskView};
+use data_path::status::registry::{StatusRegistry, TaskView};
 use data_path::status::task_rounds::{RoundResult, count_round};
-use data_path::status::task_view::LISTED_MAX;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::context::LinkContext;
@@ -178,24 +178,23 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
 pub(crate) struct Reporter {
     name: &'static str,
     listed_max: usize,
-    logged: BTreeMap<Arc<str>, TaskError>,
+    logged: BTreeSet<Problem>,
 }
 
 impl Reporter {
     pub fn new(name: &'static str, listed_max: usize) -> Self {
-        Self { name, listed_max, logged: BTreeMap::new() }
+        Self { name, listed_max, logged: BTreeSet::new() }
     }
 
     pub fn report(&mut self, context: &LinkContext, problems: Vec<Problem>) {
         let view = TaskView::of(self.name, problems, self.listed_max);
         // The link logs an outage once for all its tasks.
         if !context.clusters.has_outage() {
-            for (subject, error) in &view.errors {
-                if self.logged.get(subject) != Some(error) {
-                    tracing::warn!(link = %context.link_name, %subject, "{}: {}", self.name, error.message);
-                }
+            for error in view.errors().filter(|error| !self.logged.contains(*error)) {
+                let subject = error.subject.name().map_or("", |name| &**name);
+                tracing::warn!(link = %context.link_name, %subject, "{}: {}", self.name, error.detail);
             }
-            self.logged.clone_from(&view.errors);
+            self.logged = view.errors().cloned().collect();
         }
         publish(&context.registry, &context.link, view);
     }

@@ -4,6 +4,7 @@ use actors::lifecycle::preflight::{self, MirrorRequest, after_delete};
 use broker::{Caller, Fault};
 use catalog::{Action, Failure, Fillers, MirrorError, MirrorStatus};
 use data_path::config::topic::cleaning::{DIRTY_RATIO, KEYS, SEGMENT_MS};
+use data_path::status::problem::Subject;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
@@ -118,8 +119,8 @@ async fn a_refused_config_is_reported_and_retried() {
         let tasks = world.consensus.engine(node(1)).status_registry().tasks(&mirror().link);
         tasks
             .iter()
-            .filter_map(|task| task.errors.get(TOPIC))
-            .any(|error| error.message.contains(DIRTY_RATIO))
+            .flat_map(|task| task.errors())
+            .any(|error| error.subject == Subject::Topic(TOPIC.into()) && error.detail.contains(DIRTY_RATIO))
     };
     set(&world, Some(fillers_to(None)));
     world.until("the error", SECOND, is_reported).await;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use broker::{ApiKey, Caller, Cluster, Fault, Profile, Quirk, TopicConfigs};
 use catalog::{Action, MirrorStatus};
+use data_path::status::problem::{ProblemKind, Subject};
 use kafka::api::topics::TopicAdminError;
 use kafka::api::{create_topics, topics};
 use kafka::{Client, ClientConfig, Error};
@@ -163,9 +164,9 @@ async fn a_destination_without_group_and_acl_requests_is_reported_and_a_failover
     sleep(20 * SECOND).await;
     let tasks = world.consensus.engine(node(1)).status_registry().tasks(&mirror().link);
     for request in ["OffsetCommit", "DescribeAcls"] {
-        let error = tasks.iter().flat_map(|task| task.errors.values()).find(|e| e.message.contains(request));
+        let error = tasks.iter().flat_map(|task| task.errors()).find(|e| e.detail.contains(request));
         println!("{error:?}");
-        assert_eq!(error.map(|error| error.code), Some("MISCONFIGURATION_ERROR"), "{request}");
+        assert_eq!(error.map(|error| error.kind), Some(ProblemKind::Misconfigured), "{request}");
     }
     stop(&world, Action::FailOverMirror { mirror: mirror() }).await;
 }
@@ -261,4 +262,26 @@ async fn an_old_create_topics_request_names_a_replication_factor() {
     assert!(created.topic_id.is_nil() && created.configs.is_empty());
     let topics = client.metadata(Some(&[TOPIC])).await.expect("reachable").topics;
     assert_eq!(topics[TOPIC].as_ref().expect("a topic").partitions[&0].replicas.len(), 2);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn the_log_start_sync_reports_an_unreadable_group_as_a_group() {
+    let world = TestFleet::start(1, 1).await;
+    let group = || GroupId("secret".into());
+    world.west.interceptors().add(move |_: &Caller, _: &m::ListGroupsRequest| {
+        let listed = ListedGroup::default().with_group_id(group());
+        Fault::Answer(m::ListGroupsResponse::default().with_groups(vec![listed]))
+    });
+    world.west.interceptors().add(move |_: &Caller, _: &m::OffsetFetchRequest| {
+        let code = kafka::ErrorCode::GROUP_AUTHORIZATION_FAILED.0;
+        let refused = OffsetFetchResponseGroup::default().with_group_id(group()).with_error_code(code);
+        Fault::Answer(m::OffsetFetchResponse::default().with_groups(vec![refused]))
+    });
+    configure(&world, &[("log.start.offset.sync.enable", "true")]).await;
+    world.east.with(|state| state.partition_mut(TOPIC, 0).expect("a partition").log.raise_start(1));
+    sleep(20 * SECOND).await;
+    let tasks = world.consensus.engine(node(1)).status_registry().tasks(&mirror().link);
+    let errors = tasks.iter().filter(|task| task.name == "LogStartSync").flat_map(|task| task.errors());
+    let found = Vec::from_iter(errors.map(|error| (error.kind, error.subject.clone())));
+    assert_eq!(found, [(ProblemKind::NotAuthorized, Subject::Group("secret".into()))]);
 }

@@ -30,7 +30,7 @@ async fn errors(world: &TestFleet) -> Vec<String> {
     tokio::time::sleep(30 * SECOND).await;
     assert!(world.consensus.catalog().mirror(&mirror()).expect("a mirror").is_mirrored(), "the set-up waits");
     let tasks = world.consensus.engine(node(1)).status_registry().tasks(&mirror().link);
-    tasks.into_iter().flat_map(|task| task.errors.into_values()).map(|error| error.message).collect()
+    tasks.iter().flat_map(|task| task.errors()).map(|error| error.detail.clone()).collect()
 }
 
 async fn assert_gets_all_configs(world: &TestFleet) {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use catalog::{Action, MirrorStatus, MirrorTopic};
 use data_path::status::flow::Budget;
-use data_path::status::registry::{StatusRegistry, TaskError};
+use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::registry::StatusRegistry;
 use tokio::time::sleep;
 
 use crate::clusters::{TOPIC, mirror};
@@ -33,9 +34,9 @@ impl TestFleet {
         self.consensus.catalog().mirror(&mirror()).expect("a mirror").clone()
     }
 
-    fn task_error(&self, name: &str) -> Option<TaskError> {
+    fn task_error(&self, name: &str) -> Option<Problem> {
         let task = self.status_registry().tasks(&mirror().link).into_iter().find(|task| task.name == name)?;
-        task.errors.into_values().next()
+        task.errors().next().cloned()
     }
 
     async fn waits_for_restart_of(&self, job: &str) {
@@ -68,8 +69,8 @@ async fn a_config_sync_that_keeps_panicking_is_in_error_and_syncs_after_a_restar
     // The panics come after 0, 1, 3, 7, 15, 31, 61 and 91 seconds.
     assert_eq!(counters.restarts(TASK, LINK), 8);
     let error = world.task_error(TASK).expect("an error");
-    assert_eq!(error.code, "INTERNAL_ERROR");
-    assert!(error.message.contains("8 times in a row: injected"), "{error:?}");
+    assert_eq!(error.kind, ProblemKind::Failed);
+    assert!(error.detail.contains("8 times in a row: injected"), "{error:?}");
     world.consensus.panics.clear();
     let is_synced = || {
         world
@@ -160,7 +161,7 @@ async fn partitions_are_added_after_their_task_has_panicked() {
     world.east.with(|state| state.grow_topic(TOPIC, 1));
     world.has_panicked().await;
     let is_shown =
-        || world.task_error("TopicConfigsSync").is_some_and(|e| e.message.contains("PartitionGrowth"));
+        || world.task_error("TopicConfigsSync").is_some_and(|e| e.detail.contains("PartitionGrowth"));
     world.until("the error is shown", 2 * SECOND, is_shown).await;
     world.until("two partitions", 20 * SECOND, || world.mirror_topic().partitions.len() == 2).await;
 }

@@ -187,6 +187,14 @@ impl Problem {
         Self::new(kind, Subject::Topic(topic.clone()), detail)
     }
 
+    pub fn of_group(kind: ProblemKind, group: &str, detail: impl Into<String>) -> Self {
+        Self::new(kind, Subject::Group(group.into()), detail)
+    }
+
+    pub fn about(self, subject: Subject) -> Self {
+        Self { subject, ..self }
+    }
+
     /// Returns true if the task list shows the problem as an error.
     pub fn is_error(&self) -> bool {
         self.kind.error_code().is_some()

@@ -6,7 +6,7 @@
 //! - `protection` finds the records that a failover would lose, and the risks beside them.
 //! - `snapshot` defines the status messages of the nodes, and merges the responses.
 //! - `measures` sums up compact figures of partitions.
-//! - `released_text` reads the facts that released nodes send only as text.
+//! - `released_text` reads and writes the facts that released nodes know only as text.
 //! - `registries` compares the two schema registries of a link.
 //! - `schema_rows` shows the catalog's record of a schema sync.
 //! - `wording` formats times and lists.

@@ -1,7 +1,7 @@
-//! Reads the facts that the status messages of released nodes and the stored remarks of stops carry only in their text.
-//! No other module parses such text.
+//! Reads the facts that the status messages of released nodes and the catalog's remarks carry only in their text, and
+//! writes the rows that released nodes read. No other module of the assessment parses such text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use actors::sync::group_offsets::{self, kept};
 use actors::sync::{acls, restored_offsets};
@@ -33,6 +33,31 @@ pub fn is_about_destination(message: &str) -> bool {
 /// Returns true if a partition has this error. While a parked partition retries, only its reason names the error.
 pub fn has_error(row: &LagRow, error: MirrorError) -> bool {
     row.error.as_ref().or(row.health_reason.as_ref()).is_some_and(|text| text.starts_with(error.name()))
+}
+
+/// Returns the errors and the remarks of a task as released nodes read them, by the name of their subject. That of the
+/// link is empty. Problems with the same name share one entry with the worst code.
+pub fn task_rows(problems: &[Problem]) -> (BTreeMap<String, ErrorRow>, BTreeMap<String, String>) {
+    let mut errors = BTreeMap::new();
+    let mut remarks = BTreeMap::new();
+    let mut written = BTreeSet::new();
+    let worst_first = BTreeSet::from_iter(problems);
+    for problem in worst_first {
+        let name = problem.subject.name().map_or("", |name| &**name);
+        if !written.insert((name, problem.is_error(), &problem.detail)) {
+            continue;
+        }
+        let text: &mut String = match problem.kind.error_code() {
+            Some(code) => {
+                let empty = ErrorRow { error_code: code.to_owned(), error_message: String::new() };
+                &mut errors.entry(name.to_owned()).or_insert(empty).error_message
+            }
+            None => remarks.entry(name.to_owned()).or_default(),
+        };
+        text.push_str(if text.is_empty() { "" } else { "; " });
+        text.push_str(&problem.detail);
+    }
+    (errors, remarks)
 }
 
 /// Reads the problems of a released node, by task.

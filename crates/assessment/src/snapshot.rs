@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::states::{LinkError, LinkState, PartitionState};
-use api_model::{ErrorRow, LagRow, LeftOutConfig, Problem, Subject};
+use api_model::{ErrorRow, LagRow, LeftOutConfig, Problem};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use data_path::status::copy_work::CopyWork;
 use data_path::status::group_states::GroupStates;
-use data_path::status::registry::{LinkView, TaskError, TaskView};
+use data_path::status::registry::LinkView;
 use peers::tls::Trust;
 use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
@@ -159,18 +159,14 @@ impl StatusResponse {
     }
 
     /// Adds the reason why this node's tasks cannot write at the moment to the errors of every task.
-    pub fn mark_tasks_blocked(&mut self, reason: &TaskError) {
+    pub fn mark_tasks_blocked(&mut self, reason: &Problem) {
         for (_, link) in &mut self.links {
             for (name, mut problems) in std::mem::take(&mut link.problems) {
-                problems.push(reason.clone().into_problem(Subject::Link));
+                problems.push(reason.clone());
                 link.set_task(&name, problems);
             }
         }
     }
-}
-
-pub fn error_row(error: TaskError) -> ErrorRow {
-    ErrorRow { error_code: error.code.to_owned(), error_message: error.message }
 }
 
 impl From<LinkView> for ObservedLink {
@@ -185,11 +181,9 @@ impl From<LinkView> for ObservedLink {
 impl ObservedLink {
     /// Adds a task to a response, both typed and as released nodes read it.
     pub fn set_task(&mut self, name: &str, problems: Vec<Problem>) {
-        let (errors, remarks) = TaskView::texts(&problems);
-        let errors = errors.into_iter().map(|(subject, error)| (subject.to_string(), error_row(error)));
-        let remarks = remarks.into_iter().map(|(subject, remark)| (subject.to_string(), remark));
-        self.tasks.insert(name.to_owned(), errors.collect());
-        self.remarks.insert(name.to_owned(), remarks.collect());
+        let (errors, remarks) = released_text::task_rows(&problems);
+        self.tasks.insert(name.to_owned(), errors);
+        self.remarks.insert(name.to_owned(), remarks);
         self.problems.insert(name.to_owned(), problems);
     }
 

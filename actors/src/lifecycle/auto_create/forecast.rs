@@ -56,7 +56,7 @@ pub async fn unseen_topics(
         if number < CHECKED_MAX {
             checks.push(async move {
                 let lacks_mirror = match timeout_at(deadline, check.check(topic, false)).await {
-                    Ok(checked) => matches!(checked, Ok(()) | Err(Obstacle::Error(_))),
+                    Ok(checked) => checked.err().is_none_or(|obstacle| obstacle.is_error()),
                     Err(_) => check.candidates(topic).is_empty(),
                 };
                 lacks_mirror.then_some(topic)
@@ -130,7 +130,9 @@ pub(crate) async fn new_topics(
             Err(Obstacle::Loop(remark) | Obstacle::Tool(remark)) => NewTopic::LeftOut(remark),
             _ if matches!(candidates.topics.get(&topic), Some(Ok(_))) => NewTopic::Conflict,
             Err(Obstacle::AwaitsRecords(remark)) => NewTopic::LeftOut(remark),
-            Err(Obstacle::Error(error)) => NewTopic::Unclear(error.message),
+            Err(error @ (Obstacle::Error(_) | Obstacle::KeptCopy)) => {
+                NewTopic::Unclear(error.to_problem(&topic).detail)
+            }
             Ok(()) => NewTopic::Mirror,
         };
         (topic, found)

@@ -6,7 +6,7 @@ use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::mirror_maker_topic::{Evidence, Kind};
 use data_path::clusters::registry_topic::{self, Content};
 use data_path::config::topic::{BOUND_BEFORE_3_6, held_keys};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::topics::{self, ConfigSource};
 use kafka::{Client, Error, ErrorCode, Metadata};
 use settings::filters::Filters;
@@ -56,10 +56,10 @@ impl LoopCheck<'_> {
     /// Returns the reason why the topic gets no mirror for now.
     pub async fn check(&self, topic: &str, is_new: bool) -> Result<(), Obstacle> {
         if self.link.copy_in_place_of(topic).is_some() {
-            return Err(Obstacle::kept_copy());
+            return Err(Obstacle::KeptCopy);
         }
         self.check_kept_copy(topic).await?;
-        if self.is_registry_storage(topic).await.map_err(TaskError::internal)? {
+        if self.is_registry_storage(topic).await.map_err(|why| Problem::of_link(ProblemKind::Failed, why))? {
             return Err(Obstacle::Tool(REGISTRY_STORAGE.into()));
         }
         self.check_mirror_maker(topic).await?;
@@ -68,7 +68,10 @@ impl LoopCheck<'_> {
         for (prefix, candidate) in self.candidates(topic) {
             let original = format!("topic '{candidate}' on cluster '{}'", self.link.destination);
             let origin = self.origin(topic, (prefix, candidate), is_new).await.map_err(|why| {
-                TaskError::internal(format!("cannot check whether it is a copy of {original}: {why}"))
+                Problem::of_link(
+                    ProblemKind::Failed,
+                    format!("cannot check whether it is a copy of {original}: {why}"),
+                )
             })?;
             match origin {
                 Origin::Elsewhere => {}
@@ -84,10 +87,13 @@ impl LoopCheck<'_> {
                     ))));
                 }
                 Origin::Unclear => {
-                    undecided = Err(Obstacle::Error(TaskError::misconfiguration(format!(
-                        "it may be a copy of {original}, which would form a loop, and the records do not settle \
+                    undecided = Err(Obstacle::Error(Problem::of_link(
+                        ProblemKind::Misconfigured,
+                        format!(
+                            "it may be a copy of {original}, which would form a loop, and the records do not settle \
                          that; if it is a copy, exclude it in the filters; {OVERRIDE}"
-                    ))));
+                        ),
+                    )));
                 }
             }
         }
@@ -106,9 +112,11 @@ impl LoopCheck<'_> {
             Ok(Evidence::Empty) => Err(Obstacle::AwaitsRecords(format!(
                 "is not mirrored yet: it has no record, and may be meant for {content}; {OVERRIDE}"
             ))),
-            Err(why) => {
-                Err(TaskError::internal(format!("cannot check whether it has {content}: {why}")).into())
-            }
+            Err(why) => Err(Problem::of_link(
+                ProblemKind::Failed,
+                format!("cannot check whether it has {content}: {why}"),
+            )
+            .into()),
         }
     }
 
@@ -135,7 +143,10 @@ impl LoopCheck<'_> {
             links_between(self.catalog, &self.link.destination_cluster_id, &self.link.source_cluster_id)
                 .find_map(|other| Some((other, other.kept_copies.get(topic)?)));
         let Some((other, copy)) = copy else { return Ok(()) };
-        match Box::pin(kept_copy::read(self.source.0, copy)).await.map_err(TaskError::internal)? {
+        match Box::pin(kept_copy::read(self.source.0, copy))
+            .await
+            .map_err(|why| Problem::of_link(ProblemKind::Failed, why))?
+        {
             CopyContent::Foreign => Ok(()),
             // A failover has opened the copy to clients, and no other cluster has its records.
             CopyContent::Mirrored if copy.stop.is_some() => {
@@ -147,7 +158,7 @@ impl LoopCheck<'_> {
                      not need, after 'lockstep mirror export TOPIC --link {} --file FILE' if that is the copy",
                     self.link.destination, other.name
                 );
-                Err(TaskError::topic_exists(why).into())
+                Err(Problem::of_link(ProblemKind::TopicExists, why).into())
             }
             CopyContent::Empty | CopyContent::Mirrored => Err(Obstacle::AwaitsRecords(format!(
                 "is not mirrored back until a client writes to it: it is the copy of a topic that was deleted on \
@@ -177,7 +188,7 @@ impl LoopCheck<'_> {
                 mirror.source_topic, self.link.destination, other.name, other.destination
             );
             if *mirror.source_topic == self.link.mirror_name(topic) {
-                return Err(TaskError::topic_exists(why).into());
+                return Err(Problem::of_link(ProblemKind::TopicExists, why).into());
             } else if !self.is_named(topic) {
                 return Err(Obstacle::Loop(format!("is not mirrored back, which would form a loop: {why}")));
             }

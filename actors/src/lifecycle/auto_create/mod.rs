@@ -28,8 +28,7 @@ use consensus::Applied;
 use consensus::SubmitError;
 use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
-use data_path::status::problem::{Problem, Subject};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::together;
 use kafka::{Client, Metadata};
 use settings::filters::{EVERY_TOPIC, Filters};
@@ -44,7 +43,8 @@ use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::{Duty, first_owner};
-use crate::sync::round_report::RoundReport;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The task name that users see.
@@ -100,9 +100,9 @@ impl LinkTask for AutoCreate {
             record_risk(context, &Attempts::new(), &[], None).await;
         }
         let Some(filters) = self.filters.clone() else { return Vec::new() };
-        let report = self.create_mirrors(context, link, &filters).await;
+        let found = self.create_mirrors(context, link, &filters).await;
         self.interval = self.attempts.values().map(|attempt| attempt.wait).fold(self.interval, Duration::min);
-        report.into_problems(Subject::Topic)
+        problems::merge(found)
     }
 }
 
@@ -141,28 +141,21 @@ impl AutoCreate {
         }
     }
 
-    async fn create_mirrors(&mut self, context: &LinkContext, link: &Link, filters: &Filters) -> RoundReport {
-        let mut report = RoundReport::default();
+    async fn create_mirrors(
+        &mut self,
+        context: &LinkContext,
+        link: &Link,
+        filters: &Filters,
+    ) -> Vec<Problem> {
         if filters.is_empty() {
-            report.add_general_remark(format!(
-                "no topic is selected: set {AUTO_CREATE_FILTERS} to {EVERY_TOPIC}"
-            ));
-            return report;
+            let remark = format!("no topic is selected: set {AUTO_CREATE_FILTERS} to {EVERY_TOPIC}");
+            return vec![Problem::of_link(ProblemKind::Remark, remark)];
         }
-        let source = match self
-            .source_topics
-            .read(&self.source, filters, &context.clusters.source_metadata)
-            .await
-        {
-            Ok(source) => source,
-            Err(error) => {
-                let message = format!("the source's topics cannot be listed: {error}");
-                let kind =
-                    if error.is_beyond_limits() { TaskError::misconfiguration } else { TaskError::internal };
-                report.add_general_error(kind(message));
-                return report;
-            }
-        };
+        let source =
+            match self.source_topics.read(&self.source, filters, &context.clusters.source_metadata).await {
+                Ok(source) => source,
+                Err(error) => return vec![problems::of_request(Side::Source, Request::ListTopics, &error)],
+            };
         let AutoCreatePlan { topics, reserved, remarks, on_other_links } =
             select_topics(&context.catalog.applied().catalog, link, filters, &source);
         // This comes before the new mirrors, so that their first cut is not taken for a whole one.
@@ -171,24 +164,25 @@ impl AutoCreate {
             && let Err(error) = context.catalog.record_risks(&context.link, vec![outside_cut]).await
         {
             let message = format!("the selected topics that other links have are not recorded: {error}");
-            report.add_general_error(TaskError::internal(message));
-            return report;
+            return vec![Problem::of_link(ProblemKind::Failed, message)];
         }
-        report.remarks = remarks.into_iter().map(|(topic, remark)| (Some(topic), remark)).collect();
+        let mut found = Vec::from_iter(
+            remarks.iter().map(|(topic, remark)| Problem::of_topic(ProblemKind::Remark, topic, remark)),
+        );
         let id_of = |topic: &str| Some(source.topics.get(topic)?.as_ref().ok()?.topic_id);
         self.attempts
             .retain(|topic, attempt| topics.binary_search(topic).is_ok() && attempt.topic_id == id_of(topic));
-        let kept_copy = Obstacle::kept_copy();
-        self.attempts
-            .retain(|topic, attempt| attempt.obstacle != kept_copy || link.copy_in_place_of(topic).is_some());
+        self.attempts.retain(|topic, attempt| {
+            attempt.obstacle != Obstacle::KeptCopy || link.copy_in_place_of(topic).is_some()
+        });
         let (due, later) = unmirrored::due(topics, &self.attempts, Instant::now());
         if later.iter().any(|topic| !self.attempts.contains_key(topic)) {
             self.interval = Duration::ZERO;
         }
         if !later.is_empty() {
-            report.add_general_remark(format!(
-                "{} more topics will be checked in the next rounds",
-                later.len()
+            found.push(Problem::of_link(
+                ProblemKind::Remark,
+                format!("{} more topics will be checked in the next rounds", later.len()),
             ));
         }
         let outcomes = match self.try_topics(context, link, filters, &source, &due).await {
@@ -201,7 +195,7 @@ impl AutoCreate {
             // A failed check does not turn a known copy into a topic at risk.
             if let Some(known @ (Obstacle::Loop(_) | Obstacle::Tool(_))) =
                 before.as_ref().map(|before| &before.obstacle)
-                && matches!(obstacle, Obstacle::Error(_))
+                && obstacle.is_error()
                 && context.clusters.has_outage()
             {
                 obstacle = known.clone();
@@ -209,15 +203,8 @@ impl AutoCreate {
             self.attempts.insert(topic.clone(), Attempt::new(obstacle, id_of(topic), before, Instant::now()));
         }
         record_risk(context, &self.attempts, &later, Some(&reserved)).await;
-        for (topic, attempt) in &self.attempts {
-            match attempt.obstacle.clone() {
-                Obstacle::Error(error) => drop(report.errors.insert(Some(topic.as_str().into()), error)),
-                Obstacle::Tool(remark) | Obstacle::Loop(remark) | Obstacle::AwaitsRecords(remark) => {
-                    report.remarks.insert(Some(topic.as_str().into()), remark);
-                }
-            }
-        }
-        report
+        found.extend(self.attempts.iter().map(|(topic, attempt)| attempt.obstacle.to_problem(topic)));
+        found
     }
 
     /// Tries to mirror each topic, and returns the outcomes.
@@ -231,7 +218,7 @@ impl AutoCreate {
         filters: &Filters,
         source: &Metadata,
         topics: &[String],
-    ) -> Result<Vec<Result<(), Obstacle>>, TaskError> {
+    ) -> Result<Vec<Result<(), Obstacle>>, Problem> {
         if topics.is_empty() {
             return Ok(Vec::new());
         }
@@ -239,9 +226,8 @@ impl AutoCreate {
             prepare_destination(&self.destination, &*context.catalog, link, context.clusters.now_ms()).await;
         prepared.map_err(|error| on_preflight(&error))?;
         let candidates = self.candidates.read(&self.destination, topics).await;
-        let candidates = candidates.map_err(|error| {
-            TaskError::internal(format!("the destination's topics cannot be listed: {error}"))
-        })?;
+        let candidates = candidates
+            .map_err(|error| problems::of_request(Side::Destination, Request::ListTopics, &error))?;
         let applied = context.catalog.applied();
         let loops = &LoopCheck {
             catalog: &applied.catalog,
@@ -289,7 +275,7 @@ impl AutoCreate {
                 let message = format!(
                     "'{name}' is longer than the {TOPIC_CHARS_MAX} characters that a topic name may have"
                 );
-                *outcome = Err(TaskError::misconfiguration(message).into());
+                *outcome = Err(Problem::of_link(ProblemKind::Misconfigured, message).into());
             } else {
                 requests.push(MirrorRequest::plain(topic, &name));
                 open.push(outcome);
@@ -319,7 +305,7 @@ impl AutoCreate {
     }
 }
 
-async fn submit(context: &LinkContext, link: &Link, plan: MirrorPlan) -> Result<(), TaskError> {
+async fn submit(context: &LinkContext, link: &Link, plan: MirrorPlan) -> Result<(), Problem> {
     let topic = plan.source_topic.clone();
     let partitions = plan.partitions;
     for warning in &plan.warnings {
@@ -334,25 +320,23 @@ async fn submit(context: &LinkContext, link: &Link, plan: MirrorPlan) -> Result<
         // The catalog changed after the plan was made. The next round uses the new state.
         Err(SubmitError::Refused(CommandError::Stale(_))) => Ok(()),
         Err(SubmitError::Refused(refusal @ CommandError::Exists { .. })) => {
-            Err(TaskError::topic_exists(refusal.to_string()))
+            Err(Problem::of_link(ProblemKind::TopicExists, refusal.to_string()))
         }
-        Err(error) => Err(TaskError::internal(error.to_string())),
+        Err(error) => Err(Problem::of_link(ProblemKind::Failed, error.to_string())),
     }
 }
 
-fn on_preflight(error: &PreflightError) -> TaskError {
-    let message = error.to_string();
-    match error {
-        PreflightError::TopicExists { .. } => TaskError::topic_exists(message),
-        PreflightError::Invalid { .. } | PreflightError::MissingCapability(_) => {
-            TaskError::misconfiguration(message)
-        }
-        PreflightError::Unauthorized { .. } => TaskError::authorization(message),
+fn on_preflight(error: &PreflightError) -> Problem {
+    let kind = match error {
+        PreflightError::TopicExists { .. } => ProblemKind::TopicExists,
+        PreflightError::Invalid { .. } | PreflightError::MissingCapability(_) => ProblemKind::Misconfigured,
+        PreflightError::Unauthorized { .. } => ProblemKind::NotAuthorized,
         PreflightError::TopicNotFound { .. }
         | PreflightError::TopicNotDeleted { .. }
         | PreflightError::NotFenced { .. }
         | PreflightError::NotQuiet { .. }
         | PreflightError::GroupInUse { .. }
-        | PreflightError::Unreachable { .. } => TaskError::internal(message),
-    }
+        | PreflightError::Unreachable { .. } => ProblemKind::Failed,
+    };
+    Problem::of_link(kind, error.to_string())
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::auto_create::select_topics;
+use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::together;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
@@ -163,16 +164,13 @@ impl Preview {
 
     fn add_obstacle(&mut self, topic: &str, obstacle: Obstacle) {
         self.not_checked.remove(topic);
+        let Problem { kind, detail, .. } = obstacle.to_problem(topic);
         let topic = topic.to_owned();
-        match obstacle {
-            Obstacle::Error(error) => match error.code {
-                "TOPIC_EXISTS_ERROR" => self.conflicts.insert(topic, error.message),
-                "INTERNAL_ERROR" => self.not_checked.insert(topic, error.message),
-                _ => self.refused.insert(topic, error.message),
-            },
-            Obstacle::Tool(remark) | Obstacle::Loop(remark) | Obstacle::AwaitsRecords(remark) => {
-                self.skipped.insert(topic, format!("the topic {remark}"))
-            }
+        match kind {
+            ProblemKind::TopicExists => self.conflicts.insert(topic, detail),
+            ProblemKind::Failed => self.not_checked.insert(topic, detail),
+            ProblemKind::Remark => self.skipped.insert(topic, format!("the topic {detail}")),
+            _ => self.refused.insert(topic, detail),
         };
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::Link;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -27,7 +27,9 @@ pub const NOT_CREATED_YET: &str = "auto-create has not created the mirror yet";
 /// The reason why a selected topic got no mirror. Only an error is a risk to the link.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    Error(TaskError),
+    Error(Problem),
+    /// The destination keeps the copy of a deleted topic under the mirror's name. This is an error too.
+    KeptCopy,
     /// The topic comes from the destination.
     Loop(String),
     /// The topic may come from the destination or belong to a tool, and has no record that could be lost.
@@ -37,16 +39,45 @@ pub enum Obstacle {
 }
 
 impl Obstacle {
-    pub fn kept_copy() -> Self {
-        Self::Error(TaskError::topic_exists(format!(
-            "{KEPT_COPY}; if that copy was stopped or written to, only 'lockstep mirror delete TOPIC --link LINK \
-             --delete-topic' deletes it"
-        )))
+    pub fn is_error(&self) -> bool {
+        self.cause().is_some()
+    }
+
+    /// Returns the cause of an error in words that stay the same from round to round, unlike the error's detail.
+    fn cause(&self) -> Option<&'static str> {
+        match self {
+            Self::KeptCopy => Some(KEPT_COPY),
+            Self::Error(error) => Some(match error.kind {
+                ProblemKind::TopicExists => "a topic with the mirror's name exists at the destination",
+                ProblemKind::NotAuthorized => "a permission is missing",
+                ProblemKind::Misconfigured => "the mirror was refused",
+                _ => "a request to a cluster or to the fleet failed",
+            }),
+            Self::Loop(_) | Self::AwaitsRecords(_) | Self::Tool(_) => None,
+        }
+    }
+
+    /// Returns the error or the remark about the source topic that has this obstacle.
+    pub fn to_problem(&self, topic: &str) -> Problem {
+        let subject = Subject::Topic(topic.into());
+        match self {
+            Self::Error(error) => error.clone().about(subject),
+            Self::KeptCopy => {
+                let detail = format!(
+                    "{KEPT_COPY}; if that copy was stopped or written to, only 'lockstep mirror delete TOPIC --link \
+                     LINK --delete-topic' deletes it"
+                );
+                Problem::new(ProblemKind::TopicExists, subject, detail)
+            }
+            Self::Loop(remark) | Self::AwaitsRecords(remark) | Self::Tool(remark) => {
+                Problem::new(ProblemKind::Remark, subject, remark)
+            }
+        }
     }
 }
 
-impl From<TaskError> for Obstacle {
-    fn from(error: TaskError) -> Self {
+impl From<Problem> for Obstacle {
+    fn from(error: Problem) -> Self {
         Self::Error(error)
     }
 }
@@ -89,10 +120,7 @@ pub fn due(topics: Vec<String>, attempts: &Attempts, now: Instant) -> (Vec<Strin
 
 /// Returns the link's risk after a round that has left `later` for the next rounds.
 pub fn risk(attempts: &Attempts, later: &[String]) -> RiskChange {
-    let failed = attempts.iter().filter_map(|(topic, attempt)| match &attempt.obstacle {
-        Obstacle::Error(error) => Some((topic, cause(error))),
-        Obstacle::Loop(_) | Obstacle::AwaitsRecords(_) | Obstacle::Tool(_) => None,
-    });
+    let failed = attempts.iter().filter_map(|(topic, attempt)| Some((topic, attempt.obstacle.cause()?)));
     let untried = later.iter().filter(|topic| !attempts.contains_key(*topic));
     risk_of(failed.chain(untried.map(|topic| (topic, NOT_CREATED_YET))))
 }
@@ -130,23 +158,12 @@ pub fn outside_cut_risk(link: &Link, owners: &BTreeMap<String, Arc<str>>) -> Ris
     RiskChange::of_link(RiskKind::NotConsistent, observed)
 }
 
-/// Returns a cause that stays the same from round to round, unlike the error's message.
-fn cause(error: &TaskError) -> &'static str {
-    match error.code {
-        _ if error.message.starts_with(KEPT_COPY) => KEPT_COPY,
-        "TOPIC_EXISTS_ERROR" => "a topic with the mirror's name exists at the destination",
-        "AUTHORIZATION_ERROR" => "a permission is missing",
-        _ if error.is_misconfiguration() => "the mirror was refused",
-        _ => "a request to a cluster or to the fleet failed",
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn failure(before: Option<Attempt>, now: Instant) -> Attempt {
-        Attempt::new(TaskError::topic_exists("no".into()).into(), None, before, now)
+        Attempt::new(Problem::of_link(ProblemKind::TopicExists, "no").into(), None, before, now)
     }
 
     #[test]
@@ -162,6 +179,14 @@ mod tests {
             observed.detail.contains("exists at the destination, or auto-create has not"),
             "{observed:?}"
         );
+    }
+
+    #[test]
+    fn a_kept_copy_is_a_taken_name_with_a_cause_of_its_own() {
+        assert_eq!(Obstacle::KeptCopy.to_problem("t").kind, ProblemKind::TopicExists);
+        let attempts =
+            Attempts::from([("t".to_owned(), Attempt::new(Obstacle::KeptCopy, None, None, Instant::now()))]);
+        assert!(risk(&attempts, &[]).observed.expect("a risk").detail.ends_with(KEPT_COPY));
     }
 
     #[test]

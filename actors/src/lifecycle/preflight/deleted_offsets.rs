@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api_model::limits::LISTED_MAX;
 use catalog::restored_offsets::RestoredOffsets;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 
 use super::{MirrorPlan, PreflightError};
@@ -52,7 +52,7 @@ impl GroupsByTopic {
     }
 }
 
-pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Result<GroupsByTopic, TaskError> {
+pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Result<GroupsByTopic, Problem> {
     let attempts = async {
         for _ in 1..READ_ATTEMPTS {
             match groups_of_topics(cluster, topics).await {
@@ -69,12 +69,13 @@ pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Resul
 }
 
 /// A missing permission only gives a warning, because a restore itself needs none on groups.
-fn may_pass(error: &TaskError) -> bool {
-    !error.is_misconfiguration() && !error.is_authorization()
+fn may_pass(error: &Problem) -> bool {
+    !matches!(error.kind, ProblemKind::Misconfigured | ProblemKind::NotAuthorized)
 }
 
-fn timed_out() -> TaskError {
-    TaskError::internal(format!("no response within {} s", READ_TIMEOUT.as_secs()))
+fn timed_out() -> Problem {
+    let detail = format!("no response within {} s", READ_TIMEOUT.as_secs());
+    Problem::of_link(ProblemKind::Failed, detail)
 }
 
 /// Plans the offsets of a restore. `can_save` is false in a fleet with an older node.
@@ -82,7 +83,7 @@ fn timed_out() -> TaskError {
 /// # Errors
 /// Fails if the groups could not be read and a later attempt may succeed, unless `must_read` is false.
 pub(super) fn plan(
-    groups: &Result<GroupsByTopic, TaskError>,
+    groups: &Result<GroupsByTopic, Problem>,
     (cluster, topic): (&str, &str),
     ranges: &[ResumeRange],
     (can_save, must_read): (bool, bool),
@@ -94,7 +95,7 @@ pub(super) fn plan(
                 "the committed offsets of topic '{topic}' cannot be saved: {}. If this persists, run 'lockstep \
                  mirror truncate-and-restore TOPIC --link LINK --skip-comparison', which \
                  restores the topic without them",
-                error.message
+                error.detail
             );
             return Err(PreflightError::Unreachable { cluster: cluster.to_owned(), message });
         }
@@ -126,7 +127,7 @@ pub(super) async fn warn_of_stale(destination: &Client, plans: &mut [Result<Mirr
         let finding = match groups.as_ref().map(|groups| groups.readers.get(topic)) {
             Ok(None) => continue,
             Ok(Some(readers)) => format!("still has committed offsets of {}", named_groups(readers.keys())),
-            Err(error) => format!("its committed offsets could not be read ({})", error.message),
+            Err(error) => format!("its committed offsets could not be read ({})", error.detail),
         };
         plan.warnings.push(format!(
             "topic '{topic}' is empty at the destination, but {finding}. A group can skip mirrored records unless the \
@@ -171,11 +172,11 @@ fn loss(cluster: &str, topic: &str, groups: &[String]) -> Option<String> {
     })
 }
 
-fn unread(cluster: &str, topic: &str, error: &TaskError) -> String {
+fn unread(cluster: &str, topic: &str, error: &Problem) -> String {
     format!(
         "deleting topic '{topic}' on {cluster} also deletes its committed offsets, and the groups that have any \
          could not be read: {}",
-        error.message
+        error.detail
     )
 }
 
@@ -199,7 +200,7 @@ mod tests {
         let offsets = [(topic_partition(&"orders".into(), 0), GroupOffset::new(7, ""))].into();
         let (read, failed) = (Ok(GroupsByTopic::new([("app".to_owned(), offsets)].into())), Err(timed_out()));
         let denied = Ok(GroupsByTopic::new([("hidden".to_owned(), [].into())].into()));
-        let refused = Err(TaskError::authorization("grant it".into()));
+        let refused = Err(Problem::of_link(ProblemKind::NotAuthorized, "grant it"));
         for (groups, text) in [(&denied, "group 'hidden'"), (&refused, "grant it")] {
             assert!(of(groups, (true, true)).expect("planned").warning.expect("named").contains(text));
         }

@@ -15,6 +15,7 @@ use crate::sync::acls::mirrors::matching;
 use crate::sync::acls::settings::AclSettings;
 use crate::sync::group_offsets::at_stop::consumers_among;
 use crate::sync::group_offsets::read::{self, Side};
+use crate::sync::problems;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -67,7 +68,7 @@ async fn read_groups(source: &Client, found: &mut TopicsByGroup) -> Result<(), S
             found.entry(group).or_default().insert(topic.clone());
         }
     }
-    groups.errors.into_values().next().map_or(Ok(()), |error| Err(error.message))
+    problems::first(groups.errors).map_or(Ok(()), |error| Err(error.detail))
 }
 
 async fn read_grants(

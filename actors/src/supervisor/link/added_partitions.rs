@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 
 use super::LinkSupervisorState;
@@ -33,7 +33,8 @@ impl LinkSupervisorState {
         let label = TaskLabel::for_topic("PartitionGrowth", &self.link.name, &topic);
         let spec = TaskSpec::new(label, start).on_health(move |health| {
             if let TaskHealth::Failed(failure) = health {
-                health_registry.set_add_partition_error(&health_key, TaskError::internal(failure));
+                health_registry
+                    .set_add_partition_error(&health_key, Problem::of_link(ProblemKind::Failed, failure));
             }
         });
         self.add_partition_tasks.start(topic, spec);

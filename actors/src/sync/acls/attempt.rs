@@ -13,9 +13,9 @@ use kafka::api::acls::{self, Acl, AclError};
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error, ErrorCode};
 
-use super::read::{request_error, write_error};
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
 use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 use crate::sync::wait::Wait;
 
 /// The error codes that a retry cannot fix: CLUSTER_AUTHORIZATION_FAILED (31), INVALID_REQUEST (42),
@@ -35,7 +35,7 @@ pub enum Failure {
 
 impl Failure {
     fn of_request(side: Side, error: &Error) -> Self {
-        let message = request_error(&side.to_string(), error).message;
+        let message = problems::of_request(side, Request::Acls, error).detail;
         match error {
             Error::NotSent { .. } => Self::NotSent,
             _ if error.code().is_some_and(is_refusal) || error.is_beyond_limits() => Self::Refused(message),
@@ -44,7 +44,7 @@ impl Failure {
     }
 
     pub fn of_acl(error: &AclError) -> Self {
-        let message = write_error(error).message;
+        let message = problems::of_request(Side::Destination, Request::WriteAcl, error).detail;
         if is_refusal(error.code) { Self::Refused(message) } else { Self::Retriable(message) }
     }
 

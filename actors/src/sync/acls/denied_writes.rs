@@ -5,17 +5,19 @@ use std::sync::Arc;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::{EVERY_PRINCIPAL, Requester, concerns};
 use kafka::{Client, Error, ErrorCode};
 
 use super::mirrors::EVERY_NAME;
-use super::read::{acls_from_destination, read, read_both, request_error};
+use super::read::{acls_from_destination, read, read_both};
 use super::scope::{Scope, Scopes};
 use super::settings::AclSettings;
 use super::{AclSync, record};
 use crate::sync::duty::Duty;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 
 /// The DENY ACLs that refuse every producer except super users.
 #[derive(Default)]
@@ -134,21 +136,24 @@ impl AclSync {
             .collect()
     }
 
-    pub(super) async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), TaskError> {
+    pub(super) async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), Problem> {
         let guards = denies.guards(&self.context.catalog.applied().catalog);
         let changes =
             self.own_mirrors().iter().map(|mirror| denies.risk(mirror, |acl| guards.contains(acl))).collect();
         self.context.catalog.record_risks(&self.context.link, changes).await.map_err(|error| {
-            TaskError::internal(format!("cannot record which mirrors a DENY leaves unwritable: {error}"))
+            let detail = format!("cannot record which mirrors a DENY leaves unwritable: {error}");
+            Problem::of_link(ProblemKind::Failed, detail)
         })
     }
 
     /// Updates recorded risks while the sync is off, because a copied DENY stays until an operator deletes it.
-    pub(super) async fn recheck_denied_writes(&self) -> Result<(), TaskError> {
+    pub(super) async fn recheck_denied_writes(&self) -> Result<(), Problem> {
         if !self.own_mirrors().iter().any(|mirror| has_risk(mirror)) {
             return Ok(());
         }
         let denies = BlanketDenies::read(self.context.clusters.destination()).await;
-        self.record_denied_writes(&denies.map_err(|error| request_error("destination", &error))?).await
+        let denies =
+            denies.map_err(|error| problems::of_request(Side::Destination, Request::Acls, &error))?;
+        self.record_denied_writes(&denies).await
     }
 }

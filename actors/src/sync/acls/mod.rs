@@ -69,6 +69,7 @@ pub mod write_block;
 
 use std::time::Duration;
 
+use data_path::status::problem::Subject;
 use data_path::support::metric_table::ACL_CHANGES;
 use kafka::api::acls::{Acl, AclError, AclResults};
 
@@ -94,6 +95,10 @@ struct AclSync {
 enum AclWrite {
     Create,
     Delete,
+}
+
+fn subject(acl: &Acl) -> Subject {
+    Subject::Acl(acl.to_string().into())
 }
 
 /// Logs and counts the successful changes, and returns the rejected ACLs.

@@ -8,9 +8,11 @@ use futures_util::future::BoxFuture;
 use kafka::{Error, ErrorCode};
 
 use super::preview::preview;
-use super::read::{read, request_error};
+use super::read::read;
 use super::scope::Scope;
 use super::settings::AclSettings;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AclSyncObstacle {
@@ -37,17 +39,17 @@ pub fn check<'a>(
         let (source, destination) =
             clients.both(catalog, link).map_err(|error| AclSyncObstacle::Other(error.to_string()))?;
         let mut first_error = None;
-        for (side, client) in [("source", &source), ("destination", &destination)] {
+        for (side, client) in [(Side::Source, &source), (Side::Destination, &destination)] {
             let Err(error) = read(client, &Scope::DeniesAnd(BTreeSet::new()), 0).await else { continue };
             if error.code() == Some(ErrorCode::SECURITY_DISABLED)
                 || matches!(error, Error::Unsupported { .. })
             {
-                return Err(AclSyncObstacle::NoAuthorizer { side });
+                return Err(AclSyncObstacle::NoAuthorizer { side: side.name() });
             }
-            first_error.get_or_insert(request_error(side, &error));
+            first_error.get_or_insert(problems::of_request(side, Request::Acls, &error));
         }
         if let Some(error) = first_error {
-            return Err(AclSyncObstacle::Other(error.message));
+            return Err(AclSyncObstacle::Other(error.detail));
         }
         Ok(preview(clients, catalog, link).await.map_err(AclSyncObstacle::Other)?.findings.warnings())
     })

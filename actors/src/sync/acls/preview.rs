@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api_model::limits::DETAILED_MAX;
 use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use futures_util::future::BoxFuture;
 use kafka::api::acls::Permission;
 use kafka::client::Dial;
@@ -44,7 +44,7 @@ pub fn preview<'a>(
         let (source, destination) = clients.both(catalog, link).map_err(|error| error.to_string())?;
         let clusters = Clusters { source: &source, destination: &destination };
         let planned = Box::pin(plan_now(&clients.dial(), clusters, catalog, link, &settings)).await;
-        let (_, mut plan) = planned.map_err(|error| error.message)?;
+        let (_, mut plan) = planned.map_err(|error| error.detail)?;
         let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
         let described = describe(&plan, settings.mode);
         Ok(AclPreview { lines: guard_message.into_iter().chain(described.lines).collect(), ..described })
@@ -58,14 +58,14 @@ pub(super) async fn plan_now(
     catalog: &Catalog,
     link: &Link,
     settings: &AclSettings,
-) -> Result<(AclLists, AclPlan), TaskError> {
+) -> Result<(AclLists, AclPlan), Problem> {
     let mut own = own_principals(clusters.source, clusters.destination, settings).await?;
     own.extend(principals_of_others(dial, catalog, link, settings.mode).await?);
     let scopes = Scopes::of(settings, &record::recorded(catalog, &link.id));
     let rules = LinkRules::default();
     // This runs only on request, so it can afford the whole lists, which show every reader.
     let mut snapshot = match Box::pin(read_with_rules(clusters, &rules, settings, &Scopes::ALL, &own)).await {
-        Err(error) if error.is_misconfiguration() => {
+        Err(error) if error.kind == ProblemKind::Misconfigured => {
             Box::pin(read_with_rules(clusters, &rules, settings, &scopes, &own)).await?
         }
         whole => whole?,

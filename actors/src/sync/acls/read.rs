@@ -6,12 +6,12 @@ use std::sync::Arc;
 use ::settings::link_keys;
 use catalog::{Catalog, Link};
 use data_path::config::client;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::try_join_ordered;
-use kafka::api::acls::{self, Acl, AclError, AclQuery, DescribedAcls, Permission, ResourceType};
+use kafka::api::acls::{self, Acl, AclQuery, DescribedAcls, Permission, ResourceType};
 use kafka::authorizer::Authorizer;
 use kafka::client::Dial;
-use kafka::{Client, Connection, Error, ErrorCode};
+use kafka::{Client, Connection, Error};
 
 use super::access::AccessInput;
 use super::access::facts::{AccessFacts, Clusters, LinkRules, dependent_on_local, is_probe};
@@ -21,6 +21,8 @@ use super::prefix::ResourcePrefixes;
 use super::scope::{QUERIES_MAX, Scope, Scopes};
 use super::settings::{self, AclSettings, AclSyncMode};
 use super::{DestinationMirrors, record, upcoming};
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 
 /// The maximum number of queries in flight.
 const REQUESTS_MAX: usize = 8;
@@ -120,11 +122,12 @@ pub async fn read_both(
     scopes: &Scopes,
     own: &BTreeSet<String>,
     broker: usize,
-) -> Result<AclSnapshot, TaskError> {
+) -> Result<AclSnapshot, Problem> {
     let (at_source, at_destination) =
         tokio::join!(read(source, &scopes.source, broker), read(destination, &scopes.destination, broker));
-    let at_source = at_source.map_err(|error| request_error("source", &error))?;
-    let at_destination = at_destination.map_err(|error| request_error("destination", &error))?;
+    let at_source = at_source.map_err(|error| problems::of_request(Side::Source, Request::Acls, &error))?;
+    let at_destination =
+        at_destination.map_err(|error| problems::of_request(Side::Destination, Request::Acls, &error))?;
     let has_second_broker = at_source.brokers > 1 && at_destination.brokers > 1;
     let has_all_acls = scopes.source == Scope::All && scopes.destination == Scope::All;
     let mut lists = AclLists {
@@ -146,7 +149,7 @@ pub(super) async fn read_with_rules(
     settings: &AclSettings,
     scopes: &Scopes,
     own: &BTreeSet<String>,
-) -> Result<AclSnapshot, TaskError> {
+) -> Result<AclSnapshot, Problem> {
     let was_open =
         !settings.is_destination_closed && known.destination.last().is_some_and(|rules| rules.may_be_open());
     if !was_open {
@@ -159,7 +162,7 @@ pub(super) async fn read_with_rules(
     let mut snapshot = match read_both(clusters.source, clusters.destination, &Scopes::ALL, own, 0).await {
         Ok(whole) => whole,
         // A list is too large. The plan takes unseen ACLs for absent, which is safe, and says what it has not checked.
-        Err(error) if error.is_misconfiguration() => {
+        Err(error) if error.kind == ProblemKind::Misconfigured => {
             read_both(clusters.source, clusters.destination, &scopes.with_principals(own), own, 0).await?
         }
         Err(error) => return Err(error),
@@ -194,7 +197,7 @@ pub(super) async fn plan_with_local(
     link: &Link,
     settings: &AclSettings,
     lists: &mut AclLists,
-) -> Result<AclPlan, TaskError> {
+) -> Result<AclPlan, Problem> {
     lists.facts.local.clear();
     let draft = plan_link(catalog, link, settings, lists);
     let mirrors = DestinationMirrors::of(catalog, link);
@@ -221,7 +224,7 @@ pub(super) async fn plan_with_local(
         plan.create.retain(|acl| !on_groups.contains(acl));
         plan.delete
             .retain(|acl| acl.resource_type != ResourceType::Group || acl.permission == Permission::Allow);
-        let why = format!("waits for the list of groups: {}", error.message);
+        let why = format!("waits for the list of groups: {}", error.detail);
         plan.errors.extend(on_groups.into_iter().map(|acl| (acl, why.clone())));
     }
     upcoming::withhold(clusters, catalog, link, settings, &mut plan).await;
@@ -278,14 +281,14 @@ pub async fn own_principals(
     source: &Client,
     destination: &Client,
     settings: &AclSettings,
-) -> Result<BTreeSet<String>, TaskError> {
+) -> Result<BTreeSet<String>, Problem> {
     let mut own = settings.own_principals.clone();
-    for (side, client) in [("source", source), ("destination", destination)] {
+    for (side, client) in [(Side::Source, source), (Side::Destination, destination)] {
         match client.principal().await {
             Ok(Some(principal)) => drop(own.insert(principal)),
             Ok(None) if !settings.own_principals.is_empty() => {}
             Ok(None) => return Err(unknown_principal_error(side, "")),
-            Err(error) => return Err(TaskError::internal(format!("the {side}: {error}"))),
+            Err(error) => return Err(problems::of_request(side, Request::Other, &error)),
         }
     }
     Ok(own)
@@ -298,7 +301,7 @@ pub async fn principals_of_others(
     catalog: &Catalog,
     link: &Link,
     mode: AclSyncMode,
-) -> Result<BTreeSet<String>, TaskError> {
+) -> Result<BTreeSet<String>, Problem> {
     let mut own = BTreeSet::new();
     if mode != AclSyncMode::Mirror {
         return Ok(own);
@@ -311,14 +314,17 @@ pub async fn principals_of_others(
         let context = format!("link '{}': ", other.name);
         let named = settings::own_principals_of(&other.configs);
         let configs = client::client_configs_even_if_taken(catalog, other);
-        let (source, destination) =
-            configs.map_err(|error| TaskError::misconfiguration(format!("{context}{error}")))?;
-        for (side, config) in [("source", source), ("destination", destination)] {
+        let (source, destination) = configs
+            .map_err(|error| Problem::of_link(ProblemKind::Misconfigured, format!("{context}{error}")))?;
+        for (side, config) in [(Side::Source, source), (Side::Destination, destination)] {
             match Client::new(config, dial.clone()).principal().await {
                 Ok(Some(principal)) => drop(own.insert(principal)),
                 Ok(None) if !named.is_empty() => {}
                 Ok(None) => return Err(unknown_principal_error(side, &context)),
-                Err(error) => return Err(TaskError::internal(format!("{context}the {side}: {error}"))),
+                Err(error) => {
+                    let problem = problems::of_request(side, Request::Other, &error);
+                    return Err(Problem { detail: format!("{context}{}", problem.detail), ..problem });
+                }
             }
         }
         own.extend(named);
@@ -326,42 +332,12 @@ pub async fn principals_of_others(
     Ok(own)
 }
 
-fn unknown_principal_error(side: &str, context: &str) -> TaskError {
-    TaskError::misconfiguration(format!(
+fn unknown_principal_error(side: Side, context: &str) -> Problem {
+    let detail = format!(
         "{context}Lockstep authenticates to the {side} with a certificate or a token and cannot determine \
          its principal there: set {} to that principal (for example 'User:CN=lockstep,O=Example'; separate \
          several with ';'), so that the sync never changes Lockstep's own ACLs",
         link_keys::ACL_OWN_PRINCIPALS
-    ))
-}
-
-pub fn request_error(side: &str, error: &Error) -> TaskError {
-    let message = format!("the {side}: {error}");
-    match error.code() {
-        Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            TaskError::authorization(format!("{message}; grant DESCRIBE on the cluster"))
-        }
-        Some(ErrorCode::SECURITY_DISABLED) => TaskError::misconfiguration(format!(
-            "{message}: its brokers have no authorizer (authorizer.class.name), so there are no ACLs"
-        )),
-        _ if matches!(error, Error::Unsupported { .. }) => TaskError::misconfiguration(format!(
-            "{message}. ACLs cannot be synced with this cluster: set {} to false, and manage access with the \
-             cluster's own tools",
-            link_keys::ACL_SYNC_ENABLE
-        )),
-        _ if error.is_beyond_limits() => {
-            TaskError::misconfiguration(format!("{message}, or narrow {}", link_keys::ACL_FILTERS))
-        }
-        _ => TaskError::internal(message),
-    }
-}
-
-pub fn write_error(error: &AclError) -> TaskError {
-    let message = format!("the destination: {error}");
-    match error.code {
-        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
-            TaskError::authorization(format!("{message}; grant ALTER on the cluster"))
-        }
-        _ => TaskError::internal(message),
-    }
+    );
+    Problem::of_link(ProblemKind::Misconfigured, detail)
 }

@@ -2,17 +2,16 @@
 //! the rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::acls::AclState;
 use catalog::{Action, CommandError};
 use consensus::SubmitError;
 use data_path::lease::LeaseGeneration;
-use data_path::status::registry::TaskError;
-use kafka::api::acls::{Acl, Permission};
+use data_path::status::problem::{Problem, ProblemKind};
+use kafka::api::acls::{Acl, AclError, Permission};
 use kafka::net::connection::Gate;
-use kafka::{Connection, Error, ErrorCode};
+use kafka::{Connection, Error};
 use settings::{acl_filters, link_keys};
 use tokio::time::Instant;
 
@@ -22,13 +21,14 @@ use super::patterns::PatternUpkeep;
 use super::plan::{AclPlan, RecordedAcls};
 use super::read::{
     AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, read_with_rules,
-    request_error, write_error, written_by_others,
+    written_by_others,
 };
 use super::scope::Scopes;
 use super::settings::{AclSettings, WriteOnMirrors};
-use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, log_outcomes, record};
+use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, log_outcomes, record, subject};
 use crate::sync::duty::Duty;
-use crate::sync::round_report::RoundReport;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 
 /// The delay before a rejected ACL is retried. Each attempt costs two catalog commands.
 const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ const TIMESTAMP_REFRESH_MS: i64 = 60_000;
 pub struct AclSyncState {
     /// The ACLs that the previous round planned to delete or drop from the record.
     pending_removals: BTreeSet<Acl>,
-    rejected: BTreeMap<Acl, (Instant, TaskError)>,
+    rejected: BTreeMap<Acl, (Instant, Problem)>,
     patterns: PatternUpkeep,
     /// True if the previous round compared the clusters, and found nothing to create or remove.
     pub is_settled: bool,
@@ -59,8 +59,8 @@ impl AclSync {
         &self,
         settings: &AclSettings,
         sync_state: &mut AclSyncState,
-        found: &mut RoundReport,
-    ) -> Result<(), TaskError> {
+        found: &mut Vec<Problem>,
+    ) -> Result<(), Problem> {
         sync_state.is_settled = false;
         if settings.filters.is_empty() {
             let message = format!(
@@ -68,17 +68,16 @@ impl AclSync {
                 link_keys::ACL_FILTERS,
                 acl_filters::EXAMPLE
             );
-            return Err(TaskError::misconfiguration(message));
+            return Err(Problem::of_link(ProblemKind::Misconfigured, message));
         }
         if !self.may_write()? {
             sync_state.clear_pending_removals();
             return Ok(());
         }
         if settings.filters.has_name_any() {
-            found.add_general_remark(format!(
-                "a filter of {} {}",
-                link_keys::ACL_FILTERS,
-                acl_filters::NAME_ANY_WARNING
+            found.push(Problem::of_link(
+                ProblemKind::Remark,
+                format!("a filter of {} {}", link_keys::ACL_FILTERS, acl_filters::NAME_ANY_WARNING),
             ));
         }
         Box::pin(sync_state.patterns.run(&self.context, found)).await;
@@ -95,7 +94,7 @@ impl AclSync {
         {
             if described.unknown > 0 {
                 let what = format!("{} ACLs of types that this version does not support", described.unknown);
-                found.add_general_remark(format!("the {side} has {what}"));
+                found.push(Problem::of_link(ProblemKind::Remark, format!("the {side} has {what}")));
             }
         }
         let probe_gate =
@@ -108,7 +107,7 @@ impl AclSync {
             plan.missing_denies.iter().filter(|acl| settings.selects(acl) || recorded.contains_key(*acl));
         let denies = BlanketDenies::new(&snapshot.lists.destination.acls, coming);
         if let Err(error) = self.record_denied_writes(&denies).await {
-            found.add_general_error(error);
+            found.push(error);
         }
         let removals = plan.removals();
         sync_state.is_settled = removals.is_empty() && plan.create.is_empty();
@@ -117,16 +116,16 @@ impl AclSync {
         // If a removal was postponed, the record still has older entries, so its timestamp must not advance.
         let is_complete = too_many.is_none() && plan.removals() == removals;
         if let Some(message) = too_many {
-            found.add_general_error(TaskError::misconfiguration(message));
+            found.push(Problem::of_link(ProblemKind::Misconfigured, message));
         }
         self.keep_own_part(&mut plan);
-        let by_name = |acl: &Acl| Some(Arc::from(acl.to_string()));
-        for (acl, remark) in &plan.remarks {
-            // The obstacle of a pattern says more than the plan's remark.
-            found.remarks.entry(by_name(acl)).or_insert_with(|| remark.clone());
-        }
-        let errors = plan.errors.iter().map(|(acl, error)| (acl, TaskError::misconfiguration(error.clone())));
-        found.errors.extend(errors.map(|(acl, error)| (by_name(acl), error)));
+        // The obstacle of a pattern says more than the plan's remark.
+        let remarks =
+            plan.remarks.iter().map(|(acl, why)| Problem::new(ProblemKind::Remark, subject(acl), why));
+        problems::add_first_remarks(found, remarks);
+        found.extend(
+            plan.errors.iter().map(|(acl, why)| Problem::new(ProblemKind::Misconfigured, subject(acl), why)),
+        );
         let connection = snapshot.connection;
         RoundWrites {
             sync: self,
@@ -146,7 +145,7 @@ impl AclSync {
     }
 
     /// Returns true if this node may be responsible for any of the link's ACLs.
-    fn may_write(&self) -> Result<bool, TaskError> {
+    fn may_write(&self) -> Result<bool, Problem> {
         let applied = self.context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return Ok(false) };
         if !mirrors::all_duties(link).any(|duty| self.context.has_duty(duty, &applied.catalog, link)) {
@@ -156,11 +155,14 @@ impl AclSync {
         match unnamed {
             0 => Ok(true),
             // The sync must leave the ACLs of these topics alone, and it cannot identify them.
-            _ => Err(TaskError::misconfiguration(format!(
-                "{unnamed} deleted mirrors that had stopped exceed the number that can be recorded by \
+            _ => Err(Problem::of_link(
+                ProblemKind::Misconfigured,
+                format!(
+                    "{unnamed} deleted mirrors that had stopped exceed the number that can be recorded by \
                  name, so no ACL is written or deleted: delete the links to this destination that have no \
                  mirrors left, and create them again"
-            ))),
+                ),
+            )),
         }
     }
 
@@ -168,7 +170,7 @@ impl AclSync {
         Scopes::of(settings, &record::recorded(&self.context.catalog.applied().catalog, &self.context.link))
     }
 
-    async fn all_own_principals(&self, settings: &AclSettings) -> Result<BTreeSet<String>, TaskError> {
+    async fn all_own_principals(&self, settings: &AclSettings) -> Result<BTreeSet<String>, Problem> {
         let (source, destination) = (self.context.clusters.source(), self.context.clusters.destination());
         let mut own = own_principals(source, destination, settings).await?;
         let applied = self.context.catalog.applied();
@@ -196,7 +198,7 @@ impl AclSync {
         snapshot: &AclSnapshot,
         settings: &AclSettings,
         sync_state: &mut AclSyncState,
-        found: &mut RoundReport,
+        found: &mut Vec<Problem>,
     ) {
         let removals = plan.removals();
         let before = std::mem::replace(&mut sync_state.pending_removals, removals.clone());
@@ -219,9 +221,9 @@ impl AclSync {
                     self.removals(settings, &AclLists { facts: snapshot.lists.facts.clone(), ..other.lists })
                 }
                 Err(error) => {
-                    found.add_general_remark(format!(
-                        "nothing is deleted, because no second broker confirms it: {}",
-                        error.message
+                    found.push(Problem::of_link(
+                        ProblemKind::Remark,
+                        format!("nothing is deleted, because no second broker confirms it: {}", error.detail),
                     ));
                     BTreeSet::new()
                 }
@@ -290,11 +292,11 @@ struct RoundWrites<'a> {
     connection: Connection,
     recorded: RecordedAcls,
     state: &'a mut AclSyncState,
-    found: &'a mut RoundReport,
+    found: &'a mut Vec<Problem>,
 }
 
 impl RoundWrites<'_> {
-    async fn apply(&mut self, plan: &AclPlan) -> Result<(), TaskError> {
+    async fn apply(&mut self, plan: &AclPlan) -> Result<(), Problem> {
         let states = plan.record.iter().map(|(acl, state)| (acl.clone(), *state));
         let (dropped, kept): (Vec<_>, Vec<_>) = states.partition(|(_, state)| state.is_none());
         self.record(dropped).await?;
@@ -313,12 +315,15 @@ impl RoundWrites<'_> {
     }
 
     /// Returns the ACLs that this link left to other links and that those links dropped at the same time.
-    async fn orphans(&self, plan: &AclPlan) -> Result<BTreeSet<Acl>, TaskError> {
+    async fn orphans(&self, plan: &AclPlan) -> Result<BTreeSet<Acl>, Problem> {
         if !plan.leaves_to_others() {
             return Ok(BTreeSet::new());
         }
         let unknown = |error| {
-            TaskError::internal(format!("cannot check whether other links still use an ACL: {error}"))
+            Problem::of_link(
+                ProblemKind::Failed,
+                format!("cannot check whether other links still use an ACL: {error}"),
+            )
         };
         let applied = self.sync.context.catalog.read().await.map_err(unknown)?;
         let link = applied.catalog.links.get(&self.sync.context.link);
@@ -326,20 +331,17 @@ impl RoundWrites<'_> {
     }
 
     /// Creates the plan's ACLs, DENY ACLs first. Returns true if all were created.
-    async fn create(&mut self, plan: &AclPlan) -> Result<bool, TaskError> {
+    async fn create(&mut self, plan: &AclPlan) -> Result<bool, Problem> {
         self.state
             .rejected
             .retain(|acl, (at, _)| plan.create.contains(acl) && at.elapsed() < REJECTED_RETRY_DELAY);
-        let refused = self.state.rejected.iter();
-        self.found
-            .errors
-            .extend(refused.map(|(acl, (_, error))| (Some(acl.to_string().into()), error.clone())));
+        self.found.extend(self.state.rejected.values().map(|(_, error)| error.clone()));
         let denied = self.create_all(plan.creations(Permission::Deny)).await?;
         let blocked = plan.blocked(&denied);
-        let waiting = blocked
-            .iter()
-            .map(|(acl, deny)| (Some(acl.to_string().into()), deny_overlap::blocked_remark(deny)));
-        self.found.remarks.extend(waiting);
+        let waiting = blocked.iter().map(|(acl, deny)| {
+            Problem::new(ProblemKind::Remark, subject(acl), deny_overlap::blocked_remark(deny))
+        });
+        self.found.extend(waiting);
         let mut allows = plan.creations(Permission::Allow);
         allows.retain(|acl| !blocked.contains_key(acl));
         let allowed = self.create_all(allows).await?;
@@ -347,7 +349,7 @@ impl RoundWrites<'_> {
     }
 
     /// Creates the ACLs that were not rejected recently, and returns those that were written.
-    async fn create_all(&mut self, mut acls: BTreeSet<Acl>) -> Result<BTreeSet<Acl>, TaskError> {
+    async fn create_all(&mut self, mut acls: BTreeSet<Acl>) -> Result<BTreeSet<Acl>, Problem> {
         acls.retain(|acl| !self.state.rejected.contains_key(acl));
         let (acls, mut written) = (acls.into_iter().collect::<Vec<_>>(), BTreeSet::new());
         for chunk in acls.chunks(ACLS_PER_REQUEST) {
@@ -356,7 +358,7 @@ impl RoundWrites<'_> {
         Ok(written)
     }
 
-    async fn create_chunk(&mut self, acls: &[Acl]) -> Result<Vec<Acl>, TaskError> {
+    async fn create_chunk(&mut self, acls: &[Acl]) -> Result<Vec<Acl>, Problem> {
         let before: Vec<_> = acls.iter().map(|acl| (acl.clone(), self.recorded.get(acl).copied())).collect();
         self.record(acls.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
         let done = {
@@ -371,7 +373,7 @@ impl RoundWrites<'_> {
                 self.record(before).await?;
                 return Ok(Vec::new());
             }
-            Err(error) => return Err(request_error("destination", &error)),
+            Err(error) => return Err(problems::of_request(Side::Destination, Request::Acls, &error)),
         };
         let refused = log_outcomes(&outcomes, AclWrite::Create);
         let state = |(acl, outcome): (&Acl, &Result<_, _>)| match outcome {
@@ -380,45 +382,42 @@ impl RoundWrites<'_> {
         };
         self.record(outcomes.iter().map(state).collect()).await?;
         for (acl, refused) in refused {
-            if refused.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-                return Err(write_error(&refused));
-            }
-            self.found.errors.insert(Some(acl.to_string().into()), write_error(&refused));
-            self.state.rejected.insert(acl, (Instant::now(), write_error(&refused)));
+            let error = refusal(&acl, &refused)?;
+            self.found.push(error.clone());
+            self.state.rejected.insert(acl, (Instant::now(), error));
         }
         let written = outcomes.into_iter().filter(|(_, outcome)| outcome.is_ok());
         Ok(written.map(|(acl, _)| acl).collect())
     }
 
-    async fn delete(&mut self, acls: &[Acl]) -> Result<(), TaskError> {
+    async fn delete(&mut self, acls: &[Acl]) -> Result<(), Problem> {
         for chunk in acls.chunks(ACLS_PER_REQUEST) {
             let _guard = self.sync.context.locks.sync_writes().read().await;
             let gate = self.sync.gate(self.lease_generation, AclWrite::Delete, chunk, self.settings);
             let outcomes = match kafka::api::acls::delete(&self.connection, chunk, gate).await {
                 Ok(outcomes) => outcomes,
                 Err(Error::NotSent { .. }) => return Ok(()),
-                Err(error) => return Err(request_error("destination", &error)),
+                Err(error) => return Err(problems::of_request(Side::Destination, Request::Acls, &error)),
             };
             for (acl, refused) in log_outcomes(&outcomes, AclWrite::Delete) {
-                if refused.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
-                    return Err(write_error(&refused));
-                }
-                self.found.errors.insert(Some(acl.to_string().into()), write_error(&refused));
+                self.found.push(refusal(&acl, &refused)?);
             }
         }
         Ok(())
     }
 
-    async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), TaskError> {
+    async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), Problem> {
         let changes = record::changes(&self.recorded, states.iter().cloned());
         let recorded = record::record(&*self.sync.context.catalog, &self.sync.context.link, changes).await;
         recorded.map_err(|error| match error {
-            SubmitError::Refused(CommandError::Stale(_)) => TaskError::internal(
-                "a stop has recorded the same ACLs concurrently; the next round will retry".into(),
+            SubmitError::Refused(CommandError::Stale(_)) => Problem::of_link(
+                ProblemKind::Failed,
+                "a stop has recorded the same ACLs concurrently; the next round will retry",
             ),
-            error => TaskError::internal(format!(
-                "cannot record the ACL changes in the catalog, so some were not applied: {error}"
-            )),
+            error => Problem::of_link(
+                ProblemKind::Failed,
+                format!("cannot record the ACL changes in the catalog, so some were not applied: {error}"),
+            ),
         })?;
         for (acl, state) in states {
             match state {
@@ -428,4 +427,13 @@ impl RoundWrites<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns the problem of an ACL that the destination has refused.
+///
+/// # Errors
+/// Returns a problem of the whole link if Lockstep may write no ACL at all.
+fn refusal(acl: &Acl, error: &AclError) -> Result<Problem, Problem> {
+    let problem = problems::of_request(Side::Destination, Request::WriteAcl, error);
+    if problem.kind == ProblemKind::NotAuthorized { Err(problem) } else { Ok(problem.about(subject(acl))) }
 }

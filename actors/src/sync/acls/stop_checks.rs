@@ -5,7 +5,7 @@ use std::time::Duration;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::acls::AclState;
 use catalog::{Catalog, Link};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 use kafka::api::acls::Operation;
 use kafka::api::authorized;
@@ -16,7 +16,6 @@ use super::plan::RecordedAcls;
 use super::{patterns, record};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
-use crate::sync::round_report::RoundReport;
 
 /// The check of patterns lists the destination's topics and ACLs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -31,7 +30,7 @@ pub(super) struct StopChecks {
 }
 
 impl StopChecks {
-    pub async fn run(&mut self, context: &LinkContext, found: &mut RoundReport) {
+    pub async fn run(&mut self, context: &LinkContext, found: &mut Vec<Problem>) {
         let applied = context.catalog.applied();
         let catalog = &applied.catalog;
         let Some(link) = catalog.links.get(&context.link) else { return };
@@ -58,19 +57,19 @@ impl StopChecks {
         self.report(found);
     }
 
-    fn report(&self, found: &mut RoundReport) {
+    fn report(&self, found: &mut Vec<Problem>) {
         if self.lacks_alter {
             let message = "the destination would refuse the write grants of a promotion or failover, so producers \
                            could not move; grant ALTER on the cluster";
-            found.add_general_error(TaskError::authorization(message.to_owned()));
+            found.push(Problem::of_link(ProblemKind::NotAuthorized, message));
         }
         for remark in self.remarks.iter().take(SUMMARY_NAMES_MAX) {
-            found.add_general_remark(remark.clone());
+            found.push(Problem::of_link(ProblemKind::Remark, remark));
         }
         if self.remarks.len() > SUMMARY_NAMES_MAX {
-            found.add_general_remark(format!(
-                "{} more patterns would stay expanded",
-                self.remarks.len() - SUMMARY_NAMES_MAX
+            found.push(Problem::of_link(
+                ProblemKind::Remark,
+                format!("{} more patterns would stay expanded", self.remarks.len() - SUMMARY_NAMES_MAX),
             ));
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::config::link_size::LinkSize;
-use data_path::status::problem::{Problem, Subject};
+use data_path::status::problem::Problem;
 use settings::link_keys::ACL_SYNC_MS;
 
 use super::access::findings::AccessFindings;
@@ -15,7 +15,7 @@ use super::settings::AclSettings;
 use super::stop_checks::StopChecks;
 use super::{AclSync, TASK, mirrors};
 use crate::sync::context::LinkContext;
-use crate::sync::round_report::RoundReport;
+use crate::sync::problems;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// A new mirror at an open destination must not wait a whole interval for its first ACL, nor a revert for its end.
@@ -85,25 +85,25 @@ impl LinkTask for AclTask {
 
     async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let sync = AclSync { context: context.clone() };
-        let mut found = RoundReport::default();
+        let mut found = Vec::new();
         self.link_of_last_round = Some(link.clone());
         let Some(settings) = AclSettings::of(&link.configs) else {
             sync.report_access(&AccessFindings::default(), &mut found).await;
             if let Err(error) = sync.recheck_denied_writes().await {
-                tracing::debug!(error = %error.message, "cannot check whether a DENY still refuses writes");
+                tracing::debug!(error = %error.detail, "cannot check whether a DENY still refuses writes");
             }
             return Vec::new();
         };
         if let Err(error) = sync.round(&settings, &mut self.state, &mut found).await {
             // An ACL must be absent in two consecutive reads, so a failed round restarts the confirmation.
             self.state.clear_pending_removals();
-            found.add_general_error(error);
+            found.push(error);
         } else {
             Box::pin(self.stop_checks.run(context, &mut found)).await;
         }
-        self.state.is_settled &= !found.errors.contains_key(&None);
+        self.state.is_settled &= !problems::has_link_error(&found);
         self.slowdown = LinkSize::slowdown(link, ACL_SYNC_MS.name);
-        found.into_problems(Subject::Acl)
+        problems::merge(found)
     }
 }
 

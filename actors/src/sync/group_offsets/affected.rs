@@ -8,19 +8,20 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Link, MirrorTopic};
 use data_path::clusters::high_watermarks::TopicEnds;
+use data_path::status::problem::Problem;
 use data_path::support::concurrency::try_join_ordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::subscriptions::{self, Subscription};
 use tokio::time::{Instant, timeout_at};
 
+use super::coordinators;
 use super::findings::{GroupsByTopic, WITHOUT_OFFSET};
-use super::read::{self, REQUESTS_MAX, Side, Wanted, cluster_error};
+use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::requests::Requests;
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
-use super::{coordinators, format_error};
-use crate::sync::round_report::Errors;
+use crate::sync::problems::{self, Request};
 
 /// The synced groups that consume each source topic, or the reason why they are not known.
 type Consumers = Result<GroupsByTopic, String>;
@@ -96,8 +97,8 @@ fn active_at_source(mirror: &MirrorTopic, consumers: &Consumers) -> RiskChange {
     }
 }
 
-pub(super) fn first_error(errors: Errors) -> Result<(), String> {
-    errors.into_iter().next().map(format_error).map_or(Ok(()), Err)
+pub(super) fn first_error(errors: Vec<Problem>) -> Result<(), String> {
+    problems::first(errors).map_or(Ok(()), |error| Err(error.message()))
 }
 
 /// Returns a cluster's brokers, and its groups that have members.
@@ -105,7 +106,7 @@ pub(super) async fn members(
     side: Side,
     client: &Client,
 ) -> Result<(kafka::Metadata, BTreeMap<String, Subscription>), String> {
-    let failed = |error| cluster_error(side, &error).message;
+    let failed = |error| problems::of_request(side, Request::Read, &error).detail;
     let brokers = client.metadata(Some(&[])).await.map_err(failed)?;
     let read = |broker| async move { subscriptions::of_broker(&client.control(broker).await?).await };
     let reads = brokers.brokers.keys().copied().map(read).collect();
@@ -212,13 +213,15 @@ async fn missing_offsets(
     for mirror in mirrors {
         names.entry(mirror.source_topic.clone()).or_default().push(&mirror.name);
     }
-    let brokers =
-        source.metadata(Some(&[])).await.map_err(|error| cluster_error(Side::Source, &error).message)?;
+    let brokers = source
+        .metadata(Some(&[]))
+        .await
+        .map_err(|error| problems::of_request(Side::Source, Request::Read, &error).detail)?;
     let topics = names.keys().cloned().collect();
     let mut at_source = GroupScan::default().read(Side::Source, (source, &brokers), |_| true, topics).await;
     // Lockstep needs no permission for a group that it does not sync.
-    at_source.errors.retain(|id, _| {
-        id.as_deref().is_none_or(|id| settings.is_some_and(|settings| settings.filters.includes(id)))
+    at_source.errors.retain(|error| {
+        error.subject.name().is_none_or(|id| settings.is_some_and(|settings| settings.filters.includes(id)))
     });
     first_error(at_source.errors)?;
     let mut wanted = Wanted::new();
@@ -233,7 +236,7 @@ async fn missing_offsets(
     let is_synced = |group: &str| settings.is_some_and(|settings| settings.at_source(group).is_some());
     let (found, mut errors) =
         read::named_groups((Side::Destination, destination), &wanted, &mut BTreeMap::new()).await;
-    errors.retain(|group, _| group.as_deref().is_none_or(is_synced));
+    errors.retain(|error| error.subject.name().is_none_or(|group| is_synced(group)));
     first_error(errors)?;
     wanted.retain(|group, partitions| {
         partitions.retain(|at| found.get(group).is_none_or(|offsets| !offsets.contains_key(at)));

@@ -9,17 +9,16 @@ use catalog::link_operation::OperationKind;
 use catalog::positions::Fingerprint;
 use catalog::risks::RiskKind;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
+use kafka::Error;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
 use kafka::net::connection::Gate;
-use kafka::{Error, ErrorCode};
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::cache::RENEW_INTERVAL;
-use super::commit::IN_USE;
 use super::findings::{Findings, GroupsByTopic};
 use super::kept::list;
 use super::ledger::fingerprint;
@@ -28,6 +27,7 @@ use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
 use crate::sync::permit;
+use crate::sync::problems::{self, Request};
 
 const DETAIL: &str =
     "the offset sync cannot copy the positions of these groups from the mirror to the source topic";
@@ -112,7 +112,7 @@ impl BackSync {
                 findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &left);
             }
             Ok(_) => {}
-            Err(error) => findings.report.add_general_error(error),
+            Err(error) => findings.problems.push(error),
         }
         findings
     }
@@ -140,7 +140,7 @@ impl BackRound<'_> {
             return;
         }
         if let Err(error) = self.read_mirrors(&mut BackSync::default(), &unread, findings).await {
-            findings.report.add_general_error(error);
+            findings.problems.push(error);
         }
     }
 
@@ -150,7 +150,7 @@ impl BackRound<'_> {
         state: &mut BackSync,
         mirrors: &[Arc<MirrorTopic>],
         findings: &mut Findings,
-    ) -> Result<GroupsByTopic, TaskError> {
+    ) -> Result<GroupsByTopic, Problem> {
         let Self { context, link, settings, .. } = *self;
         let (source, destination) = (context.clusters.group_source(), context.clusters.group_destination());
         let positions = self.read_mirrors(state, mirrors, findings).await?;
@@ -170,7 +170,7 @@ impl BackRound<'_> {
         state.coordinators.retain(|_, broker| brokers.brokers.contains_key(broker));
         let (at_source, errors) =
             read::named_groups((Side::Source, source), &wanted, &mut state.coordinators).await;
-        findings.report.add(errors);
+        findings.problems.extend(errors);
         let mut commits = Vec::new();
         for (id, positions) in &positions {
             let Some((at_source, broker)) = at_source.get(id).zip(state.coordinators.get(id)) else {
@@ -212,7 +212,7 @@ impl BackRound<'_> {
             }
         }
         let failed = join_unordered(REQUESTS_MAX, commits).await.into_iter().flatten();
-        findings.report.errors.extend(failed.map(|(group, error)| (Some(group), error)));
+        findings.problems.extend(failed);
         Ok(left)
     }
 
@@ -222,15 +222,16 @@ impl BackRound<'_> {
         state: &mut BackSync,
         mirrors: &[Arc<MirrorTopic>],
         findings: &mut Findings,
-    ) -> Result<BTreeMap<String, Vec<Position>>, TaskError> {
+    ) -> Result<BTreeMap<String, Vec<Position>>, Problem> {
         let Self { context, link, settings, .. } = *self;
         let client = context.clusters.group_destination();
         let brokers = client.metadata(Some(&[])).await;
-        let brokers = brokers.map_err(|error| read::cluster_error(Side::Destination, &error))?;
+        let brokers =
+            brokers.map_err(|error| problems::of_request(Side::Destination, Request::Read, &error))?;
         let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
         let is_selected = |group: &str| settings.at_source(group).is_some();
         let groups = state.scan.read(Side::Destination, (client, &brokers), is_selected, topics).await;
-        findings.report.add(groups.errors);
+        findings.problems.extend(groups.errors);
         let renews = state.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL);
         if renews {
             state.renewed_at = Some(Instant::now());
@@ -256,7 +257,7 @@ impl BackRound<'_> {
     }
 
     /// Commits one group's positions at the source, and returns its error. The next round repeats a failed commit.
-    async fn commit(&self, id: &str, broker: i32, due: Vec<&Position>) -> Option<(Arc<str>, TaskError)> {
+    async fn commit(&self, id: &str, broker: i32, due: Vec<&Position>) -> Option<Problem> {
         let offsets: GroupOffsets = due.iter().map(|due| (due.original.clone(), due.found.clone())).collect();
         let sent = async {
             let connection = self.context.clusters.group_source().group_connection(broker).await?;
@@ -272,23 +273,13 @@ impl BackRound<'_> {
             Err(Error::NotSent { .. }) => return None,
             Err(error) => error,
         };
-        let message = format!("its offsets are not synced back to the source: {error}");
-        let error = match error.code() {
-            // Members keep a position from expiring, so a refused renewal is no error.
-            Some(code) if IN_USE.contains(&code) && due.iter().all(|due| due.author == Author::SyncedBack) => {
-                return None;
-            }
-            Some(code) if IN_USE.contains(&code) => TaskError::group_in_use(
-                "has members at the source, so its offsets are not synced back: stop those consumers, or exclude \
-                 the group"
-                    .into(),
-            ),
-            Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
-                TaskError::authorization(format!("{message}; grant READ on the group at the source"))
-            }
-            _ => TaskError::internal(message),
-        };
-        Some((group.into(), error))
+        let problem = problems::of_request(Side::Source, Request::CommitBack, &error);
+        // Members keep a position from expiring, so a refused renewal is no error.
+        let is_renewal = due.iter().all(|due| due.author == Author::SyncedBack);
+        if problem.kind == ProblemKind::GroupInUse && is_renewal {
+            return None;
+        }
+        Some(problem.about(Subject::Group(group.into())))
     }
 
     /// Returns the gate of the sync, which also closes when a source topic stops as a mirror.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use catalog::Feature;
 use data_path::config::timeouts::AMBIGUITY_WAIT;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::join_unordered;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
@@ -22,9 +22,9 @@ use super::OffsetSyncContext;
 pub use super::job::{GroupCommitError, GroupJob, GroupResult, GroupWork, StopWork};
 use super::ledger::CommitResult;
 use super::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
-use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error};
+use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, group_error};
 use super::requests::{Fetched, Requests};
-use crate::sync::round_report::Errors;
+use crate::sync::problems::{self, Request};
 use crate::sync::{ExpectedProducers, SyncWriter};
 
 /// The error codes that show that a group is in use. While a group has members, a commit by a non-member gets
@@ -74,7 +74,7 @@ pub async fn run_all(
     gate: MakeGate,
     groups: Vec<GroupJob>,
     coordinators: &mut BTreeMap<String, i32>,
-) -> (Vec<GroupResult>, Errors) {
+) -> (Vec<GroupResult>, Vec<Problem>) {
     run_within(context, Requests::of(context.clusters.group_destination()), gate, groups, coordinators).await
 }
 
@@ -84,7 +84,7 @@ pub async fn run_within(
     gate: MakeGate,
     groups: Vec<GroupJob>,
     coordinators: &mut BTreeMap<String, i32>,
-) -> (Vec<GroupResult>, Errors) {
+) -> (Vec<GroupResult>, Vec<Problem>) {
     let names: Vec<&str> = groups.iter().map(|job| job.group.as_str()).collect();
     let errors = read::find_coordinators_within(Side::Destination, requests, &names, coordinators).await;
     let mut by_coordinator: BTreeMap<i32, Vec<Progress>> = BTreeMap::new();
@@ -104,8 +104,9 @@ pub async fn run_within(
 impl Coordinator<'_> {
     async fn run(self, mut groups: Vec<Progress>) -> Vec<GroupResult> {
         if let Err(error) = self.sync(&mut groups).await {
+            let problem = problems::of_request(Side::Destination, Request::Read, &error);
             for group in groups.iter_mut().filter(|group| !group.is_done) {
-                group.end(Err(GroupCommitError::Failed(cluster_error(Side::Destination, &error))));
+                group.end(Err(GroupCommitError::Failed(problem.clone())));
             }
         }
         groups.into_iter().map(|group| group.result).collect()
@@ -163,7 +164,8 @@ impl Coordinator<'_> {
                 Err(code) if IN_USE.contains(&code) => group.end(Err(GroupCommitError::InUse)),
                 Err(code) => {
                     group.result.rejection = Some(code);
-                    group.end(Err(GroupCommitError::Failed(group_error(Side::Destination, code))));
+                    let error = group_error(Side::Destination, &group.job.group, code);
+                    group.end(Err(GroupCommitError::Failed(error)));
                 }
             }
         }
@@ -310,28 +312,19 @@ impl Coordinator<'_> {
 fn classify(error: Error) -> GroupCommitError {
     match error {
         error if error.code().is_some_and(|code| IN_USE.contains(&code)) => GroupCommitError::InUse,
-        error => GroupCommitError::Failed(task_error(&error)),
+        error => {
+            GroupCommitError::Failed(problems::of_request(Side::Destination, Request::CommitOffsets, &error))
+        }
     }
 }
 
-fn too_large(at: &TopicPartition, position: &GroupOffset) -> TaskError {
+fn too_large(at: &TopicPartition, position: &GroupOffset) -> Problem {
     let (TopicPartition { topic, partition }, bytes) = (at, position.metadata.len());
-    TaskError::internal(format!(
+    let detail = format!(
         "offset {} of {topic}[{partition}] is not synced: the destination refuses its {bytes} bytes of metadata \
          (OFFSET_METADATA_TOO_LARGE). Raise offset.metadata.max.bytes on the destination's brokers to the source's \
          value, or exclude the group in {OFFSET_GROUP_FILTERS}",
         position.offset
-    ))
-}
-
-fn task_error(error: &Error) -> TaskError {
-    match error.code() {
-        Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
-            TaskError::authorization(format!("{error}; grant READ on the group at the destination"))
-        }
-        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-            TaskError::authorization(format!("{error}; grant READ on the mirror topic at the destination"))
-        }
-        _ => TaskError::internal(error.to_string()),
-    }
+    );
+    Problem::of_link(ProblemKind::Failed, detail)
 }

@@ -16,11 +16,12 @@ use tokio::time::{Instant, sleep};
 
 use super::commit::{self, GroupCommitError, GroupJob, GroupResult, GroupWork};
 use super::plan::{self, Limits, Rules};
-use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, Side, cluster_error, group_error};
+use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, Side, group_error};
 use super::settings::OffsetSettings;
-use super::{OffsetSyncContext, coordinators, format_error, with_group};
+use super::{OffsetSyncContext, coordinators, with_group};
 use crate::sync::SyncWriter;
 use crate::sync::context::LinkContext;
+use crate::sync::problems::{self, Request};
 
 const PENDING_RETRY: Duration = Duration::from_millis(30);
 const PENDING_MAX: Duration = Duration::from_secs(10);
@@ -53,7 +54,8 @@ async fn read_until_stable(
     mut wanted: BTreeMap<String, Vec<TopicPartition>>,
     found: &mut BTreeMap<String, GroupOffsets>,
 ) -> Result<(), String> {
-    let (started, describe) = (Instant::now(), |error| cluster_error(Side::Source, &error).message);
+    let started = Instant::now();
+    let describe = |error| problems::of_request(Side::Source, Request::Read, &error).detail;
     loop {
         let queries: Vec<_> = wanted
             .iter()
@@ -64,9 +66,7 @@ async fn read_until_stable(
         for (group, result) in response.map_err(describe)? {
             let StableOffsets { offsets, pending } = match result {
                 Err(GROUP_ID_NOT_FOUND) => StableOffsets::default(),
-                result => {
-                    result.map_err(|code| with_group(&group, group_error(Side::Source, code).message))?
-                }
+                result => result.map_err(|code| group_error(Side::Source, &group, code).message())?,
             };
             found.entry(group.clone()).or_default().extend(offsets);
             wanted.insert(group, pending);
@@ -114,7 +114,7 @@ pub async fn commit_sealed(
         OffsetSyncContext { writer: SyncWriter::Stop(gate), ..OffsetSyncContext::of_round(context) };
     let (results, errors) =
         commit::run_all(&context, context.gate(&settings), jobs, &mut BTreeMap::new()).await;
-    errors.into_iter().next().map(format_error).map_or(Ok(()), Err)?;
+    problems::first(errors).map_or(Ok(()), |error| Err(error.message()))?;
     let mut problem = None;
     for GroupResult { group, plan, outcome, .. } in results {
         match outcome {
@@ -130,7 +130,7 @@ pub async fn commit_sealed(
                 ))
             }
             Err(GroupCommitError::NotSent) => return Err("this node holds no lease".into()),
-            Err(GroupCommitError::Failed(error)) => return Err(with_group(&group, error.message)),
+            Err(GroupCommitError::Failed(error)) => return Err(with_group(&group, error.detail)),
         }
     }
     Ok(problem)

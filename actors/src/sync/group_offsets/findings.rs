@@ -6,44 +6,43 @@ use std::sync::Arc;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorTopic};
 use data_path::status::group_states::GroupStates;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 
 use super::cache::CachedGroup;
 use super::obsolete::{self, ObsoleteOffsets};
 use super::plan::Author;
 use super::{OffsetSyncContext, kept, moved};
-use crate::sync::round_report::{Errors, RoundReport};
+use crate::sync::problems;
 
 pub type GroupsByTopic = BTreeMap<Arc<str>, BTreeSet<String>>;
 
 #[derive(Default)]
 pub struct Findings {
-    pub report: RoundReport,
+    pub problems: Vec<Problem>,
     pub states: GroupStates,
     pub risks: Vec<RiskChange>,
     /// The groups whose newest offsets wait for other mirrors, by mirror topic.
     pub held: GroupsByTopic,
     /// The groups with an offset of unknown author that is ahead of the source, by mirror topic.
     pub unknown_ahead: GroupsByTopic,
-    /// The errors of mirror topics. Those in `report` concern groups, which can have the same names.
-    pub topic_errors: Errors,
-    /// The remark about the selected share groups.
-    pub share_groups: Option<String>,
 }
 
 impl Findings {
     /// Returns true if no request failed, other than a commit for a group that has members.
     pub fn is_complete(&self) -> bool {
-        self.topic_errors.is_empty() && self.report.errors.values().all(TaskError::is_group_in_use)
+        self.errors().all(|error| error.kind == ProblemKind::GroupInUse)
+    }
+
+    pub fn errors(&self) -> impl Iterator<Item = &Problem> {
+        self.problems.iter().filter(|problem| problem.is_error())
     }
 
     pub fn add_remark(&mut self, group: &str, remark: String) {
-        self.report.add_remark(Some(group.into()), remark);
+        self.problems.push(Problem::of_group(ProblemKind::Remark, group, remark));
     }
 
     pub fn merge(&mut self, other: Self) {
-        self.report.add(other.report.errors);
-        other.report.remarks.into_iter().for_each(|(group, remark)| self.report.add_remark(group, remark));
+        self.problems.extend(other.problems);
         self.states.merge(other.states);
         self.risks.extend(other.risks);
     }
@@ -101,9 +100,7 @@ impl Findings {
             if known.in_use_at.is_some() {
                 let message = "has members at the destination, so its offsets are not synced: stop those consumers, or \
                      exclude the group to let it continue from its current offsets";
-                self.report
-                    .errors
-                    .insert(Some(group.as_str().into()), TaskError::group_in_use(message.into()));
+                self.problems.push(Problem::of_group(ProblemKind::GroupInUse, group, message));
             }
             for topic in &known.missing {
                 missing.entry(topic.clone()).or_default().insert(group.clone());
@@ -126,20 +123,19 @@ impl Findings {
             }
         }
         if let Some(groups) = kept::quoted(found.abandoned.keys()) {
-            self.report.add_general_remark(obsolete::abandoned_remark(groups));
+            self.problems.push(Problem::of_link(ProblemKind::Remark, obsolete::abandoned_remark(groups)));
         }
-        for (group, TaskError { message, .. }) in &found.errors {
-            self.report.add_remark(
-                group.clone(),
-                format!("cannot check the synced offsets that the source does not list: {message}"),
-            );
+        let errors = problems::by_subject(found.errors.clone());
+        for Problem { subject, detail, .. } in errors.values() {
+            let remark = format!("cannot check the synced offsets that the source does not list: {detail}");
+            self.problems.push(Problem::new(ProblemKind::Remark, subject.clone(), remark));
         }
         // A failed read ends no risk that it concerns.
         let has_failed = |mirror: &MirrorTopic| {
             let risk = mirror.risks.get(&RiskKind::GroupOffsetObsolete);
             let mut named = risk.into_iter().flat_map(|risk| &risk.observed.groups.first);
-            found.errors.contains_key(&None)
-                || named.any(|group| found.errors.contains_key(&Some(Arc::clone(group))))
+            errors.contains_key(&Subject::Link)
+                || named.any(|group| errors.contains_key(&Subject::Group(Arc::clone(group))))
         };
         let ahead = std::mem::take(&mut self.unknown_ahead);
         let skipping = mirrors.iter().copied().filter(|mirror| ahead.contains_key(&mirror.name));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use data_path::status::registry::TaskError;
+use data_path::status::problem::Problem;
 use kafka::ErrorCode;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets, OffsetQuery};
@@ -96,5 +96,5 @@ pub enum GroupCommitError {
     InUse,
     /// The gate was closed, because this node may not commit for the mirror at the moment.
     NotSent,
-    Failed(TaskError),
+    Failed(Problem),
 }

@@ -21,6 +21,7 @@ use super::plan::{self, Author, Targets};
 use super::read::{self, Side, Wanted};
 use super::report::unreachable;
 use super::reset::{destination_error, fetch};
+use crate::sync::problems;
 
 #[derive(Debug, Default)]
 pub struct LateSync {
@@ -121,14 +122,14 @@ async fn read_targets(
         );
     }
     let (mut found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
-    if let Some(error) = errors.into_values().next() {
-        return Err(error.message);
+    if let Some(error) = problems::first(errors) {
+        return Err(error.detail);
     }
     let at_source = found.remove(group).unwrap_or_default();
     mirrors.retain(|mirror| !targets_in(mirror, &at_source).is_empty());
     let (_, _, unchanged, errors) =
-        read::verify_topics(source, destination, &mirrors).await.map_err(|error| error.message)?;
-    problems.extend(errors.into_values().map(|error| error.message));
+        read::verify_topics(source, destination, &mirrors).await.map_err(|error| error.detail)?;
+    problems.extend(problems::merge(errors).into_iter().map(|error| error.detail));
     if let Some(topic) = lagging_mirror(source, destination, link).await? {
         problems.push(format!(
             "the link orders its offsets, and mirror topic '{topic}' may lack the group's results; repeat the request \

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::api::fetch::TopicPartition;
 use runtime::backoff::ExponentialBackoff;
 use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
@@ -22,7 +23,7 @@ use super::read::{self, Side};
 use super::requests::Requests;
 use super::scan::GroupScan;
 use crate::sync::SyncWriter;
-use crate::sync::round_report::{ObjectName, RoundReport};
+use crate::sync::problems::{self, Request};
 
 /// The shortest time between two sweeps. It doubles after each sweep that leaves work.
 const RETRY: ExponentialBackoff =
@@ -31,8 +32,8 @@ const RETRY: ExponentialBackoff =
 /// destination lists only the groups that Lockstep may describe.
 const REPEAT: Duration = Duration::from_secs(3_600);
 
-/// Reasons why marks may remain, by group.
-pub type Remaining = BTreeMap<ObjectName, String>;
+/// The remarks that say why marks may remain.
+pub type Remaining = BTreeMap<Subject, Problem>;
 
 #[derive(Default)]
 pub struct SweepResult {
@@ -51,7 +52,7 @@ impl SweepResult {
     pub fn remarks(&self, topic: &str, was_swept: bool) -> Vec<String> {
         let unchecked = if was_swept { None } else { self.unchecked.first_key_value() };
         let causes = self.marked.get(topic).into_iter().flatten().chain(unchecked);
-        causes.map(|(group, cause)| super::with_optional_group(group.as_deref(), cause.clone())).collect()
+        causes.map(|(_, remark)| remark.message()).collect()
     }
 }
 
@@ -105,7 +106,7 @@ pub async fn sweep(
     mirrors: &[Arc<MirrorTopic>],
 ) -> SweepResult {
     context.locks.commit_ledger().open(mirrors);
-    let (marked, found) = find(destination, mirrors).await;
+    let (marked, mut errors) = find(destination, mirrors).await;
     if !marked.is_empty() && matches!(context.writer, SyncWriter::Stop(_)) {
         // Taking the lock waits for the commits that a round started before the fence.
         drop(context.locks.sync_writes().write().await);
@@ -117,14 +118,13 @@ pub async fn sweep(
     for (group, partitions) in &marked {
         jobs.push(GroupJob { group: group.clone(), work: GroupWork::ReplaceMarks(partitions.clone()) });
     }
-    let (results, errors) =
+    let (results, lookup_errors) =
         commit::run_within(context, destination, gate(context), jobs, &mut BTreeMap::new()).await;
-    let unchecked = found.errors.into_iter().chain(errors).map(|(group, error)| {
-        let message = error.message;
-        (
-            group,
-            format!("cannot check for the commit metadata '{LEGACY_MARK}' of an earlier version: {message}"),
-        )
+    errors.extend(lookup_errors);
+    let unchecked = problems::by_subject(errors).into_values().map(|Problem { subject, detail, .. }| {
+        let remark =
+            format!("cannot check for the commit metadata '{LEGACY_MARK}' of an earlier version: {detail}");
+        (subject.clone(), Problem::new(ProblemKind::Remark, subject, remark))
     });
     let mut swept = SweepResult { unchecked: unchecked.collect(), ..SweepResult::default() };
     for result in results {
@@ -134,16 +134,13 @@ pub async fn sweep(
             Err(GroupCommitError::NotSent) => {
                 "this node may not write for the mirror at the moment".to_owned()
             }
-            Err(GroupCommitError::Failed(error)) => error.message,
+            Err(GroupCommitError::Failed(error)) => error.detail,
         };
         let message =
             format!("cannot replace the commit metadata '{LEGACY_MARK}' of an earlier version: {cause}");
+        let remark = Problem::of_group(ProblemKind::Remark, &result.group, message);
         for at in marked.get(&result.group).into_iter().flatten() {
-            swept
-                .marked
-                .entry(at.topic.clone())
-                .or_default()
-                .insert(Some(result.group.as_str().into()), message.clone());
+            swept.marked.entry(at.topic.clone()).or_default().insert(remark.subject.clone(), remark.clone());
         }
     }
     swept
@@ -153,13 +150,13 @@ pub async fn sweep(
 async fn find(
     destination: Requests<'_>,
     mirrors: &[Arc<MirrorTopic>],
-) -> (BTreeMap<String, Vec<TopicPartition>>, RoundReport) {
+) -> (BTreeMap<String, Vec<TopicPartition>>, Vec<Problem>) {
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
-    let mut found = RoundReport::default();
+    let mut found = Vec::new();
     let metadata = match destination.metadata(&names).await {
         Ok(metadata) => metadata,
         Err(error) => {
-            found.add_general_error(read::cluster_error(Side::Destination, &error));
+            found.push(problems::of_request(Side::Destination, Request::Read, &error));
             return (BTreeMap::new(), found);
         }
     };
@@ -167,7 +164,7 @@ async fn find(
     let groups = GroupScan::within(destination.limit)
         .read(Side::Destination, (destination.client, &metadata), |_| true, topics)
         .await;
-    found.add(groups.errors);
+    found.extend(groups.errors);
     let by_name: BTreeMap<&str, &Arc<MirrorTopic>> = names.iter().copied().zip(mirrors).collect();
     let mut marked = BTreeMap::new();
     for (group, offsets) in groups.positions {
@@ -180,7 +177,7 @@ async fn find(
                 mirror.destination_topic_id,
                 Side::Destination,
             ) {
-                Some(error) => drop(found.errors.insert(Some(group.as_str().into()), error)),
+                Some(error) => found.push(error.about(Subject::Group(group.as_str().into()))),
                 None => partitions.push(at),
             }
         }

@@ -107,9 +107,10 @@ impl Maintenance {
             mirrors.iter().for_each(|mirror| context.locks.commit_ledger().set_swept(&mirror.name));
         }
         self.sweeps.swept(&mirrors, remaining.is_empty(), Instant::now());
-        let new = remaining.iter().filter(|(group, _)| !marks.remaining.contains_key(*group));
-        for (group, cause) in new.take(LISTED_MAX) {
-            let group = group.as_deref().unwrap_or_default();
+        let new = remaining.iter().filter(|(subject, _)| !marks.remaining.contains_key(*subject));
+        for (subject, remark) in new.take(LISTED_MAX) {
+            let group = subject.name().map_or("", |name| &**name);
+            let cause = &remark.detail;
             tracing::warn!(link = %link.name, %group, %cause, "{TASK}: legacy commit metadata may remain");
         }
         marks.remaining = remaining;

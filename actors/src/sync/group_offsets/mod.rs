@@ -80,7 +80,6 @@ use catalog::risks::RiskChange;
 use catalog::{Link, LinkId, MirrorKey};
 use consensus::Applied;
 use data_path::clusters::link_clusters::LinkClusters;
-use data_path::status::registry::TaskError;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
@@ -164,15 +163,4 @@ async fn record_risks(context: &LinkContext, mut risks: Vec<RiskChange>) {
 
 fn with_group(group: &str, text: String) -> String {
     format!("'{group}': {text}")
-}
-
-fn with_optional_group(group: Option<&str>, text: String) -> String {
-    match group {
-        Some(group) => with_group(group, text),
-        None => text,
-    }
-}
-
-fn format_error((group, error): (Option<Arc<str>>, TaskError)) -> String {
-    with_optional_group(group.as_deref(), error.message)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use catalog::positions::SavedPosition;
 use catalog::{Link, MirrorTopic};
+use data_path::status::problem::Problem;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 use tokio::time::Instant;
@@ -20,7 +21,6 @@ use super::ledger::fingerprint;
 use super::plan::Author;
 use super::read::{self, GROUPS_PER_REQUEST, Side, Wanted};
 use super::settings::OffsetSettings;
-use crate::sync::round_report::Errors;
 
 /// The shortest default of `offsets.retention.minutes` in any version of Kafka.
 const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
@@ -63,7 +63,7 @@ pub struct ObsoleteOffsets {
     pub in_use: BTreeSet<String>,
     pub abandoned: BTreeMap<String, GroupOffsets>,
     /// The reads that failed. The result is incomplete if there are any.
-    pub errors: Errors,
+    pub errors: Vec<Problem>,
     checked: Option<(Wanted, Instant)>,
 }
 

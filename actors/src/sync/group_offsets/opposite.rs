@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 use tokio::time::Instant;
@@ -21,7 +22,7 @@ use super::report::{self, OffsetState, OutOfSyncOffset};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, back, kept};
-use crate::sync::round_report::Errors;
+use crate::sync::problems::{self, Request};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -30,7 +31,7 @@ pub struct Differences {
     pub rows: Vec<OutOfSyncOffset>,
     /// The opposite links that do not sync some of the rows back.
     links: BTreeSet<Arc<str>>,
-    pub errors: Errors,
+    pub errors: Vec<Problem>,
 }
 
 impl Differences {
@@ -67,7 +68,7 @@ pub async fn compare(
     let brokers = match source.metadata(Some(&[])).await {
         Ok(brokers) => brokers,
         Err(error) => {
-            found.errors.insert(None, read::cluster_error(Side::Source, &error));
+            found.errors.push(problems::of_request(Side::Source, Request::Read, &error));
             return found;
         }
     };
@@ -134,16 +135,17 @@ impl OppositeWatch {
     ) {
         if self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL * slowdown) {
             let clients = (context.clusters.group_source(), context.clusters.group_destination());
-            let mut found = compare(clients, &context.applied.catalog, link, &mut self.scan).await;
+            let found = compare(clients, &context.applied.catalog, link, &mut self.scan).await;
             self.checked_at = Some(Instant::now());
-            self.error = found.errors.pop_first().map(super::format_error);
+            self.error = problems::first(found.errors.clone()).map(|error| error.message());
             if self.error.is_none() {
                 findings.risks.extend(self.risk(&found));
             }
         }
         if let Some(error) = &self.error {
-            findings.report.add_general_remark(format!(
-                "cannot compare the offsets on the opposite link's mirrors: {error}"
+            findings.problems.push(Problem::of_link(
+                ProblemKind::Remark,
+                format!("cannot compare the offsets on the opposite link's mirrors: {error}"),
             ));
         }
     }

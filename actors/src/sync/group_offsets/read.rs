@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use catalog::{Link, MirrorTopic, TopicId};
 use data_path::clusters::log::topic_partition;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffsets, OffsetQuery};
@@ -18,7 +18,7 @@ use kafka::{Client, Error, ErrorCode, Metadata};
 use super::coordinators::{self, Listing};
 use super::plan::MirrorRange;
 use super::requests::{Fetched, Requests};
-use crate::sync::round_report::{Errors, add_general_error};
+use crate::sync::problems::{self, Request};
 
 /// The number of groups in a request that must be small, or whose result must be used at once.
 pub const GROUPS_PER_REQUEST: usize = 20;
@@ -35,7 +35,7 @@ pub enum Side {
 }
 
 impl Side {
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Source => "source",
             Self::Destination => "destination",
@@ -55,45 +55,49 @@ pub async fn verify_topics<'a>(
     source: &Client,
     destination: &Client,
     mirrors: &'a [Arc<MirrorTopic>],
-) -> Result<(Metadata, Metadata, Vec<&'a Arc<MirrorTopic>>, Errors), TaskError> {
+) -> Result<(Metadata, Metadata, Vec<&'a Arc<MirrorTopic>>, Vec<Problem>), Problem> {
     let source_topics: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
     let mirror_topics: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
     let (source, destination) =
         tokio::join!(source.metadata(Some(&source_topics)), destination.metadata(Some(&mirror_topics)));
-    let source = source.map_err(|error| cluster_error(Side::Source, &error))?;
-    let destination = destination.map_err(|error| cluster_error(Side::Destination, &error))?;
-    let mut errors = Errors::new();
+    let source = source.map_err(|error| problems::of_request(Side::Source, Request::Read, &error))?;
+    let destination =
+        destination.map_err(|error| problems::of_request(Side::Destination, Request::Read, &error))?;
+    let mut errors = Vec::new();
     let mut unchanged = Vec::with_capacity(mirrors.len());
     for mirror in mirrors {
         let mismatch = source_mismatch(&source, mirror).or_else(|| {
             topic_mismatch(&destination, &mirror.name, mirror.destination_topic_id, Side::Destination)
         });
         match mismatch {
-            Some(error) => drop(errors.insert(Some(mirror.name.clone()), error)),
+            Some(error) => errors.push(error),
             None => unchanged.push(mirror),
         }
     }
     Ok((source, destination, unchanged, errors))
 }
 
-pub(super) fn source_mismatch(source: &Metadata, mirror: &MirrorTopic) -> Option<TaskError> {
-    topic_mismatch(source, &mirror.source_topic, mirror.source_topic_id, Side::Source)
-        .or_else(|| suspected_recreation(mirror))
+/// The subject of the error is the mirror topic, although it concerns that topic's source.
+pub(super) fn source_mismatch(source: &Metadata, mirror: &MirrorTopic) -> Option<Problem> {
+    let mismatch = topic_mismatch(source, &mirror.source_topic, mirror.source_topic_id, Side::Source);
+    let error = mismatch.or_else(|| suspected_recreation(mirror))?;
+    Some(error.about(Subject::Topic(mirror.name.clone())))
 }
 
-fn suspected_recreation(mirror: &MirrorTopic) -> Option<TaskError> {
+fn suspected_recreation(mirror: &MirrorTopic) -> Option<Problem> {
     mirror.may_have_recreated_source().then(|| {
-        TaskError::internal(format!(
+        let detail = format!(
             "topic '{}' at the source has no topic id and may have been recreated, so its offsets are not synced \
              while the mirror has failed",
             mirror.source_topic
-        ))
+        );
+        Problem::of_link(ProblemKind::Failed, detail)
     })
 }
 
 /// Returns an error if the topic is missing or has a different id. The id is not compared if none was
 /// recorded, as with old sources.
-pub fn topic_mismatch(metadata: &Metadata, topic: &str, id: TopicId, side: Side) -> Option<TaskError> {
+pub fn topic_mismatch(metadata: &Metadata, topic: &str, id: TopicId, side: Side) -> Option<Problem> {
     let side = side.name();
     let why = match metadata.topics.get(topic) {
         Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => return None,
@@ -106,7 +110,7 @@ pub fn topic_mismatch(metadata: &Metadata, topic: &str, id: TopicId, side: Side)
         Some(Err(code)) => format!("topic '{topic}' at the {side}: {code}"),
         None => format!("topic '{topic}' is missing from the {side}'s metadata"),
     };
-    Some(TaskError::internal(why))
+    Some(Problem::of_topic(ProblemKind::Failed, &topic.into(), why))
 }
 
 /// The selected groups of one cluster, as far as they could be read.
@@ -117,7 +121,7 @@ pub struct ClusterGroups {
     pub share_groups: BTreeSet<String>,
     /// True if every broker has listed its groups.
     pub is_complete: bool,
-    pub errors: Errors,
+    pub errors: Vec<Problem>,
 }
 
 /// Reads the committed offsets of the selected groups from one cluster.
@@ -157,12 +161,10 @@ pub(super) async fn listed_groups_within(
         ..ClusterGroups::default()
     };
     for error in failures.values() {
-        add_general_error(&mut found.errors, cluster_error(side, error));
+        found.errors.push(problems::of_request(side, Request::Read, error));
     }
     for (group, why) in unconfirmed {
-        found
-            .errors
-            .insert(Some(group.as_str().into()), TaskError::internal(format!("the {}: {why}", side.name())));
+        found.errors.push(Problem::of_group(ProblemKind::Failed, group, format!("the {side}: {why}")));
         found.listed.insert(group.clone());
     }
     let mut queries = Queries::new();
@@ -183,7 +185,7 @@ async fn query_all(
     requests: Requests<'_>,
     queries: &Queries<'_>,
     topics: Option<&BTreeSet<Arc<str>>>,
-    errors: &mut Errors,
+    errors: &mut Vec<Problem>,
 ) -> BTreeMap<String, GroupOffsets> {
     let mut reads = Vec::new();
     for (broker, queries) in queries {
@@ -192,12 +194,12 @@ async fn query_all(
     let mut found = BTreeMap::new();
     for (fetched, result) in join_unordered(REQUESTS_MAX, reads).await {
         if let Err(error) = result {
-            add_general_error(errors, cluster_error(side, &error));
+            errors.push(problems::of_request(side, Request::Read, &error));
         }
         for (group, offsets) in fetched {
             match offsets {
                 Ok(offsets) => drop(found.insert(group, offsets)),
-                Err(code) => drop(errors.insert(Some(group.into()), group_error(side, code))),
+                Err(code) => errors.push(group_error(side, &group, code)),
             }
         }
     }
@@ -241,7 +243,7 @@ pub async fn find_coordinators(
     (side, client): (Side, &Client),
     groups: &[&str],
     known: &mut BTreeMap<String, i32>,
-) -> Errors {
+) -> Vec<Problem> {
     find_coordinators_within(side, Requests::of(client), groups, known).await
 }
 
@@ -250,8 +252,8 @@ pub(super) async fn find_coordinators_within(
     requests: Requests<'_>,
     groups: &[&str],
     known: &mut BTreeMap<String, i32>,
-) -> Errors {
-    let mut errors = Errors::new();
+) -> Vec<Problem> {
+    let mut errors = Vec::new();
     let unknown: Vec<&str> = groups.iter().copied().filter(|group| !known.contains_key(*group)).collect();
     if unknown.is_empty() {
         return errors;
@@ -260,7 +262,7 @@ pub(super) async fn find_coordinators_within(
         for (group, coordinator) in found {
             match coordinator {
                 Ok(broker) => drop(known.insert(group, broker)),
-                Err(code) => drop(errors.insert(Some(group.into()), group_error(side, code))),
+                Err(code) => errors.push(group_error(side, &group, code)),
             }
         }
     };
@@ -273,7 +275,7 @@ pub(super) async fn find_coordinators_within(
         requests.pipeline("FindCoordinator", REQUESTS_MAX, lookups, take).await
     };
     if let Err(error) = lookup.await {
-        add_general_error(&mut errors, cluster_error(side, &error));
+        errors.push(problems::of_request(side, Request::Read, &error));
     }
     errors
 }
@@ -287,7 +289,7 @@ pub async fn named_groups(
     (side, client): (Side, &Client),
     wanted: &Wanted,
     coordinators: &mut BTreeMap<String, i32>,
-) -> (BTreeMap<String, GroupOffsets>, Errors) {
+) -> (BTreeMap<String, GroupOffsets>, Vec<Problem>) {
     let names: Vec<&str> = wanted.keys().map(String::as_str).collect();
     let mut errors = find_coordinators((side, client), &names, coordinators).await;
     let mut by_coordinator = Queries::new();
@@ -317,7 +319,7 @@ pub async fn log_ends(
     destination: &Metadata,
     mirrors: &[&Arc<MirrorTopic>],
     wanted: &BTreeSet<&TopicPartition>,
-) -> (BTreeMap<TopicPartition, Vec<MirrorRange>>, Errors) {
+) -> (BTreeMap<TopicPartition, Vec<MirrorRange>>, Vec<Problem>) {
     let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
     let mut mirrored: Vec<(TopicPartition, TopicPartition, i64)> = Vec::new();
     for mirror in mirrors {
@@ -338,22 +340,23 @@ pub async fn log_ends(
     let requests = by_leader.into_iter();
     let requested =
         requests.map(|(leader, partitions)| high_watermarks(client.clone(), leader, partitions)).collect();
-    let (mut ends, mut errors) = (BTreeMap::new(), Errors::new());
+    let (mut ends, mut errors) = (BTreeMap::new(), Vec::new());
     for response in join_unordered(REQUESTS_MAX, requested).await {
         match response {
             Ok(chunk) => ends.extend(chunk),
-            Err(error) => add_general_error(&mut errors, cluster_error(Side::Destination, &error)),
+            Err(error) => errors.push(problems::of_request(Side::Destination, Request::Read, &error)),
         }
     }
     let mut by_source: BTreeMap<TopicPartition, Vec<MirrorRange>> = BTreeMap::new();
+    let mut failed_topics = BTreeSet::new();
     for (source, mirror, start_offset) in mirrored {
         let log_end = ends.get(&mirror).copied();
-        if log_end.is_none() {
+        if log_end.is_none() && failed_topics.insert(mirror.topic.clone()) {
             let message = format!(
                 "the end offset of {}[{}] is unknown, so its group offsets are not synced yet",
                 mirror.topic, mirror.partition
             );
-            errors.entry(Some(mirror.topic.clone())).or_insert_with(|| TaskError::internal(message));
+            errors.push(Problem::of_topic(ProblemKind::Failed, &mirror.topic, message));
         }
         by_source.entry(source).or_default().push(MirrorRange { mirror, start_offset, log_end });
     }
@@ -368,25 +371,8 @@ async fn high_watermarks(
     offsets::high_watermarks(&client.control(leader).await?, &partitions).await
 }
 
-pub fn cluster_error(side: Side, error: &Error) -> TaskError {
-    let message = format!("the {}: {error}", side.name());
-    match error {
-        Error::Unsupported { .. } => TaskError::misconfiguration(format!(
-            "{message}. This sync cannot work with that cluster: turn it off in the link's configs"
-        )),
-        Error::ListTooLarge { .. } => TaskError::misconfiguration(message),
-        _ => TaskError::internal(message),
-    }
-}
-
-pub fn group_error(side: Side, code: ErrorCode) -> TaskError {
-    let message = format!("the {}: {code}", side.name());
-    match code {
-        ErrorCode::GROUP_AUTHORIZATION_FAILED => {
-            TaskError::authorization(format!("{message}; grant DESCRIBE on the group"))
-        }
-        _ => TaskError::internal(message),
-    }
+pub fn group_error(side: Side, group: &str, code: ErrorCode) -> Problem {
+    problems::of_request(side, Request::DescribeGroup, &code).about(Subject::Group(group.into()))
 }
 
 #[cfg(test)]
@@ -405,7 +391,7 @@ mod tests {
         };
         let topics = BTreeMap::from([("orders".to_owned(), Ok(found))]);
         let metadata = Metadata { topics, ..Metadata::default() };
-        let why = |topic, id| topic_mismatch(&metadata, topic, id, Side::Source).map(|error| error.message);
+        let why = |topic, id| topic_mismatch(&metadata, topic, id, Side::Source).map(|error| error.detail);
         assert_eq!(why("orders", TopicId([7; 16])), None);
         assert_eq!(why("orders", TopicId::NONE), None, "no topic id was recorded at setup");
         let message = why("orders", TopicId([8; 16])).expect("an error");

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::commit::{self, GroupJob, GroupWork, MakeGate};
 use super::plan::Positions;
 use super::{OffsetSyncContext, read};
+use crate::sync::problems;
 
 /// The source must lack the offsets for this long. A deleted topic's mirror is retired sooner, and its copy keeps them.
 const WAIT: Duration = Duration::from_secs(30);
@@ -89,9 +90,10 @@ pub(super) async fn remove(context: &OffsetSyncContext, link: &Link, gate: MakeG
     let clusters = &context.clusters;
     let verified = read::verify_topics(clusters.group_source(), clusters.group_destination(), &mirrors).await;
     let Ok((.., changed)) = verified else { return };
+    let changed = problems::by_topic(&changed);
     let mut jobs = Vec::new();
     for (group, mut offsets) in due {
-        offsets.retain(|at, _| !changed.contains_key(&Some(at.topic.clone())));
+        offsets.retain(|at, _| !changed.contains_key(&at.topic));
         if !offsets.is_empty() {
             jobs.push(GroupJob { group, work: GroupWork::Remove(offsets) });
         }

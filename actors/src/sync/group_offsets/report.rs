@@ -11,8 +11,7 @@ use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::preflight_error::PreflightError;
 use data_path::status::group_states::GroupStates;
-use data_path::status::problem::Subject;
-use data_path::status::registry::TaskView;
+use data_path::status::problem::Problem;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
@@ -23,8 +22,8 @@ use super::plan::{self, Author, Rules, Targets};
 use super::read::{self, Side, Wanted};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
-use super::{format_error, kept, obsolete, opposite, share_groups};
-use crate::sync::round_report::RoundReport;
+use super::{kept, obsolete, opposite, share_groups};
+use crate::sync::problems;
 
 /// The maximum number of out-of-sync partitions that a report lists.
 const ROWS_MAX: usize = 1_000;
@@ -118,9 +117,8 @@ pub fn compare<'a>(
         let (source, destination) = clients.both(catalog, link)?;
         let mirrors = mirrors(link);
         let verified = read::verify_topics(&source, &destination, &mirrors).await;
-        let (source_brokers, brokers, mirrors, errors) =
-            verified.map_err(|error| unreachable(link, error.message))?;
-        let mut found = RoundReport { errors, ..RoundReport::default() };
+        let (source_brokers, brokers, mirrors, topic_errors) =
+            verified.map_err(|error| unreachable(link, error.detail))?;
         let source_topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
         let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
         let [mut source_scan, mut scan, mut opposite_scan] = <[GroupScan; 3]>::default();
@@ -186,11 +184,13 @@ pub fn compare<'a>(
                 )
             }),
             // The sync itself does not need a destination that lists its groups.
-            listed.errors.into_iter().next().map(|error| {
-                format!("not all offsets that only the destination has were checked: {}", format_error(error))
+            problems::first(listed.errors).map(|error| {
+                format!("not all offsets that only the destination has were checked: {}", error.message())
             }),
         ];
-        [groups.errors, errors, opposite.errors].into_iter().for_each(|errors| found.add(errors));
+        let errors = problems::merge([topic_errors, groups.errors, errors, opposite.errors].concat());
+        let mut errors = Problem::limit(errors, LISTED_MAX);
+        errors.sort_by(|one, other| one.subject.cmp(&other.subject));
         let mut rows = differences.rows;
         rows.extend(opposite.rows);
         rows.sort_by(|a, b| (&a.group, &a.mirror).cmp(&(&b.group, &b.mirror)));
@@ -203,12 +203,7 @@ pub fn compare<'a>(
             in_sync: differences.in_sync,
             more_in_sync: differences.more_in_sync,
             commits_below_start,
-            errors: TaskView::of(super::TASK, found.into_problems(Subject::Group), LISTED_MAX)
-                .errors
-                .into_iter()
-                // The view has the keys of the peer message, in which the name of the link is empty.
-                .map(|(name, error)| format_error(((!name.is_empty()).then_some(name), error)))
-                .collect(),
+            errors: errors.iter().map(Problem::message).collect(),
             remarks: remarks.into_iter().flatten().collect(),
         })
     })

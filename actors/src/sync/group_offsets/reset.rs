@@ -20,6 +20,7 @@ use super::ledger::{fingerprint, recorded_author};
 use super::plan::{self, Author, Targets};
 use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
 use super::report::{mirrors, settings, unreachable};
+use crate::sync::problems;
 
 /// The offset that brokers return for a partition without a commit. Committing it removes a position, and needs
 /// neither the DELETE permission nor a broker with OffsetDelete.
@@ -120,14 +121,15 @@ async fn absent_at_source(
     let wanted = Wanted::from([(group.to_owned(), originals)]);
     let (mut found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
     let Some(at_source) = found.remove(group) else {
-        let causes: Vec<String> = errors.into_values().map(|error| error.message).collect();
+        let causes: Vec<String> = problems::merge(errors).into_iter().map(|error| error.detail).collect();
         return Err(format!("cannot read group '{group}', so nothing was reset: {}", causes.join("; ")));
     };
     // The offsets of a deleted source topic went with it, and its mirror may be the only copy.
     let (.., changed) =
-        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.message)?;
+        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.detail)?;
+    let changed = problems::by_topic(&changed);
     let is_absent = |at: &&TopicPartition| {
-        !changed.contains_key(&Some(at.topic.clone()))
+        !changed.contains_key(&at.topic)
             && read::original(link, at).is_some_and(|at| !at_source.contains_key(&at))
     };
     Ok(positions.keys().filter(is_absent).cloned().collect())
@@ -143,11 +145,11 @@ async fn targets(
     let at_source = fetch(source, group, None).await;
     let (_, at_source) = at_source.map_err(|error| format!("group '{group}' at the source: {error}"))?;
     let (_, metadata, mirrors, _) =
-        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.message)?;
+        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.detail)?;
     let wanted = at_source.keys().collect();
     let (ends, errors) = read::log_ends(destination, &metadata, &mirrors, &wanted).await;
-    match errors.into_values().next() {
-        Some(error) => Err(error.message),
+    match problems::first(errors) {
+        Some(error) => Err(error.detail),
         None => Ok(plan::targets(&at_source, &ends)),
     }
 }

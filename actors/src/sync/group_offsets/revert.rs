@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::Link;
+use data_path::status::problem::{ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
@@ -17,10 +18,11 @@ use kafka::net::connection::Gate;
 use super::affected::{first_error, members};
 use super::commit::IN_USE;
 use super::findings::GroupsByTopic;
-use super::read::{self, REQUESTS_MAX, Side, Wanted, cluster_error};
+use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::reset::NO_OFFSET;
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
+use crate::sync::problems::{self, Request};
 use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
 /// The destination's groups in some of a link's topics.
@@ -40,7 +42,7 @@ impl DestinationGroups {
         link: &Link,
         topics: &BTreeSet<Arc<str>>,
     ) -> Result<Self, String> {
-        let mut local = groups_of_topics(destination, topics).await.map_err(|error| error.message)?;
+        let mut local = groups_of_topics(destination, topics).await.map_err(|error| error.detail)?;
         local.retain(|_, positions| !positions.is_empty());
         let mut with_members = GroupsByTopic::new();
         for (group, subscription) in members(Side::Destination, destination).await?.1 {
@@ -107,8 +109,9 @@ async fn synced_groups(source: &Client, link: &Link, found: &Groups) -> Result<B
     if found.is_empty() {
         return Ok(known);
     }
-    let listed =
-        groups::all_ids(source).await.map_err(|error| cluster_error(Side::Source, &error).message)?;
+    let listed = groups::all_ids(source)
+        .await
+        .map_err(|error| problems::of_request(Side::Source, Request::Read, &error).detail)?;
     let mut unlisted = Wanted::new();
     for (group, positions) in found {
         let Some(id) = settings.at_source(group) else { continue };
@@ -122,7 +125,7 @@ async fn synced_groups(source: &Client, link: &Link, found: &Groups) -> Result<B
     // A listing lacks the groups whose coordinator is changing. A group that Lockstep may not describe is not synced.
     let (positions, mut errors) =
         read::named_groups((Side::Source, source), &unlisted, &mut BTreeMap::new()).await;
-    errors.retain(|_, error| !error.is_authorization());
+    errors.retain(|error| error.kind != ProblemKind::NotAuthorized);
     first_error(errors)?;
     known.extend(
         positions.iter().filter(|(_, found)| !found.is_empty()).map(|(id, _)| settings.at_destination(id)),
@@ -205,12 +208,14 @@ async fn synced_partitions(
     for mirror in link.mirrors.values() {
         mirrors.entry(mirror.source_topic.clone()).or_default().push(mirror.name.clone());
     }
-    let brokers =
-        source.metadata(Some(&[])).await.map_err(|error| cluster_error(Side::Source, &error).message)?;
+    let brokers = source
+        .metadata(Some(&[]))
+        .await
+        .map_err(|error| problems::of_request(Side::Source, Request::Read, &error).detail)?;
     let is_selected = |group: &str| settings.filters.includes(group);
     let topics: BTreeSet<Arc<str>> = mirrors.keys().cloned().collect();
     let mut found = GroupScan::default().read(Side::Source, (source, &brokers), is_selected, topics).await;
-    found.errors.retain(|group, error| group.is_none() || !error.is_authorization());
+    found.errors.retain(|error| error.subject == Subject::Link || error.kind != ProblemKind::NotAuthorized);
     first_error(found.errors)?;
     let mut wanted = Wanted::new();
     for (group, positions) in settings.by_destination_group(found.positions) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::{Feature, MirrorTopic};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::Metadata;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffsets;
@@ -20,7 +20,7 @@ use super::read::{self, ClusterGroups, Side};
 use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, removal, share_groups};
 use crate::sync::ExpectedProducers;
-use crate::sync::round_report::{Errors, RoundReport};
+use crate::sync::problems::{self, Request};
 
 pub struct RoundOutcome {
     pub found: Findings,
@@ -38,7 +38,7 @@ pub async fn round(
     keeps_marks: bool,
 ) -> RoundOutcome {
     let mut found = Findings::default();
-    let mut topic_errors = RoundReport::default();
+    let mut topic_errors = Vec::new();
     let mut blocker = None;
     if settings.filters.is_empty() {
         let message = format!(
@@ -46,23 +46,19 @@ pub async fn round(
             link_keys::OFFSET_GROUP_FILTERS,
             filters::EVERY_GROUP
         );
-        found.report.add_general_error(TaskError::misconfiguration(message));
+        found.problems.push(Problem::of_link(ProblemKind::Misconfigured, message));
     } else if mirrors.is_empty() {
         *cache = GroupCache::default();
     } else {
         let round = Round { context, mirrors, settings, keeps_marks, started_at: Instant::now() };
         if let Err(error) = round.run(cache, &mut found, &mut topic_errors).await {
-            found.report.add_general_error(error);
+            found.problems.push(error);
             cache.invalidate();
         }
         found.states.skipping.clone_from(&cache.skipping);
-        blocker =
-            promotion_blocker(&found.report, context.applied.catalog.supports(Feature::UnfinishedStops));
+        blocker = promotion_blocker(&found, context.applied.catalog.supports(Feature::UnfinishedStops));
     }
-    if let Some(general) = topic_errors.errors.remove(&None) {
-        found.report.add_general_error(general);
-    }
-    found.topic_errors = topic_errors.errors;
+    found.problems.extend(topic_errors);
     found.add_moves(context, mirrors, settings.policy == OffsetSyncPolicy::Source);
     let is_ordered = settings.is_ordered && !mirrors.is_empty();
     let held = is_ordered.then(|| cache.ordered.report(context, mirrors, &mut found)).flatten();
@@ -73,11 +69,13 @@ pub async fn round(
 ///
 /// A promotion reads the source itself. If it can store what the destination does not take, it waits only for a sync
 /// that cannot work at all.
-fn promotion_blocker(found: &RoundReport, can_store: bool) -> Option<String> {
-    let blocks =
-        |error: &TaskError| if can_store { error.is_misconfiguration() } else { !error.is_group_in_use() };
-    let (group, error) = found.errors.iter().find(|(_, error)| blocks(error))?;
-    Some(super::with_optional_group(group.as_deref(), error.message.clone()))
+fn promotion_blocker(found: &Findings, can_store: bool) -> Option<String> {
+    let blocks = |error: &Problem| match can_store {
+        true => error.kind == ProblemKind::Misconfigured,
+        false => error.kind != ProblemKind::GroupInUse,
+    };
+    let errors = problems::by_subject(found.errors().cloned().collect());
+    errors.into_values().find(blocks).map(|error| error.message())
 }
 
 struct Round<'a> {
@@ -98,7 +96,7 @@ struct Reading {
     /// The mirrors whose topic ids were found unchanged, and their metadata.
     verified: Vec<Arc<MirrorTopic>>,
     destination: Metadata,
-    topic_errors: Errors,
+    topic_errors: Vec<Problem>,
     /// True if the source has other brokers than those that listed the groups.
     is_outdated: bool,
 }
@@ -108,8 +106,8 @@ impl Round<'_> {
         &self,
         cache: &mut GroupCache,
         found: &mut Findings,
-        topic_errors: &mut RoundReport,
-    ) -> Result<(), TaskError> {
+        topic_errors: &mut Vec<Problem>,
+    ) -> Result<(), Problem> {
         let Self { context, settings, .. } = *self;
         let to_read = context.locks.commit_ledger().take_topics_to_read();
         let is_full = cache.begin_round(&to_read, self.started_at);
@@ -118,8 +116,8 @@ impl Round<'_> {
             reading = Box::pin(self.read(cache, is_full)).await?;
         }
         let is_source_read = reading.groups.is_complete && reading.groups.errors.is_empty();
-        found.report.add(std::mem::take(&mut reading.groups.errors));
-        topic_errors.add(std::mem::take(&mut reading.topic_errors));
+        found.problems.append(&mut reading.groups.errors);
+        topic_errors.append(&mut reading.topic_errors);
         self.follow_listing(&reading.groups, cache, found);
 
         let positions = &reading.positions;
@@ -130,8 +128,8 @@ impl Round<'_> {
             }
             false => cache.ordered = Default::default(),
         }
-        topic_errors.add(Box::pin(self.sync_due(&reading, cache, found)).await);
-        cache.failed_topics = topic_errors.errors.keys().flatten().cloned().collect();
+        topic_errors.extend(Box::pin(self.sync_due(&reading, cache, found)).await);
+        cache.failed_topics = problems::by_topic(topic_errors).into_keys().collect();
         cache.update_skipping(positions, is_source_read);
         let groups = cache.groups.iter().filter(|(group, _)| positions.contains_key(*group));
         found.add_groups(groups, &self.mirrors_without(topic_errors));
@@ -154,20 +152,19 @@ impl Round<'_> {
         Ok(())
     }
 
-    fn mirrors_without(&self, topic_errors: &RoundReport) -> Vec<&Arc<MirrorTopic>> {
-        self.mirrors
-            .iter()
-            .filter(|mirror| !topic_errors.errors.contains_key(&Some(mirror.name.clone())))
-            .collect()
+    fn mirrors_without(&self, topic_errors: &[Problem]) -> Vec<&Arc<MirrorTopic>> {
+        let failed = problems::by_topic(topic_errors);
+        self.mirrors.iter().filter(|mirror| !failed.contains_key(&mirror.name)).collect()
     }
 
-    async fn read(&self, cache: &mut GroupCache, is_full: bool) -> Result<Reading, TaskError> {
+    async fn read(&self, cache: &mut GroupCache, is_full: bool) -> Result<Reading, Problem> {
         let source = self.context.clusters.group_source();
         let brokers = match cache.source_brokers.take() {
             Some(brokers) => brokers,
-            None => {
-                source.metadata(Some(&[])).await.map_err(|error| read::cluster_error(Side::Source, &error))?
-            }
+            None => source
+                .metadata(Some(&[]))
+                .await
+                .map_err(|error| problems::of_request(Side::Source, Request::Read, &error))?,
         };
         let topics = self.mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
         let is_selected = |group: &str| self.settings.filters.includes(group);
@@ -222,7 +219,9 @@ impl Round<'_> {
         }
         let remark = share_groups::remark(&at_source.share_groups);
         self.context.locks.share_group_remark.lock().clone_from(&remark);
-        found.share_groups = remark;
+        found
+            .problems
+            .extend(remark.map(|remark| Problem::of_link(ProblemKind::ShareGroupsNotSynced, remark)));
         if self.context.applied.catalog.supports(Feature::ShareGroupRisks) {
             found.risks.push(share_groups::risk(&at_source.share_groups));
         }
@@ -232,12 +231,17 @@ impl Round<'_> {
         for group in self.settings.filters.literal_names().filter(|group| !is_listed(group)) {
             let remark = "is not listed by the source: either it does not exist yet, or Lockstep needs DESCRIBE on \
                  it there";
-            found.report.remarks.insert(Some(group.into()), remark.into());
+            found.add_remark(group, remark.into());
         }
     }
 
     /// Returns the errors of topics. Without a due group, it sends no request.
-    async fn sync_due(&self, reading: &Reading, cache: &mut GroupCache, found: &mut Findings) -> Errors {
+    async fn sync_due(
+        &self,
+        reading: &Reading,
+        cache: &mut GroupCache,
+        found: &mut Findings,
+    ) -> Vec<Problem> {
         let Reading { due, destination, .. } = reading;
         let client = self.context.clusters.group_destination();
         let mirrors: Vec<_> = reading.verified.iter().collect();
@@ -293,7 +297,7 @@ impl Round<'_> {
         mut groups: BTreeMap<String, (Targets, Rules)>,
         mut limits: BTreeMap<String, Limits>,
         cache: &mut GroupCache,
-        Findings { report: found, held, .. }: &mut Findings,
+        Findings { problems: found, held, .. }: &mut Findings,
     ) {
         let now = Instant::now();
         let mut jobs = Vec::new();
@@ -303,7 +307,7 @@ impl Round<'_> {
         }
         let (results, errors) =
             commit::run_all(self.context, self.gate(), jobs, &mut cache.coordinators).await;
-        found.add(errors);
+        found.extend(errors);
         for result in results {
             let Some((targets, _)) = groups.remove(&result.group) else { continue };
             let cached = cache.groups.entry(result.group.clone()).or_default();
@@ -330,7 +334,7 @@ impl Round<'_> {
                 Err(GroupCommitError::NotSent) => {}
                 Err(GroupCommitError::Failed(error)) => {
                     cache.coordinators.remove(&result.group);
-                    found.errors.insert(Some(result.group.into()), error);
+                    found.push(error.about(Subject::Group(result.group.into())));
                 }
             }
         }
@@ -352,22 +356,14 @@ mod tests {
 
     #[test]
     fn only_an_unsynced_group_blocks_a_promotion() {
-        let mut found = RoundReport::default();
-        found.errors.insert(Some("moved".into()), TaskError::group_in_use("has members".into()));
+        let mut found = Findings::default();
+        found.add_remark("ahead", "is ahead".into());
+        found.problems.push(Problem::of_group(ProblemKind::GroupInUse, "moved", "has members"));
         assert_eq!(promotion_blocker(&found, false), None);
-        found.errors.insert(Some("readers".into()), TaskError::authorization("grant READ".into()));
+        found.problems.push(Problem::of_group(ProblemKind::NotAuthorized, "readers", "grant READ"));
         assert_eq!(promotion_blocker(&found, false).as_deref(), Some("'readers': grant READ"));
         assert_eq!(promotion_blocker(&found, true), None);
-        found.errors.insert(None, TaskError::misconfiguration("no ListGroups".into()));
+        found.problems.push(Problem::of_link(ProblemKind::Misconfigured, "no ListGroups"));
         assert_eq!(promotion_blocker(&found, true).as_deref(), Some("no ListGroups"));
-    }
-
-    #[test]
-    fn errors_without_a_group_are_joined_and_deduplicated() {
-        let mut found = RoundReport::default();
-        for message in ["the source: a", "the source: b", "the source: b"] {
-            found.add([(None, TaskError::internal(message.into()))].into());
-        }
-        assert_eq!(found.errors[&None].message, "the source: a; the source: b");
     }
 }

@@ -8,7 +8,6 @@ use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
-use data_path::status::registry::TaskError;
 use settings::link_keys::OFFSET_SYNC_MS;
 use tokio::time::Instant;
 
@@ -25,6 +24,7 @@ use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::is_synced_by;
+use crate::sync::problems;
 use crate::sync::runner::{self, LinkTask, Schedule};
 
 /// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
@@ -131,26 +131,16 @@ impl LinkTask for OffsetSync {
         let RoundOutcome { found, blocker } = state.both_directions(link_context, &context, link).await;
         state.took = begun.elapsed();
 
-        let Findings { mut report, states, risks, topic_errors, share_groups, .. } = found;
+        let Findings { mut problems, states, risks, .. } = found;
         marks.has_round_replaced = !keeps_marks;
-        for (group, cause) in &marks.remaining {
-            report.remarks.entry(group.clone()).or_insert_with(|| cause.clone());
-        }
+        problems::add_first_remarks(&mut problems, marks.remaining.values().cloned());
         context.locks.group_sync_error().send_replace(blocker);
         link_context.registry.set_group_states(&link.id, states);
         record_risks(link_context, risks).await;
         if context.locks.commit_ledger().has_urgent_update() {
             maintenance::save(link_context).await;
         }
-        let mut problems = report.into_problems(Subject::Group);
-        problems
-            .extend(share_groups.map(|remark| Problem::of_link(ProblemKind::ShareGroupsNotSynced, remark)));
-        problems.extend(
-            topic_errors
-                .into_iter()
-                .map(|(topic, error)| error.into_problem(topic.map_or(Subject::Link, Subject::Topic))),
-        );
-        problems
+        problems::merge(problems)
     }
 }
 
@@ -195,10 +185,12 @@ impl State {
         let sent_back = self.back.run(context, (link, settings), &mirrors).await;
         let RoundOutcome { mut found, blocker } =
             round(context, &mirrors, settings, &mut self.cache, self.keeps_marks).await;
-        if sent_back.is_complete() && found.report.errors.values().all(TaskError::is_group_in_use) {
-            for mirror in
-                mirrors.iter().filter(|mirror| !found.topic_errors.contains_key(&Some(mirror.name.clone())))
-            {
+        let spares_other_topics = |error: &Problem| {
+            error.kind == ProblemKind::GroupInUse || matches!(error.subject, Subject::Topic(_))
+        };
+        if sent_back.is_complete() && found.errors().all(spares_other_topics) {
+            let failed = problems::by_topic(&found.problems);
+            for mirror in mirrors.iter().filter(|mirror| !failed.contains_key(&mirror.name)) {
                 context.locks.commit_ledger().set_watched(&mirror.name);
             }
         }

@@ -14,12 +14,11 @@ use catalog::restored_offsets::{RestoredOffset, RestoredOffsets};
 use catalog::{Action, Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
 use data_path::clusters::log::topic_partition;
-use data_path::status::problem::{Problem, Subject};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
+use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
-use kafka::{Client, ErrorCode};
 use tokio::time::Instant;
 
 use self::plan::{RestoreStep, next_step};
@@ -28,9 +27,9 @@ use super::group_offsets::coordinators;
 use super::group_offsets::plan::target;
 use super::group_offsets::read::{self, Side};
 use super::group_offsets::settings::OffsetSettings;
-use super::round_report::{Errors, RoundReport};
 use super::runner::{LinkTask, Schedule};
 use super::{SyncWriter, is_synced_by};
+use crate::sync::problems::{self, Request};
 
 /// The task name that users see while offsets are pending.
 pub const TASK: &str = "RestoreGroupOffsets";
@@ -76,11 +75,11 @@ impl LinkTask for OffsetRestore {
         let since = |topic: &Arc<str>| self.first_seen.get(topic).copied().unwrap_or_else(Instant::now);
         self.first_seen =
             pending.iter().map(|(mirror, _)| (mirror.name.clone(), since(&mirror.name))).collect();
-        let mut report = RoundReport::default();
-        if let Err(error) = self.restore(context, link, &pending, &mut report).await {
-            report.add_general_error(error);
+        let mut found = Vec::new();
+        if let Err(error) = self.restore(context, link, &pending, &mut found).await {
+            found.push(error);
         }
-        report.into_problems(Subject::Group)
+        problems::merge(found)
     }
 }
 
@@ -90,8 +89,8 @@ impl OffsetRestore {
         context: &LinkContext,
         link: &Link,
         pending: &Pending<'_>,
-        report: &mut RoundReport,
-    ) -> Result<(), TaskError> {
+        problems: &mut Vec<Problem>,
+    ) -> Result<(), Problem> {
         let (started, destination) = (Instant::now(), context.clusters.group_destination());
         let groups: BTreeSet<&str> =
             pending.iter().flat_map(|(_, saved)| saved.keys()).map(|id| &**id).collect();
@@ -118,6 +117,7 @@ impl OffsetRestore {
         let found = read_groups(Side::Destination, destination, &topics, Some(&groups)).await?;
         let mut commits = Groups::new();
         let mut actions = Vec::new();
+        let mut waits = BTreeMap::new();
         for (mirror, saved) in pending {
             let mut done = Vec::new();
             for (group, at, saved) in each_offset(mirror, saved) {
@@ -138,7 +138,7 @@ impl OffsetRestore {
                 };
                 let remark =
                     format!("has no offset in {}[{}] yet, and waits for {waits_for}", at.topic, at.partition);
-                report.remarks.insert(Some(group.as_str().into()), remark);
+                waits.insert(group, Problem::of_group(ProblemKind::Remark, group, remark));
             }
             let has_settled =
                 self.first_seen.get(&mirror.name).is_some_and(|at| started - *at >= DELETION_SETTLES_AFTER);
@@ -153,8 +153,9 @@ impl OffsetRestore {
                 });
             }
         }
-        report.add(commit(context, link, &commits).await);
-        let is_last = commits.is_empty() && report.remarks.is_empty() && actions.len() == pending.len();
+        problems.extend(commit(context, link, &commits).await);
+        let is_last = commits.is_empty() && waits.is_empty() && actions.len() == pending.len();
+        problems.extend(waits.into_values());
         let is_due = is_last || self.removed_at.is_none_or(|at| at.elapsed() >= REMOVAL_INTERVAL);
         if actions.is_empty() || !is_due {
             return Ok(());
@@ -195,13 +196,14 @@ fn position(mirror: &MirrorTopic, at: &TopicPartition, saved: &RestoredOffset) -
 async fn high_watermarks(
     destination: &Client,
     pending: &Pending<'_>,
-) -> Result<BTreeMap<TopicPartition, i64>, TaskError> {
+) -> Result<BTreeMap<TopicPartition, i64>, Problem> {
     if pending.is_empty() {
         return Ok(BTreeMap::new());
     }
     let names: Vec<&str> = pending.iter().map(|(mirror, _)| &*mirror.name).collect();
     let metadata = destination.metadata(Some(&names)).await;
-    let metadata = metadata.map_err(|error| read::cluster_error(Side::Destination, &error))?;
+    let metadata =
+        metadata.map_err(|error| problems::of_request(Side::Destination, Request::Read, &error))?;
     let mut mirrors: Vec<&Arc<MirrorTopic>> = pending.iter().map(|(mirror, _)| *mirror).collect();
     mirrors.retain(|m| {
         read::topic_mismatch(&metadata, &m.name, m.destination_topic_id, Side::Destination).is_none()
@@ -224,7 +226,7 @@ async fn high_watermarks(
 pub(crate) async fn groups_of_topics(
     destination: &Client,
     topics: &BTreeSet<Arc<str>>,
-) -> Result<Groups, TaskError> {
+) -> Result<Groups, Problem> {
     read_groups(Side::Destination, destination, topics, None).await
 }
 
@@ -233,35 +235,37 @@ async fn read_groups(
     client: &Client,
     topics: &BTreeSet<Arc<str>>,
     wanted: Option<&BTreeSet<&str>>,
-) -> Result<Groups, TaskError> {
-    let brokers = client.metadata(Some(&[])).await.map_err(|error| read::cluster_error(side, &error))?;
+) -> Result<Groups, Problem> {
+    let brokers = client
+        .metadata(Some(&[]))
+        .await
+        .map_err(|error| problems::of_request(side, Request::Read, &error))?;
     let listing = coordinators::list(client, &brokers, |id| wanted.is_none_or(|ids| ids.contains(id))).await;
     let mut found = read::listed_groups(side, client, &listing, |_| true, Some(topics)).await;
     found.positions.retain(|_, offsets| !offsets.is_empty());
-    let is_denied = |group: &Option<Arc<str>>, error: &mut TaskError| {
-        wanted.is_none() && group.is_some() && error.is_authorization()
-    };
-    found.positions.extend(
-        found
-            .errors
-            .extract_if(.., is_denied)
-            .filter_map(|(group, _)| Some((group?.to_string(), GroupOffsets::new()))),
-    );
-    found.errors.into_values().next().map_or(Ok(found.positions), Err)
+    let mut errors = Vec::new();
+    for error in found.errors {
+        match &error.subject {
+            Subject::Group(group) if wanted.is_none() && error.kind == ProblemKind::NotAuthorized => {
+                found.positions.insert(group.to_string(), GroupOffsets::new());
+            }
+            _ => errors.push(error),
+        }
+    }
+    problems::first(errors).map_or(Ok(found.positions), Err)
 }
 
 /// Commits the offsets, and returns the error of each group that did not get them.
-async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors {
+async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Vec<Problem> {
     let destination = context.clusters.group_destination();
     let writer = &SyncWriter::Sync(context.clone());
     let (ids, mut brokers): (Vec<&str>, _) = (commits.keys().map(String::as_str).collect(), BTreeMap::new());
     let lookup_errors = read::find_coordinators((Side::Destination, destination), &ids, &mut brokers).await;
+    let lookup_errors = problems::by_subject(lookup_errors);
     let mut requests = Vec::new();
     for (group, offsets) in commits {
-        let (broker, lookup_error) = (
-            brokers.get(group),
-            lookup_errors.get(&Some(group.as_str().into())).or(lookup_errors.get(&None)),
-        );
+        let broker = brokers.get(group);
+        let lookup_error = problems::of_group(&lookup_errors, group);
         let producers = offsets.keys().map(|at| (at.topic.clone(), link.mirrors[&at.topic].producer));
         let gate = writer.gate(producers.collect(), |_| true);
         requests.push(async move {
@@ -275,24 +279,14 @@ async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Errors 
         });
     }
     let failed = join_unordered(read::REQUESTS_MAX, requests).await.into_iter().flatten();
-    failed.map(|(group, error)| (Some(group.as_str().into()), error)).collect()
+    failed.map(|(group, error)| error.about(Subject::Group(group.as_str().into()))).collect()
 }
 
-fn commit_error(error: &kafka::Error, offsets: &GroupOffsets) -> TaskError {
+fn commit_error(error: &kafka::Error, offsets: &GroupOffsets) -> Problem {
     let named = offsets
         .iter()
         .take(LISTED_MAX)
         .map(|(at, to)| format!("{}[{}] at {}", at.topic, at.partition, to.offset));
-    let failed = format!("cannot commit {}", named.collect::<Vec<_>>().join(", "));
-    match error.code() {
-        Some(code) if super::group_offsets::IN_USE.contains(&code) => TaskError::group_in_use(format!(
-            "{failed} while the group has members; stop its consumers at the destination"
-        )),
-        Some(ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-            TaskError::authorization(format!(
-                "{failed}; grant READ on the group and the topic at the destination"
-            ))
-        }
-        _ => TaskError::internal(format!("{failed}: {error}")),
-    }
+    let offsets = &named.collect::<Vec<_>>().join(", ");
+    problems::of_request(Side::Destination, Request::CommitRestored { offsets }, error)
 }

@@ -22,6 +22,7 @@ use super::{
 };
 use crate::sync::SyncWriter;
 use crate::sync::group_offsets::read::Side;
+use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, StopSet};
 use crate::sync::wait::Wait;
 
@@ -213,14 +214,14 @@ async fn sync(set: &StopSet<'_>, include: &BTreeSet<String>, topics: &mut [Topic
         let Ok((destination, at_destination)) = topic.destination.clone() else { continue };
         let partitions = [at_source.partitions, at_destination.partitions];
         let errors = [unknown_keys_error(include, &source, &destination), extra_partitions_error(partitions)];
-        topic.remarks.extend(errors.iter().flatten().map(|error| remark(&error.message)));
+        topic.remarks.extend(errors.iter().flatten().map(|error| remark(&error.detail)));
         let pair = ConfigPair { source, destination, partitions };
         changes.push(async move { (round.apply_differences(&topic.mirror, Ok(pair)).await, topic) });
     }
     let mut to_read_back = BTreeMap::new();
     for (result, topic) in together(changes).await {
         match result {
-            Err(error) => topic.wait = Some(Wait::Configs(error.message)),
+            Err(error) => topic.wait = Some(Wait::Configs(error.detail)),
             Ok(None) => topic.wait = Some(Wait::Gate),
             Ok(Some(altered)) if altered.reasons.values().any(Reason::is_unauthorized) => {
                 topic.unauthorized = altered.changes;
@@ -236,10 +237,9 @@ async fn sync(set: &StopSet<'_>, include: &BTreeSet<String>, topics: &mut [Topic
     }
     let mut outcome = ConfigSyncOutcome::default();
     round.read_back(&to_read_back, BTreeMap::new(), &mut outcome).await;
+    let errors = problems::by_topic(&outcome.errors);
     for topic in topics {
-        topic
-            .remarks
-            .extend(outcome.errors.get(&Some(topic.mirror.name.clone())).map(|error| remark(&error.message)));
+        topic.remarks.extend(errors.get(&topic.mirror.name).map(|error| remark(&error.detail)));
     }
     outcome.interruption.map_or(Ok(()), |cause| Err(Wait::Configs(cause)))
 }

@@ -12,18 +12,20 @@ use consensus::Applied;
 use data_path::clusters::topic_configs::alter::Altered;
 use data_path::config::topic::cleaning::{self, CleaningPlan, Limits, SEGMENT_MS};
 use data_path::config::topic::{self, Changes};
-use data_path::status::problem::Problem;
-use data_path::status::registry::{FILLER_CONFIGS_TASK, TaskError};
+use data_path::status::problem::{Problem, Subject};
+use data_path::status::registry::FILLER_CONFIGS_TASK;
 use tokio::time::Instant;
 
 use super::outcome::ConfigSyncOutcome;
 use super::rolls::TopicRolls;
 use super::{
-    ConfigSync, ConfigSyncRound, Configs, DescribedTopics, Errors, TOPICS_PER_REQUEST, configs_of_topic,
-    describe_topics, problems,
+    ConfigSync, ConfigSyncRound, Configs, DescribedTopics, TOPICS_PER_REQUEST, configs_of_topic,
+    describe_topics,
 };
 use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::read::Side;
 use crate::sync::is_synced_by;
+use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The pause before the next look at the catalog. It merges the updates of a topic's partitions into one round.
@@ -35,7 +37,7 @@ pub(super) struct FillerConfigs<'a> {
     sync: &'a ConfigSync,
     /// The limits that were last applied, and the errors of that attempt.
     checked: BTreeMap<Arc<str>, Limits>,
-    errors: Errors,
+    errors: Vec<Problem>,
     /// The time at which unchanged limits are applied again.
     due: Instant,
     /// The time from the end of the last round until the next, unless the catalog changes.
@@ -68,7 +70,7 @@ impl LinkTask for FillerConfigs<'_> {
         } else {
             self.due.saturating_duration_since(Instant::now()) + PAUSE
         };
-        problems(self.errors.clone())
+        self.errors.clone()
     }
 }
 
@@ -77,7 +79,7 @@ impl<'a> FillerConfigs<'a> {
         Self {
             sync,
             checked: BTreeMap::new(),
-            errors: Errors::new(),
+            errors: Vec::new(),
             due: Instant::now(),
             pause_max: RECHECK_INTERVAL,
             rolls: BTreeMap::new(),
@@ -87,8 +89,10 @@ impl<'a> FillerConfigs<'a> {
     async fn apply(&mut self, context: &LinkContext, link: &Link, wanted: BTreeMap<Arc<str>, Limits>) {
         let (include, writer) = (Default::default(), self.sync.writer());
         let errors = self.sync.new_round(&include, &writer).apply_limits(link, &wanted).await;
+        let failed = problems::by_topic(&errors);
+        let has_link_error = problems::has_link_error(&errors);
         for (name, rolls) in &mut self.rolls {
-            let is_set = !errors.contains_key(&Some(Arc::clone(name))) && !errors.contains_key(&None);
+            let is_set = !has_link_error && !failed.contains_key(name);
             if let Some(limit_ms) = wanted[name].get(SEGMENT_MS).filter(|_| is_set) {
                 rolls.read(&context.clusters, &link.mirrors[name], *limit_ms).await;
             }
@@ -131,14 +135,14 @@ impl ConfigSync {
 }
 
 impl ConfigSyncRound<'_> {
-    async fn apply_limits(&self, link: &Link, wanted: &BTreeMap<Arc<str>, Limits>) -> Errors {
+    async fn apply_limits(&self, link: &Link, wanted: &BTreeMap<Arc<str>, Limits>) -> Vec<Problem> {
         let mut outcome = ConfigSyncOutcome::default();
         let names: Vec<&str> = wanted.keys().map(|name| &**name).collect();
         for names in names.chunks(TOPICS_PER_REQUEST) {
             let described = match describe_topics(self.clusters.destination(), names, &cleaning::KEYS).await {
                 Ok(described) => described,
                 Err(error) => {
-                    outcome.errors.insert(None, TaskError::internal(format!("the destination: {error}")));
+                    outcome.errors.push(problems::of_request(Side::Destination, Request::Other, &error));
                     break;
                 }
             };
@@ -146,15 +150,16 @@ impl ConfigSyncRound<'_> {
             for &name in names {
                 match self.limit_topic(&link.mirrors[name], &wanted[name], &described).await {
                     Ok(done) => altered.extend(done.map(|done| (name.to_owned(), done))),
-                    Err(error) => drop(outcome.errors.insert(Some(name.into()), error)),
+                    Err(error) => outcome.errors.push(error.about(Subject::Topic(name.into()))),
                 }
             }
             self.read_back(&altered, BTreeMap::new(), &mut outcome).await;
         }
-        for error in outcome.errors.values_mut() {
-            error.message = format!("the configs for removing fillers (gap.fill=cleaner): {}", error.message);
+        let mut errors = problems::merge(outcome.errors);
+        for error in &mut errors {
+            error.detail = format!("the configs for removing fillers (gap.fill=cleaner): {}", error.detail);
         }
-        outcome.errors
+        errors
     }
 
     async fn limit_topic(
@@ -162,7 +167,7 @@ impl ConfigSyncRound<'_> {
         mirror: &MirrorTopic,
         limits: &Limits,
         described: &DescribedTopics,
-    ) -> Result<Option<Altered>, TaskError> {
+    ) -> Result<Option<Altered>, Problem> {
         let (actual, _) =
             configs_of_topic(described, &mirror.name, mirror.destination_topic_id, "destination")?;
         let CleaningPlan { record, changes } = cleaning::plan(limits, &mirror.replaced_configs, &actual);

@@ -27,8 +27,8 @@ use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::{self, Changes, POLICY, left_out, overrides, same};
-use data_path::status::problem::{Problem, Subject};
-use data_path::status::registry::{TOPIC_CONFIGS_TASK, TaskError};
+use data_path::status::problem::{Problem, ProblemKind, Subject};
+use data_path::status::registry::TOPIC_CONFIGS_TASK;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::metric_table::TOPIC_CONFIG_UPDATES;
 use futures_util::future::join_all;
@@ -44,7 +44,7 @@ use self::outcome::ConfigSyncOutcome;
 use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics};
 use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
-use crate::sync::round_report::{Errors, RoundReport};
+use crate::sync::problems;
 use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see.
@@ -56,24 +56,20 @@ pub const TOPICS_PER_REQUEST: usize = 200;
 
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
 
-fn problems(errors: Errors) -> Vec<Problem> {
-    RoundReport { errors, ..RoundReport::default() }.into_problems(Subject::Topic)
-}
-
 pub struct ConfigSync {
     pub context: LinkContext,
 }
 
 impl ConfigSync {
-    /// Runs one round and returns its errors by topic.
-    async fn round(&self, link: &Link) -> Errors {
+    /// Runs one round and returns its errors.
+    async fn round(&self, link: &Link) -> Vec<Problem> {
         let managed: Vec<&Arc<MirrorTopic>> =
             link.mirrors.values().filter(|mirror| self.syncs(link, mirror)).collect();
-        let mut errors = BTreeMap::new();
+        let mut errors = Vec::new();
         for chunk in managed.chunks(TOPICS_PER_REQUEST) {
             errors.extend(self.sync(link, chunk).await.errors);
         }
-        errors
+        problems::merge(errors)
     }
 
     fn syncs(&self, link: &Link, mirror: &MirrorTopic) -> bool {
@@ -113,7 +109,7 @@ impl ConfigSync {
     ///
     /// # Errors
     /// Returns the reason why the configs cannot be read or set at the moment.
-    pub(crate) async fn sync_before_adding_partitions(&self, key: &MirrorKey) -> Result<(), TaskError> {
+    pub(crate) async fn sync_before_adding_partitions(&self, key: &MirrorKey) -> Result<(), Problem> {
         let applied = self.context.catalog.applied();
         let found = applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(key));
         let Some((link, mirror)) = found.filter(|(link, mirror)| self.syncs(link, mirror)) else {
@@ -124,11 +120,14 @@ impl ConfigSync {
         if left_out.get(&key.topic).is_some_and(|left_out| !left_out.iter().any(waits)) {
             return Ok(());
         }
-        let error = errors.into_values().next_back();
-        let mut error =
-            error.unwrap_or_else(|| TaskError::internal("the configs could not be set yet".into()));
-        error.message = format!("new partitions wait for the topic's configs: {}", error.message);
-        Err(error)
+        // The topic's own error follows that of the link.
+        let error = problems::merge(errors).pop();
+        let error = error
+            .unwrap_or_else(|| Problem::of_link(ProblemKind::Failed, "the configs could not be set yet"));
+        Err(Problem {
+            detail: format!("new partitions wait for the topic's configs: {}", error.detail),
+            ..error
+        })
     }
 }
 
@@ -158,11 +157,11 @@ impl ConfigSyncRound<'_> {
                 let one = found.iter().find_map(|(_, found)| found.as_ref().ok());
                 let unknown =
                     one.and_then(|found| unknown_keys_error(self.include, &found.source, &found.destination));
-                errors.extend(unknown.map(|error| (None, error)));
+                errors.extend(unknown);
                 let mut changes = Vec::new();
                 for (mirror, found) in found {
                     let more = found.as_ref().ok().and_then(|found| extra_partitions_error(found.partitions));
-                    errors.extend(more.map(|error| (Some(mirror.name.clone()), error)));
+                    errors.extend(more.map(|error| error.about(Subject::Topic(mirror.name.clone()))));
                     if let Ok(ConfigPair {
                         source: source_configs, destination: destination_configs, ..
                     }) = &found
@@ -178,7 +177,7 @@ impl ConfigSyncRound<'_> {
                 for (mirror, result) in join_all(changes).await {
                     match result {
                         Ok(done) => altered.extend(done.map(|done| (mirror.name.to_string(), done))),
-                        Err(error) => drop(errors.insert(Some(mirror.name.clone()), error)),
+                        Err(error) => errors.push(error.about(Subject::Topic(mirror.name.clone()))),
                     }
                 }
             }
@@ -195,7 +194,7 @@ impl ConfigSyncRound<'_> {
         checker: TopicChecker<'_>,
         mirrors: &'a [Arc<MirrorTopic>],
         postponed: &mut BTreeSet<Arc<str>>,
-    ) -> Result<Vec<(&'a MirrorTopic, Result<ConfigPair, TaskError>)>, String> {
+    ) -> Result<Vec<(&'a MirrorTopic, Result<ConfigPair, Problem>)>, String> {
         let keys = read::keys(self.include);
         let (sources, destinations) =
             tokio::join!(checker.read_sources(mirrors, &keys), checker.read_mirrors(mirrors, &keys));
@@ -227,8 +226,8 @@ impl ConfigSyncRound<'_> {
     async fn apply_differences(
         &self,
         mirror: &MirrorTopic,
-        found: Result<ConfigPair, TaskError>,
-    ) -> Result<Option<Altered>, TaskError> {
+        found: Result<ConfigPair, Problem>,
+    ) -> Result<Option<Altered>, Problem> {
         let ConfigPair { source: mut source_configs, destination: destination_configs, .. } = found?;
         self.record_held_at_source(mirror, &source_configs).await;
         overrides::apply(&mirror.configs, &mut source_configs);
@@ -252,14 +251,16 @@ impl ConfigSyncRound<'_> {
         mirror: &MirrorTopic,
         before: topic::Values,
         changes: Changes,
-    ) -> Result<Option<Altered>, TaskError> {
+    ) -> Result<Option<Altered>, Problem> {
         let keys = changes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         let _turn = self.writer.write_guard(self.locks).await;
         let gate = self.writer.gate([(mirror.name.clone(), mirror.producer)].into(), |_| true);
         match alter::apply(self.clusters.destination(), &mirror.name, before, changes, Some(&gate)).await {
             // The gate is closed: this node may not write to the topic at the moment.
             Err(Error::NotSent { .. }) => Ok(None),
-            Err(error) => Err(TaskError::internal(format!("{keys} cannot be set: {error}"))),
+            Err(error) => {
+                Err(Problem::of_link(ProblemKind::Failed, format!("{keys} cannot be set: {error}")))
+            }
             Ok(altered) => {
                 let shown: Vec<String> = altered
                     .accepted()
@@ -286,12 +287,13 @@ struct ConfigPair {
 
 /// Returns an error if a user has added partitions to the mirror topic. Nothing is mirrored to them, and
 /// after the stop, producers would map keys to different partitions than at the source.
-fn extra_partitions_error([at_source, at_destination]: [u32; 2]) -> Option<TaskError> {
+fn extra_partitions_error([at_source, at_destination]: [u32; 2]) -> Option<Problem> {
     (at_destination > at_source).then(|| {
-        TaskError::misconfiguration(format!(
+        let detail = format!(
             "the mirror topic has {at_destination} partitions and its source has {at_source}: add the same \
              number to the source, or delete the mirror topic and mirror it again"
-        ))
+        );
+        Problem::of_link(ProblemKind::Misconfigured, detail)
     })
 }
 
@@ -301,7 +303,7 @@ fn unknown_keys_error(
     include: &BTreeSet<String>,
     source_configs: &Configs,
     destination_configs: &Configs,
-) -> Option<TaskError> {
+) -> Option<Problem> {
     // Many other brokers have no segment or compaction configs, and the user has not asked for the default keys.
     let is_dispensable = |key: &str| settings::topic::SYNCED.contains(&key) && !key.starts_with("retention.");
     let unknown = |(side, configs): (&str, &Configs)| {
@@ -314,7 +316,7 @@ fn unknown_keys_error(
         .filter_map(unknown)
         .collect();
     let message = format!("{}: {}", link_keys::TOPIC_CONFIG_SYNC_INCLUDE, messages.join("; "));
-    (!messages.is_empty()).then(|| TaskError::misconfiguration(message))
+    (!messages.is_empty()).then(|| Problem::of_link(ProblemKind::Misconfigured, message))
 }
 
 /// Returns the changes that give the destination the source's synced values and the held values. A key that

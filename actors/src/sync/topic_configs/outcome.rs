@@ -7,16 +7,15 @@ use catalog::MirrorTopic;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::left_out::{Effect, LeftOut, Reason};
 use data_path::config::topic::{self, HELD, retention};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::topics::ConfigSource;
 
-use super::{ConfigSyncRound, Configs, Errors};
+use super::{ConfigSyncRound, Configs};
 
 /// The result of a round.
 #[derive(Default)]
 pub(super) struct ConfigSyncOutcome {
-    /// Errors by mirror topic.
-    pub errors: Errors,
+    pub errors: Vec<Problem>,
     /// An entry for each mirror topic whose configs could be read.
     pub left_out: BTreeMap<Arc<str>, Vec<LeftOut>>,
     /// The mirror topics that were not synced, because the catalog does not have their check yet.
@@ -27,7 +26,7 @@ pub(super) struct ConfigSyncOutcome {
 
 impl ConfigSyncOutcome {
     pub fn interrupt(&mut self, cause: String) {
-        self.errors.insert(None, TaskError::internal(cause.clone()));
+        self.errors.push(Problem::of_link(ProblemKind::Failed, &cause));
         self.interruption = Some(cause);
     }
 }
@@ -56,7 +55,7 @@ impl ConfigSyncRound<'_> {
             used.retain(|LeftOut { key, .. }| {
                 !(retention::is_unused(key, &actual) && retention::is_unused(key, &wanted))
             });
-            outcome.errors.extend(error(&used).map(|error| (Some(topic.as_str().into()), error)));
+            outcome.errors.extend(error(&topic, &used));
             let by_default = by_default.remove(&topic).into_iter().flatten();
             left_out.extend(by_default.filter(|config| !altered[&topic].changes.contains_key(&config.key)));
             outcome.left_out.insert(topic.into(), left_out);
@@ -87,7 +86,7 @@ impl ConfigSyncRound<'_> {
 }
 
 /// Returns the task's error for a topic that did not get these configs.
-fn error(left_out: &[LeftOut]) -> Option<TaskError> {
+fn error(topic: &str, left_out: &[LeftOut]) -> Option<Problem> {
     let one = |LeftOut { key, reason, effect, .. }: &LeftOut| match effect {
         Effect::DeletesRecords => {
             format!(
@@ -97,9 +96,7 @@ fn error(left_out: &[LeftOut]) -> Option<TaskError> {
         _ => format!("{key} cannot be set: {reason}"),
     };
     let message = left_out.iter().map(one).collect::<Vec<_>>().join("; ");
-    match left_out.iter().any(|config| config.reason.is_unauthorized()) {
-        _ if left_out.is_empty() => None,
-        true => Some(TaskError::authorization(message)),
-        false => Some(TaskError::internal(message)),
-    }
+    let is_unauthorized = left_out.iter().any(|config| config.reason.is_unauthorized());
+    let kind = if is_unauthorized { ProblemKind::NotAuthorized } else { ProblemKind::Failed };
+    (!left_out.is_empty()).then(|| Problem::of_topic(kind, &topic.into(), message))
 }

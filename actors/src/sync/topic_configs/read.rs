@@ -9,7 +9,7 @@ use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::topic_configs::source;
 use data_path::clusters::{chained_source, temporary_cleanup_policy};
 use data_path::config::topic::{durability, held_keys, portable, values};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::topics;
 use kafka::{Client, Error, ErrorCode, Metadata};
 use settings::topic::ALWAYS;
@@ -19,7 +19,7 @@ use super::Configs;
 use super::check::{ReadTopics, TopicChecker};
 
 pub(super) type TopicState = (Configs, TopicLayout);
-pub(super) type TopicResult = Result<TopicState, TaskError>;
+pub(super) type TopicResult = Result<TopicState, Problem>;
 
 /// Returns the keys to read for a link that syncs `include`.
 pub(super) fn keys(include: &BTreeSet<String>) -> Vec<&str> {
@@ -135,11 +135,13 @@ pub(super) fn configs_of_topic(all: &DescribedTopics, topic: &str, id: TopicId, 
     let is_visible = all.metadata.topics.get(topic).is_some_and(Result::is_ok);
     all.topic(topic, id).map_err(|cause| match cause {
         Unreadable::Refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED) if is_visible => {
-            TaskError::authorization(format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it"))
+            let detail = format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it");
+            Problem::of_link(ProblemKind::NotAuthorized, detail)
         }
-        Unreadable::Recreated => TaskError::internal(format!(
-            "topic '{topic}' at the {side} was recreated: its topic id has changed"
-        )),
-        cause => TaskError::internal(format!("topic '{topic}' at the {side}: {cause}")),
+        Unreadable::Recreated => Problem::of_link(
+            ProblemKind::Failed,
+            format!("topic '{topic}' at the {side} was recreated: its topic id has changed"),
+        ),
+        cause => Problem::of_link(ProblemKind::Failed, format!("topic '{topic}' at the {side}: {cause}")),
     })
 }

@@ -15,8 +15,9 @@ use tokio::time::Instant;
 
 use super::between_rounds::{self, ConfigChecks};
 use super::cleaning::FillerConfigs;
-use super::{ConfigSync, TASK, problems};
+use super::{ConfigSync, TASK};
 use crate::sync::context::LinkContext;
+use crate::sync::problems;
 use crate::sync::runner::{self, LinkTask, Schedule};
 
 /// The pause before a round for which a partition waits.
@@ -70,10 +71,10 @@ impl LinkTask for Rounds<'_> {
     async fn round(&mut self, _: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let errors = self.sync.round(link).await;
         let trimming = self.trimming(link);
-        let has_failed = trimming
-            .symmetric_difference(&self.trimming)
-            .any(|topic| errors.contains_key(&Some(Arc::clone(topic))));
-        let is_retried = (has_failed || errors.contains_key(&None)) && trimming != self.trimming;
+        let failed = problems::by_topic(&errors);
+        let has_failed =
+            trimming.symmetric_difference(&self.trimming).any(|topic| failed.contains_key(topic));
+        let is_retried = (has_failed || problems::has_link_error(&errors)) && trimming != self.trimming;
         if is_retried && self.retries < URGENT_RETRIES_MAX {
             self.retries += 1;
         } else {
@@ -81,7 +82,7 @@ impl LinkTask for Rounds<'_> {
             self.retries = 0;
         }
         *self.last_round.lock() = Instant::now();
-        problems(errors)
+        errors
     }
 
     async fn requested(context: &LinkContext) {

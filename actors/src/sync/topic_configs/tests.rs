@@ -12,7 +12,7 @@ fn configs(of: &[(&str, &str)]) -> Configs {
 
 #[test]
 fn extra_partitions_of_the_mirror_topic_are_reported() {
-    let message = extra_partitions_error([3, 4]).expect("the mirror topic has an extra partition").message;
+    let message = extra_partitions_error([3, 4]).expect("the mirror topic has an extra partition").detail;
     assert!(message.starts_with("the mirror topic has 4 partitions and its source has 3"), "{message}");
     assert_eq!(
         [[3, 3], [4, 3]].map(extra_partitions_error),
@@ -28,7 +28,7 @@ fn keys_that_a_cluster_does_not_know_are_reported() {
     let error = unknown_keys_error(&include, &known, &configs(&[])).expect("at least one key is unknown");
     let message = "topic.config.sync.include: the source's brokers know no topic config retention.mss; the destination's \
                 brokers know no topic config retention.ms, retention.mss";
-    assert_eq!(error.message, message);
+    assert_eq!(error.detail, message);
     assert!(unknown_keys_error(&["retention.ms".to_owned()].into(), &known, &known).is_none());
 }
 

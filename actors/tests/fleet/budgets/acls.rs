@@ -101,7 +101,7 @@ async fn the_sync_has_an_error_while_the_destination_would_refuse_the_grants_of_
         })
     };
     let has_error =
-        || acl_task(&world).errors.values().any(|error| error.message.contains("grant ALTER on the cluster"));
+        || acl_task(&world).errors().any(|error| error.detail.contains("grant ALTER on the cluster"));
     assert!(!has_error());
     let revocation = allow(ONLY_DESCRIBE);
     sleep(70 * SECOND).await;
@@ -117,8 +117,12 @@ async fn the_task_list_explains_a_pattern_that_a_failover_would_leave_expanded()
     let world = LinkFleet::protected(Shape { nodes: 1, ..Shape::of(2) }).await;
     world.west.with(|state| state.create_topic("topic-local", 1, 1, TopicConfigs::default()));
     world.east.with(|state| state.acls.get_or_insert_default().insert(write_pattern("User:app")));
-    let is_explained =
-        || acl_task(&world).remarks.values().any(|remark| remark.contains("topic 'topic-local'"));
+    let is_explained = || {
+        acl_task(&world)
+            .problems
+            .iter()
+            .any(|remark| !remark.is_error() && remark.detail.contains("topic 'topic-local'"))
+    };
     sleep(15 * SECOND).await;
     assert!(is_explained());
     world.west.with(|state| {

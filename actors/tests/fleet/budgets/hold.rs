@@ -24,7 +24,8 @@ fn fenced(world: &LinkFleet) -> usize {
 fn remarks(world: &LinkFleet) -> Vec<String> {
     let engines = (1..=world.shape.nodes).map(|id| world.consensus.engine(node(id)));
     let tasks = engines.flat_map(|engine| engine.status_registry().tasks(&world.link().id));
-    tasks.filter(|task| task.name == TASK).flat_map(|task| task.remarks.into_values()).collect()
+    let problems = tasks.filter(|task| task.name == TASK).flat_map(|task| task.problems);
+    problems.filter(|problem| !problem.is_error()).map(|remark| remark.detail).collect()
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

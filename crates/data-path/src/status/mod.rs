@@ -18,7 +18,6 @@ pub(crate) mod progress;
 pub mod registry;
 pub(crate) mod source_ends;
 pub mod task_rounds;
-pub mod task_view;
 pub mod throttle;
 pub mod transactions;
 pub(crate) mod trend;

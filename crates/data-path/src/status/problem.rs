@@ -2,8 +2,6 @@
 
 pub use api_model::{Problem, ProblemKind, Subject};
 
-use super::registry::TaskError;
-
 /// The catalog stores a stop's remarks as text. These beginnings identify their kinds, and must not change.
 pub mod stored {
     pub const SHARE_GROUPS: &str = "share groups are not synced";
@@ -11,10 +9,4 @@ pub mod stored {
     pub const RECORDED_CONFIGS: &str = "the source's configs could not be read";
     /// The ending of a remark about ACLs that no complete round has confirmed.
     pub const UNKNOWN_AGE: &str = ", and their age is unknown";
-}
-
-impl TaskError {
-    pub fn into_problem(self, subject: Subject) -> Problem {
-        Problem::new(ProblemKind::from_error_code(self.code), subject, self.message)
-    }
 }

@@ -16,7 +16,7 @@ use crate::status::flow::{CreditStatus, LeaseStatus, PacerStatus};
 use crate::status::group_states::GroupStates;
 use crate::status::outages;
 use crate::status::outages::Outage;
-use crate::status::problem::{Problem, Subject};
+use crate::status::problem::{Problem, ProblemKind, Subject};
 use crate::status::progress;
 
 pub use crate::status::partition::{
@@ -61,59 +61,16 @@ pub struct LinkView {
 pub struct TaskView {
     pub name: &'static str,
     pub problems: Vec<Problem>,
-    /// The errors among `problems` as released nodes read them, by the subject's name. That of the link is empty.
-    pub errors: BTreeMap<Arc<str>, TaskError>,
-    /// Informational notes, with the same keys as `errors`.
-    pub remarks: BTreeMap<Arc<str>, String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskError {
-    /// The error name that the API shows, such as `AUTHORIZATION_ERROR` or `CONSUMER_GROUP_IN_USE_ERROR`.
-    pub code: &'static str,
-    pub message: String,
-}
-
-/// The code of the task error for a group that has members at the destination.
-pub const GROUP_IN_USE: &str = "CONSUMER_GROUP_IN_USE_ERROR";
-const AUTHORIZATION: &str = "AUTHORIZATION_ERROR";
-const TOPIC_EXISTS: &str = "TOPIC_EXISTS_ERROR";
-const INTERNAL: &str = "INTERNAL_ERROR";
-const MISCONFIGURATION: &str = "MISCONFIGURATION_ERROR";
-
-impl TaskError {
-    /// Creates an error for a missing permission. The message names the permission.
-    pub fn authorization(message: String) -> Self {
-        Self { code: AUTHORIZATION, message }
+impl TaskView {
+    /// Names the problems of the whole link and the worst `listed_max` others. The rest are counted by kind.
+    pub fn of(name: &'static str, problems: Vec<Problem>, listed_max: usize) -> Self {
+        Self { name, problems: Problem::limit(problems, listed_max) }
     }
 
-    pub fn misconfiguration(message: String) -> Self {
-        Self { code: MISCONFIGURATION, message }
-    }
-
-    pub fn group_in_use(message: String) -> Self {
-        Self { code: GROUP_IN_USE, message }
-    }
-
-    pub fn topic_exists(message: String) -> Self {
-        Self { code: TOPIC_EXISTS, message }
-    }
-
-    /// Returns true for a configuration error, which only an operator can fix.
-    pub fn is_misconfiguration(&self) -> bool {
-        self.code == MISCONFIGURATION
-    }
-
-    pub fn is_authorization(&self) -> bool {
-        self.code == AUTHORIZATION
-    }
-
-    pub fn is_group_in_use(&self) -> bool {
-        self.code == GROUP_IN_USE
-    }
-
-    pub fn internal(message: String) -> Self {
-        Self { code: INTERNAL, message }
+    pub fn errors(&self) -> impl Iterator<Item = &Problem> {
+        self.problems.iter().filter(|problem| problem.is_error())
     }
 }
 
@@ -137,7 +94,7 @@ pub(super) struct Inner {
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     group_states: BTreeMap<LinkId, GroupStates>,
     /// The reason why the source's new partitions cannot be added to a mirror topic.
-    add_partition_errors: BTreeMap<MirrorKey, TaskError>,
+    add_partition_errors: BTreeMap<MirrorKey, Problem>,
     left_out: BTreeMap<MirrorKey, Vec<LeftOut>>,
 }
 
@@ -320,11 +277,8 @@ impl StatusRegistry {
         shared.retain(Problem::is_error);
         if !shared.is_empty() || tasks.contains_key(TOPIC_CONFIGS_TASK) {
             shared.extend(tasks.remove(TOPIC_CONFIGS_TASK).into_iter().flat_map(|task| task.problems));
-            for (mirror, error) in
-                inner.add_partition_errors.iter().filter(|(mirror, _)| mirror.link == *link)
-            {
-                shared.push(error.clone().into_problem(Subject::Topic(mirror.topic.clone())));
-            }
+            let of_link = inner.add_partition_errors.iter().filter(|(mirror, _)| mirror.link == *link);
+            shared.extend(of_link.map(|(_, error)| error.clone()));
             tasks.insert(TOPIC_CONFIGS_TASK, TaskView::of(TOPIC_CONFIGS_TASK, shared, usize::MAX));
         }
         tasks.into_values().collect()
@@ -339,7 +293,8 @@ impl StatusRegistry {
         self.inner.lock().left_out.insert(mirror.clone(), configs);
     }
 
-    pub fn set_add_partition_error(&self, mirror: &MirrorKey, error: TaskError) {
+    pub fn set_add_partition_error(&self, mirror: &MirrorKey, error: Problem) {
+        let error = error.about(Subject::Topic(mirror.topic.clone()));
         self.inner.lock().add_partition_errors.insert(mirror.clone(), error);
     }
 
@@ -353,11 +308,11 @@ impl StatusRegistry {
 
     /// Returns the error to show if the tasks of this node cannot write because the node has had no lease for
     /// longer than a Raft leader election takes.
-    pub fn no_lease_error(&self) -> Option<TaskError> {
+    pub fn no_lease_error(&self) -> Option<Problem> {
         let is_long = self.lease.expired_for()? >= NO_LEASE_ERROR_AFTER;
         let message = "writes to the destination are suspended because no Raft leader is reachable from this node. \
              Run 'lockstep node list' to see which nodes are missing";
-        is_long.then(|| TaskError::internal(message.into()))
+        is_long.then(|| Problem::of_link(ProblemKind::Failed, message))
     }
 
     pub fn set_task(&self, link: &LinkId, task: TaskView) {
@@ -463,7 +418,7 @@ mod tests {
         let registry = StatusRegistry::new(WallClock::new(|| 0), lease.clone());
         assert_eq!(registry.no_lease_error(), None);
         *now.lock() = NO_LEASE_ERROR_AFTER;
-        assert!(registry.no_lease_error().expect("an error").message.contains("no Raft leader"));
+        assert!(registry.no_lease_error().expect("an error").detail.contains("no Raft leader"));
         lease.on_applied(0, true);
         assert_eq!(registry.no_lease_error(), None);
     }

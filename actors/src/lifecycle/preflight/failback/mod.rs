@@ -22,7 +22,7 @@ use catalog::failback::{Failback, FailbackMode};
 use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
-use data_path::status::registry::TaskError;
+use data_path::status::problem::Problem;
 use kafka::{Client, ConfigError};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
@@ -87,7 +87,7 @@ pub struct FailbackClients {
     pub(super) fleet_level: u32,
     pub(super) keeps_registry_topics: bool,
     /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
-    groups: OnceCell<Result<GroupsByTopic, TaskError>>,
+    groups: OnceCell<Result<GroupsByTopic, Problem>>,
 }
 
 impl FailbackClients {
@@ -111,7 +111,7 @@ impl FailbackClients {
     }
 
     /// Returns the groups with offsets in the source topics of `link`, which must be the same in all calls.
-    pub(super) async fn groups(&self, link: &Link) -> &Result<GroupsByTopic, TaskError> {
+    pub(super) async fn groups(&self, link: &Link) -> &Result<GroupsByTopic, Problem> {
         let read = || async {
             let topics: BTreeSet<_> =
                 link.mirrors.values().map(|mirror| mirror.source_topic.clone()).collect();

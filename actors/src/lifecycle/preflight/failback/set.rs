@@ -255,7 +255,7 @@ impl FailbackSet<'_> {
         if topic.route.is_revert()
             && let Err(error) = groups
         {
-            return Err(overlaps::not_compared(topic.route, &error.message));
+            return Err(overlaps::not_compared(topic.route, &error.detail));
         }
         topic.offsets = deleted_offsets::plan(
             groups,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use catalog::{Link, NodeId};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::Problem;
 use kafka::api::acls::{self, Acl, AclQuery, Permission, ResourceType};
 use kafka::api::{groups, topics};
 use kafka::authorizer::inquiry::{self, Usage};
@@ -20,8 +20,10 @@ use super::holds::overrides;
 use super::topic;
 use crate::sync::acls::mirrors::{DestinationMirrors, is_literal_for};
 use crate::sync::acls::plan::AclPlan;
-use crate::sync::acls::read::{AclLists, request_error};
+use crate::sync::acls::read::AclLists;
 use crate::sync::acls::settings::AclSettings;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 
 /// The rules change only when the brokers restart or are upgraded.
 const RULES_AGE_MAX: Duration = Duration::from_secs(60);
@@ -152,12 +154,12 @@ pub(in crate::sync::acls) struct Clusters<'a> {
     pub destination: &'a Client,
 }
 
-fn at_source(error: Error) -> TaskError {
-    request_error("source", &error)
+fn at_source(error: Error) -> Problem {
+    problems::of_request(Side::Source, Request::Acls, &error)
 }
 
-fn at_destination(error: Error) -> TaskError {
-    request_error("destination", &error)
+fn at_destination(error: Error) -> Problem {
+    problems::of_request(Side::Destination, Request::Acls, &error)
 }
 
 pub async fn knows_ranges(client: &Client) -> Result<bool, Error> {
@@ -171,7 +173,7 @@ impl Clusters<'_> {
         known: &LinkRules,
         settings: &AclSettings,
         lists: &mut AclLists,
-    ) -> Result<(), TaskError> {
+    ) -> Result<(), Problem> {
         let source = known.source.current(self.source, &lists.source.acls, Usage::Reading);
         lists.facts.source = source.await.map_err(at_source)?;
         let destination =
@@ -189,14 +191,14 @@ impl Clusters<'_> {
     }
 
     /// Lists the destination's topics that are no mirrors.
-    pub async fn local_topics(self, mirrors: &DestinationMirrors) -> Result<Vec<Resource>, TaskError> {
+    pub async fn local_topics(self, mirrors: &DestinationMirrors) -> Result<Vec<Resource>, Problem> {
         let names = topics::all_names(self.destination).await.map_err(at_destination)?;
         let own = names.iter().filter(|name| !mirrors.contains(name) && !name.starts_with("__lockstep"));
         Ok(own.map(|name| topic(name)).collect())
     }
 
     /// Lists the destination's groups that the source lacks.
-    pub async fn local_groups(self, link: &Link) -> Result<Vec<Resource>, TaskError> {
+    pub async fn local_groups(self, link: &Link) -> Result<Vec<Resource>, Problem> {
         let mut own = groups::all_ids(self.destination).await.map_err(at_destination)?;
         let prefix = Link::group_prefix(&link.configs);
         for group in groups::all_ids(self.source).await.map_err(at_source)? {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::limits::EXAMPLES_MAX;
 use catalog::MirrorTopic;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::acls::Operation::{Alter, Read};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
@@ -72,6 +73,13 @@ impl AccessFindings {
             ));
         }
         Some(message)
+    }
+
+    /// Returns the findings that are errors of the sync. A needed grant is one only at an open destination.
+    pub fn errors(&self) -> Vec<Problem> {
+        let exposures = self.exposures.iter().map(|text| Problem::of_link(ProblemKind::Misconfigured, text));
+        let grants = if self.is_open { self.grants_message() } else { None };
+        exposures.chain(grants.map(|text| Problem::of_link(ProblemKind::NotAuthorized, text))).collect()
     }
 
     /// Returns what an operator should know before the sync starts.

@@ -2,7 +2,7 @@
 
 use catalog::Feature;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Error;
 use kafka::api::acls;
 use kafka::net::connection::Gate;
@@ -10,11 +10,12 @@ use kafka::net::connection::Gate;
 use super::facts::{Clusters, probe_acl};
 use super::findings::AccessFindings;
 use crate::sync::acls::plan::{AclPlan, RecordedAcls};
-use crate::sync::acls::read::{AclSnapshot, plan_with_local, request_error};
+use crate::sync::acls::read::{AclSnapshot, plan_with_local};
 use crate::sync::acls::settings::AclSettings;
 use crate::sync::acls::{AclSync, after_move, record};
 use crate::sync::duty::Duty;
-use crate::sync::round_report::RoundReport;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
 
 impl AclSync {
     pub(in crate::sync::acls) fn both(&self) -> Clusters<'_> {
@@ -27,12 +28,12 @@ impl AclSync {
         settings: &AclSettings,
         snapshot: &mut AclSnapshot,
         gate: &Gate,
-    ) -> Result<Option<(AclPlan, RecordedAcls)>, TaskError> {
+    ) -> Result<Option<(AclPlan, RecordedAcls)>, Problem> {
         let applied = self.context.catalog.applied();
         let catalog = &applied.catalog;
         let Some(link) = catalog.links.get(&self.context.link) else { return Ok(None) };
         let AclSnapshot { lists, connection, probes, .. } = snapshot;
-        let failed = |error: Error| request_error("destination", &error);
+        let failed = |error: Error| problems::of_request(Side::Destination, Request::Acls, &error);
         let probe = probe_acl(link, self.context.node);
         let mut plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
         if plan.depends_on_super_user && lists.facts.destination.is_super_user.is_none() {
@@ -50,26 +51,21 @@ impl AclSync {
     pub(in crate::sync::acls) async fn report_access(
         &self,
         findings: &AccessFindings,
-        found: &mut RoundReport,
+        found: &mut Vec<Problem>,
     ) {
         let applied = self.context.catalog.applied();
         let link = applied.catalog.links.get(&self.context.link);
         if !link.is_some_and(|link| self.context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
             return;
         }
-        for exposure in &findings.exposures {
-            found.add_general_error(TaskError::misconfiguration(exposure.clone()));
-        }
+        found.extend(findings.errors());
         let mut not_copied = findings.not_copied.clone();
-        match findings.grants_message() {
-            Some(message) if findings.is_open => found.add_general_error(TaskError::authorization(message)),
-            message => not_copied.extend(message),
+        if !findings.is_open {
+            not_copied.extend(findings.grants_message());
         }
-        for remark in &findings.unchecked {
-            found.add_general_remark(remark.clone());
-        }
+        found.extend(findings.unchecked.iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
         if !applied.catalog.supports(Feature::AccessChecks) {
-            not_copied.into_iter().for_each(|remark| found.add_general_remark(remark));
+            found.extend(not_copied.into_iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
             return;
         }
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
@@ -79,9 +75,10 @@ impl AclSync {
             changes.push(RiskChange::of_link(RiskKind::OutdatedAcls, risk));
         }
         if let Err(error) = self.context.catalog.record_risks(&self.context.link, changes).await {
-            found.add_general_error(TaskError::internal(format!(
-                "cannot record which ACLs are held back: {error}"
-            )));
+            found.push(Problem::of_link(
+                ProblemKind::Failed,
+                format!("cannot record which ACLs are held back: {error}"),
+            ));
         }
     }
 }

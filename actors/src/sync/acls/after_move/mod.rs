@@ -53,7 +53,7 @@ pub fn predict<'a>(
         let settings = AclSettings::configured(&link.configs);
         let planned =
             Box::pin(plan_now(&dial, Clusters { source, destination }, catalog, link, &settings)).await;
-        let (mut lists, mut plan) = planned.map_err(|error| error.message)?;
+        let (mut lists, mut plan) = planned.map_err(|error| error.detail)?;
         let facts = &lists.facts;
         if let Some(class) = facts.source.custom_class.as_ref().or(facts.destination.custom_class.as_ref()) {
             return Err(format!("Lockstep does not know the rules of the authorizer {class}"));

@@ -18,6 +18,7 @@ use catalog::acls::AclState;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, LinkId, MirrorTopic};
 use data_path::config::link_size::LinkSize;
+use data_path::status::problem::ProblemKind;
 use data_path::status::problem::stored;
 use kafka::Client;
 use kafka::api::acls::{Acl, Permission};
@@ -247,8 +248,8 @@ async fn principals(
 ) -> Result<BTreeSet<String>, Failure> {
     match timeout(set.limit, own_principals(source, set.context.clusters.destination(), settings)).await {
         Ok(Ok(own)) => Ok(own),
-        Ok(Err(error)) if error.is_misconfiguration() => Err(Failure::Refused(error.message)),
-        Ok(Err(error)) => Err(Failure::Retriable(error.message)),
+        Ok(Err(error)) if error.kind == ProblemKind::Misconfigured => Err(Failure::Refused(error.detail)),
+        Ok(Err(error)) => Err(Failure::Retriable(error.detail)),
         Err(_) => Err(Failure::Retriable("Lockstep's credentials are slow to load".into())),
     }
 }

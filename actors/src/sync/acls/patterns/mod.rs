@@ -16,7 +16,7 @@ use std::time::Duration;
 use catalog::acls::AclState;
 use catalog::risks::{RiskChange, RiskKind};
 use catalog::{Catalog, Feature, Link};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 use kafka::api::acls::Acl;
 use kafka::api::topics;
@@ -37,7 +37,6 @@ use super::settings::{AclSettings, WriteOnMirrors};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
-use crate::sync::round_report::RoundReport;
 
 type Topics = BTreeSet<Arc<str>>;
 
@@ -151,7 +150,7 @@ pub(super) struct PatternUpkeep {
 }
 
 impl PatternUpkeep {
-    pub async fn run(&mut self, context: &LinkContext, found: &mut RoundReport) {
+    pub async fn run(&mut self, context: &LinkContext, found: &mut Vec<Problem>) {
         let gate = owner_gate(context);
         if !gate() {
             return;
@@ -174,18 +173,20 @@ impl PatternUpkeep {
             let remark = format!(
                 "is not granted on new topics, because {obstacle}: create it manually if it is needed"
             );
-            found.remarks.insert(Some(pattern.to_string().into()), remark);
+            found.push(Problem::new(ProblemKind::Remark, super::subject(pattern), remark));
         }
     }
 
-    fn report(&mut self, result: Result<(), Failure>, what: &str, found: &mut RoundReport) {
+    fn report(&mut self, result: Result<(), Failure>, what: &str, found: &mut Vec<Problem>) {
         let error = match result {
             Ok(()) | Err(Failure::NotSent) => return,
-            Err(Failure::Refused(why)) => TaskError::misconfiguration(format!("{what}: {why}")),
-            Err(Failure::Retriable(why)) => TaskError::internal(format!("{what}: {why}")),
+            Err(Failure::Refused(why)) => {
+                Problem::of_link(ProblemKind::Misconfigured, format!("{what}: {why}"))
+            }
+            Err(Failure::Retriable(why)) => Problem::of_link(ProblemKind::Failed, format!("{what}: {why}")),
         };
         self.failures += 1;
-        found.add_general_error(error);
+        found.push(error);
     }
 
     async fn create(&mut self, context: &LinkContext, attempt: Attempt<'_>) -> Result<(), Failure> {

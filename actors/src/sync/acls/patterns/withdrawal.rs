@@ -181,7 +181,7 @@ pub async fn kept_grants_warning(
     topics: &Topics,
 ) -> Result<Option<String>, String> {
     let settings = AclSettings::configured(&link.configs);
-    let own = own_principals(source, destination, &settings).await.map_err(|error| error.message)?;
+    let own = own_principals(source, destination, &settings).await.map_err(|error| error.detail)?;
     let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
     let listed = read_topics(destination, &names, 0).await.map_err(|error| error.to_string())?;
     let withdrawn: BTreeSet<Acl> =

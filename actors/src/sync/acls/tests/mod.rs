@@ -29,10 +29,11 @@ use super::round::AclSyncState;
 use super::settings::{AclSettings, AclSyncMode};
 use super::*;
 use crate::sync::locks::SyncLocks;
-use crate::sync::round_report::RoundReport;
+use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
 use AclState::{Intended, Withheld, Written};
+use data_path::status::problem::{Problem, Subject};
 
 mod denied_writes;
 mod failbacks;
@@ -122,6 +123,12 @@ fn open() -> Gate {
     Arc::new(|| true)
 }
 
+/// The problems of one round.
+struct Found {
+    errors: BTreeMap<Subject, Problem>,
+    remarks: BTreeMap<Subject, Problem>,
+}
+
 impl World {
     /// Runs enough rounds to delete an ACL and to forget it. No round may report an error.
     async fn settle(&mut self) {
@@ -134,15 +141,19 @@ impl World {
         self.change(|catalog| change(Arc::make_mut(catalog.links.get_mut(&self.key.link).expect("a link"))));
     }
 
-    async fn round(&mut self) -> RoundReport {
+    async fn round(&mut self) -> Found {
         let configs = self.applied.borrow().catalog.links[&self.sync.context.link].configs.clone();
         let settings = AclSettings::of(&configs).expect("enabled");
-        let mut found = RoundReport::default();
+        let mut found = Vec::new();
         if let Err(error) = self.sync.round(&settings, &mut self.state, &mut found).await {
             self.state.clear_pending_removals();
-            found.add_general_error(error);
+            found.push(error);
         }
-        found
+        let (errors, remarks) = problems::merge(found)
+            .into_iter()
+            .map(|problem| (problem.subject.clone(), problem))
+            .partition(|(_, problem)| problem.is_error());
+        Found { errors, remarks }
     }
 
     fn recorded(&self) -> Vec<(Acl, AclState)> {

@@ -1,6 +1,7 @@
 //! Tests of the periodic sync rounds.
 
 use super::*;
+use crate::sync::acls::subject;
 
 #[tokio::test(start_paused = true)]
 async fn source_acls_are_written_and_recorded() {
@@ -22,7 +23,7 @@ async fn a_rejected_acl_is_kept_when_another_client_creates_it() {
     world.source.set(&[READ]);
     world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     let found = world.round().await;
-    assert!(found.errors.values().any(|error| error.message.contains("42")), "{:?}", found.errors);
+    assert!(found.errors.values().any(|error| error.detail.contains("42")), "{:?}", found.errors);
     assert_eq!(world.recorded(), []);
     world.destination.set(&[READ]);
     for at_source in [&[READ][..], &[], &[], &[]] {
@@ -53,11 +54,7 @@ async fn an_allow_waits_when_its_deny_was_rejected() {
     world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     let found = world.round().await;
     assert_eq!(world.destination.acls(), acls(&[GROUP]));
-    assert!(
-        found.remarks[&Some(acl(READ).to_string().into())].contains("DENY User:* READ"),
-        "{:?}",
-        found.remarks
-    );
+    assert!(found.remarks[&subject(&acl(READ))].detail.contains("DENY User:* READ"), "{:?}", found.remarks);
     assert_eq!(world.recorded(), [(acl(DENY), Withheld), (acl(GROUP), Written)], "a failover needs the DENY");
 }
 
@@ -121,7 +118,11 @@ async fn a_second_broker_must_confirm_a_deletion() {
     world.source.inject(2, ApiKey::DescribeAcls, Fault::Close, 1);
     world.source.set(&[GROUP]);
     let found = world.round().await;
-    assert!(found.remarks[&None].contains("no second broker confirms it"), "{:?}", found.remarks);
+    assert!(
+        found.remarks[&Subject::Link].detail.contains("no second broker confirms it"),
+        "{:?}",
+        found.remarks
+    );
     assert_eq!(world.destination.acls(), acls(&[READ, GROUP]));
     world.round().await;
     assert_eq!(world.destination.acls(), acls(&[GROUP]));
@@ -151,13 +152,13 @@ async fn a_suddenly_empty_source_list_deletes_nothing_and_is_an_error() {
         let errors = world.round().await.errors;
         assert_eq!(world.destination.acls().len(), 12);
         assert!(world.recorded().len() == 12);
-        let message = errors.get(&None).map(|error| error.message.as_str()).unwrap_or_default();
+        let message = errors.get(&Subject::Link).map(|error| error.detail.as_str()).unwrap_or_default();
         assert!(
             message.is_empty() || message.contains("no longer has 12 of the link's 12 ACLs"),
             "{message}"
         );
     }
-    assert!(world.round().await.errors.contains_key(&None));
+    assert!(world.round().await.errors.contains_key(&Subject::Link));
 }
 
 #[tokio::test(start_paused = true)]
@@ -167,7 +168,7 @@ async fn nothing_is_written_while_names_of_stopped_mirrors_are_lost() {
     let record = AclRecord { stopped_unnamed: 2, ..AclRecord::default() };
     world.change(|catalog| drop(catalog.acls.insert(world.sync.context.link.clone(), Arc::new(record))));
     let found = world.round().await;
-    assert!(found.errors[&None].message.starts_with("2 deleted mirrors that had stopped"));
+    assert!(found.errors[&Subject::Link].detail.starts_with("2 deleted mirrors that had stopped"));
     assert!(world.destination.acls().is_empty());
 }
 

@@ -1,6 +1,7 @@
 //! Tests of rounds that pass their filters to the brokers.
 
 use super::*;
+use crate::sync::acls::subject;
 
 const ONLY_ORDERS: (&str, &str) = (
     "acl.filters",
@@ -24,10 +25,7 @@ async fn a_deny_that_is_created_between_two_queries_is_not_missed() {
     let mut world = world(1, &[ONLY_ORDERS]);
     world.source.inject(1, ApiKey::DescribeAcls, Fault::ThenSet(&[READ, WIDE_DENY]), 1);
     let remarks = world.round().await.remarks;
-    assert!(
-        remarks[&Some(acl(READ).to_string().into())].contains(&acl(WIDE_DENY).to_string()),
-        "{remarks:?}"
-    );
+    assert!(remarks[&subject(&acl(READ))].detail.contains(&acl(WIDE_DENY).to_string()), "{remarks:?}");
     assert_eq!(world.destination.acls(), acls(&[]));
 }
 

@@ -3,6 +3,7 @@
 use catalog::risks::{RiskChange, RiskKind};
 
 use super::*;
+use crate::sync::acls::subject;
 
 const PREFIX: &str = "ALLOW User:b WRITE TOPIC PREFIXED or *";
 const ON_NEW_TOPIC: &str = "ALLOW User:b WRITE TOPIC LITERAL organs *";
@@ -83,8 +84,7 @@ async fn a_pattern_stays_expanded_while_it_would_open_a_topic_that_the_source_la
         world.destination.add_topics(&["organs"]);
         assert!(stop(&world, "orders", kind).await.expect("a risk").contains("topic 'organs'"));
         assert!(
-            world.round().await.remarks[&Some(acl(PREFIX).to_string().into())]
-                .contains("which the source lacks")
+            world.round().await.remarks[&subject(&acl(PREFIX))].detail.contains("which the source lacks")
         );
         assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED]));
         world.source.add_topics(&["organs"]);
@@ -143,10 +143,10 @@ async fn a_pattern_is_withdrawn_only_after_its_literal_copies_are_listed() {
     world.destination.add_topics(&["organs", "unrelated"]);
     world.add_mirrors(&["origins"]);
     world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(NOT_AUTHORIZED), 1);
-    assert!(world.round().await.errors[&None].message.contains("still allows writes to a mirror"));
+    assert!(world.round().await.errors[&Subject::Link].detail.contains("still allows writes to a mirror"));
     assert_eq!(world.destination.acls(), acls(&[PREFIX]));
     world.destination.hide(1, &[ON_NEW_TOPIC]);
-    assert!(world.round().await.errors[&None].message.contains("does not list"));
+    assert!(world.round().await.errors[&Subject::Link].detail.contains("does not list"));
     assert!(world.destination.acls().contains(&acl(PREFIX)));
     world.destination.hide(1, &[]);
     world.settle().await;

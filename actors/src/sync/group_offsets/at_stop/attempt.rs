@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Feature, MirrorTopic};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::net::connection::all_open;
 use kafka::{Client, Metadata};
@@ -19,12 +19,12 @@ use crate::sync::group_offsets::commit::{
 use crate::sync::group_offsets::ordered::OrderedOffsets;
 use crate::sync::group_offsets::owed::StoredOffsets;
 use crate::sync::group_offsets::plan::{self, MirrorRange, OffsetSyncPolicy, Positions, Rules};
-use crate::sync::group_offsets::read::{self, Side, cluster_error};
+use crate::sync::group_offsets::read::{self, Side};
 use crate::sync::group_offsets::requests::{CLIENT_LIMIT, Requests};
 use crate::sync::group_offsets::scan::GroupScan;
 use crate::sync::group_offsets::settings::OffsetSettings;
-use crate::sync::group_offsets::{OffsetSyncContext, format_error, share_groups};
-use crate::sync::round_report::Errors;
+use crate::sync::group_offsets::{OffsetSyncContext, share_groups};
+use crate::sync::problems::{self, Request};
 use crate::sync::stop_set::StopSet;
 use crate::sync::wait::Wait;
 
@@ -37,6 +37,7 @@ const READS_PER_COMPARISON: u32 = 5;
 pub type Ranges = BTreeMap<TopicPartition, Vec<MirrorRange>>;
 /// The key is the group's id at the destination.
 pub type Stored = BTreeMap<String, StoredOffsets>;
+pub type ErrorsByMirror = BTreeMap<Arc<str>, Problem>;
 
 pub struct SourceOffsets {
     pub positions: Positions,
@@ -45,7 +46,7 @@ pub struct SourceOffsets {
     pub is_complete: bool,
     pub error: Option<String>,
     /// The mirrors whose source topic is missing or was recreated. `positions` has no offsets in those topics.
-    pub topic_errors: Errors,
+    pub topic_errors: ErrorsByMirror,
 }
 
 impl SourceOffsets {
@@ -55,7 +56,7 @@ impl SourceOffsets {
             started_at: Instant::now(),
             is_complete: false,
             error: None,
-            topic_errors: Errors::new(),
+            topic_errors: ErrorsByMirror::new(),
         }
     }
 
@@ -147,7 +148,9 @@ impl<'a> Attempt<'a> {
     /// Reads every selected group, because a group may have begun to read these topics since the last round.
     pub async fn read_source(&self, settings: &OffsetSettings) -> SourceOffsets {
         let read = Box::pin(self.try_read_source(settings)).await;
-        read.unwrap_or_else(|error| SourceOffsets::failed(cluster_error(Side::Source, &error).message))
+        read.unwrap_or_else(|error| {
+            SourceOffsets::failed(problems::of_request(Side::Source, Request::Read, &error).detail)
+        })
     }
 
     async fn try_read_source(&self, settings: &OffsetSettings) -> Result<SourceOffsets, kafka::Error> {
@@ -160,7 +163,7 @@ impl<'a> Attempt<'a> {
         if groups.is_complete {
             *self.context.locks.share_group_remark.lock() = share_groups::remark(&groups.share_groups);
         }
-        found.error = groups.errors.into_iter().next().map(format_error);
+        found.error = problems::first(groups.errors).map(|error| error.message());
         found.is_complete = found.error.is_none();
         found.positions = settings.by_destination_group(groups.positions);
 
@@ -174,11 +177,11 @@ impl<'a> Attempt<'a> {
         let names: Vec<&str> = topics.iter().map(|topic| &***topic).collect();
         let metadata = self.source().metadata(&names).await?;
         for mirror in &mirrors {
-            found.topic_errors.extend(
-                read::source_mismatch(&metadata, mirror).map(|error| (Some(mirror.name.clone()), error)),
-            );
+            found
+                .topic_errors
+                .extend(read::source_mismatch(&metadata, mirror).map(|error| (mirror.name.clone(), error)));
         }
-        mirrors.retain(|mirror| !found.topic_errors.contains_key(&Some(mirror.name.clone())));
+        mirrors.retain(|mirror| !found.topic_errors.contains_key(&mirror.name));
         read::keep_mirrored(&mut found.positions, &mirrors);
         Ok(found)
     }
@@ -187,15 +190,14 @@ impl<'a> Attempt<'a> {
         &self,
         source: &SourceOffsets,
         stored: &Stored,
-        topic_errors: &mut Errors,
+        topic_errors: &mut ErrorsByMirror,
     ) -> Result<Verified<'a>, Wait> {
         let at_source = source.topics();
         let in_catalog: BTreeSet<_> =
             stored.values().flat_map(StoredOffsets::partitions).map(|at| &at.topic).collect();
         let has_offsets = |mirror: &&Arc<MirrorTopic>| {
             in_catalog.contains(&mirror.name)
-                || (at_source.contains(&mirror.source_topic)
-                    && !topic_errors.contains_key(&Some(mirror.name.clone())))
+                || (at_source.contains(&mirror.source_topic) && !topic_errors.contains_key(&mirror.name))
         };
         let candidates: Vec<_> = self.set.mirrors.iter().filter(has_offsets).collect();
         if candidates.is_empty() {
@@ -219,7 +221,7 @@ impl<'a> Attempt<'a> {
             if !matches!(metadata.topics.get(&*mirror.name), Some(Ok(_))) {
                 undescribed.push(mirror);
             }
-            topic_errors.insert(Some(mirror.name.clone()), error);
+            topic_errors.insert(mirror.name.clone(), error);
         }
         Ok(Verified { mirrors, metadata, undescribed })
     }
@@ -230,8 +232,10 @@ impl<'a> Attempt<'a> {
         let ledger = self.context.locks.commit_ledger();
         let mut groups = BTreeMap::new();
         for (group, work) in self.work(source, ranges, stored) {
-            let result =
-                GroupResult::unread(&group, GroupCommitError::Failed(TaskError::internal(CAUSE.into())));
+            let result = GroupResult::unread(
+                &group,
+                GroupCommitError::Failed(Problem::of_link(ProblemKind::Failed, CAUSE)),
+            );
             groups.insert(group, GroupOutcome::of(&work, result, &ledger));
         }
         Outcomes::of(groups, Some(&Hold { message: CAUSE.into(), cause: HoldCause::Unreleased }))
@@ -332,16 +336,17 @@ impl<'a> Attempt<'a> {
         let (results, lookup_errors) =
             Box::pin(commit::run_within(&self.context, self.destination(), self.gate(), jobs, coordinators))
                 .await;
+        let lookup_errors = problems::by_subject(lookup_errors);
         let mut results: BTreeMap<_, _> =
             results.into_iter().map(|result| (result.group.clone(), result)).collect();
         let ledger = self.context.locks.commit_ledger();
         let mut outcomes = BTreeMap::new();
         for (group, work) in work {
             let result = results.remove(group).unwrap_or_else(|| {
-                let error =
-                    lookup_errors.get(&Some(group.as_str().into())).or(lookup_errors.get(&None)).cloned();
-                let error = error
-                    .unwrap_or_else(|| TaskError::internal("the destination named no coordinator".into()));
+                let error = problems::of_group(&lookup_errors, group).cloned();
+                let error = error.unwrap_or_else(|| {
+                    Problem::of_link(ProblemKind::Failed, "the destination named no coordinator")
+                });
                 GroupResult::unread(group, GroupCommitError::Failed(error))
             });
             outcomes.insert(group.clone(), GroupOutcome::of(work, result, &ledger));

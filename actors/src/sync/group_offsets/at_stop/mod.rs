@@ -34,6 +34,7 @@ use super::owed::owe;
 use super::plan::{self, MirrorRange, OffsetSyncPolicy};
 use super::read::{self, Side};
 use super::settings::OffsetSettings;
+use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
 
@@ -61,7 +62,7 @@ async fn sync_before_fence(set: &StopSet<'_>) -> Result<ByTopic<Unfinished>, Wai
     let wanted = source.positions.values().flat_map(|offsets| offsets.keys()).collect();
     let (ranges, errors) =
         read::log_ends(attempt.destination().client, &verified.metadata, &verified.mirrors, &wanted).await;
-    topic_errors.extend(errors);
+    topic_errors.extend(problems::by_topic(&errors));
 
     attempt.context.locks.commit_ledger().supersede_rounds(set.mirrors, Instant::now());
     let mut outcomes = attempt.commit(&source, &ranges, &Stored::new(), &verified.metadata).await;
@@ -71,8 +72,8 @@ async fn sync_before_fence(set: &StopSet<'_>) -> Result<ByTopic<Unfinished>, Wai
     let mut results = ByTopic::new();
     for mirror in set.mirrors {
         let outcome = outcomes.take(&mirror.name);
-        let result = match topic_errors.remove(&Some(mirror.name.clone())) {
-            Some(error) => Err(Wait::GroupSync(error.message)),
+        let result = match topic_errors.remove(&mirror.name) {
+            Some(error) => Err(Wait::GroupSync(error.detail)),
             None => outcome.before_fence(can_store),
         };
         results.insert(mirror.name.clone(), result);
@@ -100,7 +101,8 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
     {
         return Err(Wait::GroupOffsets(error.clone()));
     }
-    if let Some(error) = source.error.as_ref().or(sweep.unchecked.values().next())
+    let sweep_error = sweep.unchecked.values().next().map(|remark| &remark.detail);
+    if let Some(error) = source.error.as_ref().or(sweep_error)
         && !can_store
         && may_retry
     {
@@ -120,7 +122,7 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
         let (ranges, stored) = restrict(&verified.undescribed, ranges.clone(), stored.clone());
         outcomes = attempt.postpone(&source, &ranges, &stored);
         for mirror in &verified.undescribed {
-            topic_errors.remove(&Some(mirror.name.clone()));
+            topic_errors.remove(&mirror.name);
         }
     }
     let (ranges, stored) = restrict(&verified.mirrors, ranges, stored);
@@ -138,7 +140,7 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
                 "commits that reached the source since the promotion became final may be missing: {error}"
             )
         }));
-        outcome.remarks.extend(topic_errors.remove(&Some(Arc::clone(topic))).map(|error| error.message));
+        outcome.remarks.extend(topic_errors.remove(topic).map(|error| error.detail));
         outcome.remarks.extend(sweep.remarks(topic, set.context.locks.commit_ledger().is_swept(topic)));
         let mut result = outcome.after_fence(topic, can_store, may_retry);
         if let (Ok(step), Some(remark)) = (&mut result, &share_groups) {
@@ -275,11 +277,8 @@ async fn add_risks(
     if !source.is_complete {
         return;
     }
-    let read: Vec<_> = set
-        .mirrors
-        .iter()
-        .filter(|mirror| !source.topic_errors.contains_key(&Some(mirror.name.clone())))
-        .collect();
+    let read: Vec<_> =
+        set.mirrors.iter().filter(|mirror| !source.topic_errors.contains_key(&mirror.name)).collect();
     found.risks.extend(read.iter().filter_map(|mirror| outcomes.missing_offsets(mirror)));
     let mut obsolete = ObsoleteOffsets::default();
     let check = Box::pin(obsolete.update(&attempt.context, settings, &read, &source.positions));

@@ -67,11 +67,12 @@ impl GroupOutcome {
             GroupCommitError::NotSent => Obstacle::Gate,
             GroupCommitError::InUse => Obstacle::Members,
             GroupCommitError::Failed(error)
-                if is_rejected || error.is_authorization() || error.is_misconfiguration() =>
+                if is_rejected
+                    || matches!(error.kind, ProblemKind::NotAuthorized | ProblemKind::Misconfigured) =>
             {
-                Obstacle::Refusal(error.message)
+                Obstacle::Refusal(error.detail)
             }
-            GroupCommitError::Failed(error) => Obstacle::Transient(error.message),
+            GroupCommitError::Failed(error) => Obstacle::Transient(error.detail),
         });
         let mut outcome = Self { obstacle, ..Self::default() };
         if result.plan.is_none() {

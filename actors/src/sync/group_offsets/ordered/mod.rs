@@ -14,6 +14,7 @@ use catalog::ordering::CHANGES_MAX;
 use catalog::{Action, Link, MirrorTopic, TopicId};
 use data_path::clusters::high_watermarks::{TopicEnds, is_same_topic};
 use data_path::clusters::log_offsets::{self, OffsetKind};
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
 use kafka::{Client, ErrorCode, Metadata};
@@ -23,8 +24,9 @@ use self::readings::{Observation, Readings, are_memberships_settled};
 use super::OffsetSyncContext;
 use super::findings::Findings;
 use super::plan::{self, Limits, MirrorRange, Positions};
-use super::read::{Side, cluster_error};
+use super::read::Side;
 use super::settings::OffsetSettings;
+use crate::sync::problems::{self, Request};
 
 /// Offsets that are held back for longer are reported, and delay a promotion.
 const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);
@@ -199,7 +201,7 @@ impl OrderedOffsets {
     }
 
     fn report_age(&mut self, found: &mut Findings) {
-        if !found.report.errors.contains_key(&None) {
+        if !problems::has_link_error(&found.problems) {
             self.synced_at = self.readings.released_at;
         }
         if found.is_complete() {
@@ -241,7 +243,7 @@ impl OrderedOffsets {
             return None;
         }
         let message = self.hold_message(context);
-        found.report.add_general_remark(message.clone());
+        found.problems.push(Problem::of_link(ProblemKind::Remark, &message));
         mirrors
             .iter()
             .any(|mirror| mirror.stop.is_some() && found.held.contains_key(&mirror.name))
@@ -311,8 +313,10 @@ async fn ends(
         Side::Destination => |mirror| (&mirror.name, mirror.destination_topic_id),
     };
     let names: Vec<&str> = mirrors.iter().map(|mirror| &**topic_of(mirror).0).collect();
-    let metadata =
-        client.metadata(Some(&names)).await.map_err(|error| cluster_error(side, &error).message)?;
+    let metadata = client
+        .metadata(Some(&names))
+        .await
+        .map_err(|error| problems::of_request(side, Request::Read, &error).detail)?;
     let mut partitions: BTreeMap<&Arc<str>, Vec<TopicPartition>> = BTreeMap::new();
     for mirror in mirrors {
         let (topic, id) = topic_of(mirror);

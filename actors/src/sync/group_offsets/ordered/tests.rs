@@ -3,7 +3,7 @@
 use catalog::MirrorStatus;
 use catalog::ordering::Membership::{self, Joining, Member, Outside};
 use catalog::stop::{Stop, StopKind, StoppedPartition};
-use data_path::status::registry::TaskError;
+use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::fixture::{self, HERE, owned_by};
 
 use super::readings::{COMPACTION_WINDOW, PENDING_MAX};
@@ -181,7 +181,7 @@ fn the_offsets_keep_ageing_while_the_commit_of_one_group_fails() {
     ordered.confirm(then);
     ordered.report_age(&mut found);
     ordered.confirm(then + Duration::from_secs(1));
-    found.report.errors.insert(Some("app".into()), TaskError::authorization("grant READ".into()));
+    found.problems.push(Problem::of_group(ProblemKind::NotAuthorized, "app", "grant READ"));
     ordered.report_age(&mut found);
     assert_eq!(found.states.synced_at, Some(then));
 }

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use assessment::snapshot::{FleetSnapshot, ObservedLink, StatusResponse, error_row};
+use api_model::{ErrorRow, Problem, ProblemKind};
+use assessment::snapshot::{FleetSnapshot, ObservedLink, StatusResponse};
 use catalog::{Catalog, Link, NodeId};
-use data_path::status::registry::TaskError;
 
 use super::east_west;
 use crate::views;
 
+fn panicked() -> ErrorRow {
+    ErrorRow { error_code: "INTERNAL_ERROR".into(), error_message: "panicked".into() }
+}
+
 #[test]
 fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
     let link = east_west();
-    let errors = || BTreeMap::from([(String::new(), error_row(TaskError::internal("panicked".into())))]);
+    let errors = || BTreeMap::from([(String::new(), panicked())]);
     let tasks = ["MetadataRefresh", "TopicConfigsSync"].map(|name| (name.to_owned(), errors())).into();
     let view = ObservedLink { state: "ACTIVE".into(), tasks, ..ObservedLink::default() };
     let mut seen = FleetSnapshot::default();
@@ -35,7 +39,7 @@ fn only_the_manager_can_report_that_a_task_has_no_errors() {
     let mut catalog = Catalog::default();
     catalog.links.insert(link.id.clone(), link.clone().into());
     let listed = |node| {
-        let errors = BTreeMap::from([(String::new(), error_row(TaskError::internal("panicked".into())))]);
+        let errors = BTreeMap::from([(String::new(), panicked())]);
         let tasks = [("AclSync".to_owned(), BTreeMap::new()), ("MetadataRefresh".to_owned(), errors)].into();
         let view = ObservedLink { tasks, ..ObservedLink::default() };
         let mut response =
@@ -45,4 +49,47 @@ fn only_the_manager_can_report_that_a_task_has_no_errors() {
     };
     assert_eq!(listed(NodeId(1)), ["AclSync", "MetadataRefresh"]);
     assert_eq!(listed(NodeId(2)), ["MetadataRefresh"]);
+}
+
+fn groups(kind: ProblemKind, count: usize) -> Vec<Problem> {
+    (0..count).map(|number| Problem::of_group(kind, &format!("g{number}"), "no")).collect()
+}
+
+/// Returns the errors and the remarks that a released node gets for a task with these problems.
+fn released_rows(problems: Vec<Problem>) -> (BTreeMap<String, ErrorRow>, BTreeMap<String, String>) {
+    assessment::released_text::task_rows(&Problem::limit(problems, 50))
+}
+
+#[test]
+fn many_groups_in_use_are_no_worse_than_a_few() {
+    let errors = |count| released_rows(groups(ProblemKind::GroupInUse, count)).0;
+    assert!(!errors(50).contains_key(""));
+    assert!(errors(1_000).values().all(|error| error.error_code == "CONSUMER_GROUP_IN_USE_ERROR"));
+    assert_eq!(
+        errors(1_000)[""].error_message,
+        "and 950 more errors of the kind CONSUMER_GROUP_IN_USE_ERROR"
+    );
+}
+
+#[test]
+fn the_limit_keeps_the_worst_problems_and_those_of_the_link() {
+    let mut problems = groups(ProblemKind::GroupInUse, 60);
+    problems.extend(groups(ProblemKind::Remark, 53));
+    problems.push(Problem::of_group(ProblemKind::NotAuthorized, "z", "grant READ"));
+    problems.push(Problem::of_link(ProblemKind::Failed, "no coordinator"));
+    problems.push(Problem::of_link(ProblemKind::Remark, "share groups"));
+    let (errors, remarks) = released_rows(problems);
+    assert_eq!(errors.len(), 51);
+    assert_eq!(errors["z"].error_code, "AUTHORIZATION_ERROR");
+    assert_eq!(errors[""].error_code, "INTERNAL_ERROR");
+    assert!(errors[""].error_message.starts_with("no coordinator; and 11 more"));
+    assert_eq!(remarks[""], "share groups; and 3 remarks more");
+}
+
+#[test]
+fn a_topic_and_a_group_of_one_name_both_keep_their_errors() {
+    let mut problems = groups(ProblemKind::GroupInUse, 1);
+    problems.push(Problem::of_topic(ProblemKind::Failed, &"g0".into(), "deleted"));
+    let expected = ErrorRow { error_code: "INTERNAL_ERROR".into(), error_message: "deleted; no".into() };
+    assert_eq!(released_rows(problems).0["g0"], expected);
 }

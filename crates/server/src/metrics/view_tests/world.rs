@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_model::limits::LISTED_MAX;
 use api_model::{DoctorReport, LinkRow, Problem, Protection};
 use assessment::protection::Facts;
 use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusResponse, link_owners};
@@ -11,7 +12,6 @@ use catalog::stop::{Stop, StopKind, StoppedPartition};
 use catalog::topic_checks::TopicFacts;
 use catalog::writers::{FenceDecision, Writers};
 use catalog::{Assignment, Catalog, Link, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
-use data_path::status::task_view::LISTED_MAX;
 use operations::doctor::checks;
 use operations::doctor::facts::{LinkFacts, Scope};
 use operations::views::{self, link_operation};
