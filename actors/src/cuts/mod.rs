@@ -17,7 +17,7 @@ mod term;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::cuts::{CutStep, OPEN_TRANSACTION};
+use catalog::cuts::CutStep;
 use catalog::{Link, LinkId};
 use data_path::pipeline::Pipeline;
 use data_path::status::problem::{Problem, ProblemKind};
@@ -183,7 +183,7 @@ async fn record_obstacle(context: &Context, cause: String) {
     if link.cuts.obstacle.as_deref() != Some(&cause)
         && context.submit(link.cuts.term, CutStep::Obstacle(cause.as_str().into())).await.is_ok()
     {
-        if cause.starts_with(OPEN_TRANSACTION) {
+        if context.link().cuts.transaction_wait().is_some() {
             tracing::info!(link = %link.name, "{TASK}: the next cut waits, because {cause}");
         } else {
             tracing::warn!(link = %link.name, "{TASK}: no cut is sealed, because {cause}");

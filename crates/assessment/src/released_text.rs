@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actors::sync::group_offsets::{self, kept};
 use actors::sync::{acls, restored_offsets};
 use api_model::{ErrorRow, LagRow, Problem, ProblemKind, Subject};
+use catalog::schemas::{FEW_IDS_LEFT, SchemaReport};
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::{MirrorError, MirrorTopic};
 use data_path::status::group_states::GroupStates;
@@ -98,6 +99,11 @@ fn subject(task: &str, name: &str) -> Subject {
 
 pub fn is_about_share_groups(remark: &str) -> bool {
     remark.starts_with(stored::SHARE_GROUPS)
+}
+
+/// Returns the stored remark which says that the destination's registry has few ids left.
+pub fn few_schema_ids(report: &SchemaReport) -> Option<&String> {
+    report.remarks.iter().find(|remark| remark.starts_with(FEW_IDS_LEFT))
 }
 
 /// Returns the kind of a stored remark. Every failover uses the recorded ACLs, and it uses the recorded configs if its

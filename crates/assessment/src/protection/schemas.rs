@@ -9,7 +9,7 @@ use api_model::ProblemKind::*;
 use api_model::RiskSeverity::Notice;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::text;
-use catalog::schemas::{FEW_IDS_LEFT, REPORT_REFRESH_MS, SchemaPhase};
+use catalog::schemas::{REPORT_REFRESH_MS, SchemaPhase};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
 use codes::problems::kind_of_conflict;
@@ -17,6 +17,7 @@ use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_SOURCE_CONTEXT, SCHEMA_SYNC_ENA
 
 use super::finding::Finding;
 use super::{BEHIND_FROM_MS, Facts, completed_stop, is_stop_final};
+use crate::released_text;
 use crate::wording::rfc3339;
 use crate::{registries, schema_rows};
 
@@ -187,8 +188,7 @@ fn omitted_contexts(link: &Link) -> Option<Finding> {
 }
 
 fn few_ids(link: &Link) -> Option<Finding> {
-    let remark =
-        link.schemas.report.as_ref()?.remarks.iter().find(|remark| remark.starts_with(FEW_IDS_LEFT))?;
+    let remark = released_text::few_schema_ids(link.schemas.report.as_ref()?)?;
     Some(Finding::new(SchemasNotSynced, format!("on link '{}', {remark}", link.name)))
 }
 

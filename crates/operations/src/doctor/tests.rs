@@ -380,3 +380,22 @@ fn the_grants_for_held_acls_say_how_to_cover_later_names() {
     assert!(advice(ResourceType::Group, "app-1").contains("closes the group prefix 'app-'"));
     assert!(!advice(ResourceType::Topic, "t0").contains("--print-acls"));
 }
+
+#[test]
+fn an_admitted_reader_is_a_finding_unless_the_task_reports_it() {
+    let link = link(1, &[("acl.sync.enable", "true")]);
+    let readers = |task_error: &str| {
+        let mut preview = actors::sync::acls::preview::AclPreview::default();
+        preview.findings.exposures = vec!["User:a can read".into(), "User:b can read".into()];
+        let mut observed = ObservedLink::default();
+        let error = api_model::Problem::of_link(api_model::ProblemKind::Misconfigured, task_error);
+        observed.set_task(actors::sync::acls::TASK, vec![error]);
+        let found = problems(&link, |facts| {
+            facts.acl_preview = Some(Ok(preview));
+            facts.observed = Some(observed);
+        });
+        found.iter().filter(|finding| finding.check == "acls").count()
+    };
+    assert_eq!(readers("too many ACLs would be deleted"), 2);
+    assert_eq!(readers("User:a can read; User:b can read"), 0);
+}

@@ -7,6 +7,7 @@ use actors::sync::acls::access::needs;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::group_offsets::settings::OffsetSettings;
+use actors::sync::{acls, problems};
 use api_model::Finding;
 use codes::doctor::{Check, Diagnosis};
 use kafka::api::acls::{Operation, ResourceType};
@@ -161,18 +162,21 @@ pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let mut findings = Vec::from_iter(pending);
     findings.extend(needed_grants(&facts.destination, access));
     findings.extend(access.unchecked.iter().map(|what| Check::Acls.not_checked(what)));
-    // With narrow filters, the task does not see every reader.
-    let errors = || facts.observed.iter().flat_map(|link| link.problems.values()).flatten();
-    let unreported = access
-        .exposures
-        .iter()
-        .filter(|text| !errors().any(|error| error.is_error() && error.detail.contains(*text)));
-    findings.extend(unreported.map(|text| Diagnosis::ReaderAdmitted.finding(text)));
+    if !is_reported_by_task(facts, access) {
+        findings.extend(access.exposures.iter().map(|text| Diagnosis::ReaderAdmitted.finding(text)));
+    }
     // The task's errors and the link's risks name the other differences, and they rule out an OK.
     if !access.exposures.is_empty() || !access.not_copied.is_empty() {
         return findings;
     }
     or_ok(findings, Check::Acls, "the ACL sync has nothing to create or delete")
+}
+
+/// Returns true if the task list has the same error as the doctor's own plan. With narrow filters, the task sees no reader.
+fn is_reported_by_task(facts: &LinkFacts, access: &AccessFindings) -> bool {
+    let own = problems::first(access.errors());
+    let mut reported = facts.observed.iter().flat_map(|link| link.problems_of(acls::TASK));
+    reported.any(|problem| Some(problem) == own.as_ref())
 }
 
 fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<Finding> {
