@@ -19,6 +19,18 @@ pub fn printable(text: &str) -> String {
         .collect()
 }
 
+/// Escapes the unprintable characters that JSON allows in a string. The document keeps its meaning.
+pub fn printable_json(json: &str) -> String {
+    let mut text = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character != '\n' && is_unprintable(character) {
+            true => text += &format!("\\u{:04x}", u32::from(character)),
+            false => text.push(character),
+        }
+    }
+    text
+}
+
 /// Returns `text` as one printable shell word.
 pub fn quote(text: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,:/@=".contains(&byte);
@@ -32,6 +44,11 @@ pub fn quote(text: &str) -> String {
     } else {
         format!("'{}'", text.replace('\'', r"'\''"))
     }
+}
+
+/// Returns a flag with its value, after a space.
+pub fn flag(name: &str, value: &str) -> String {
+    format!(" --{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quote(value))
 }
 
 /// Returns text such as `groups 'a', 'b' and 7 more`, with at most `named_max` names.

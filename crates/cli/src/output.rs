@@ -7,7 +7,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, UNIX_EPOCH};
 
 use api_model::states::Health;
-use api_model::text::{is_unprintable, printable};
+use api_model::text::{printable, printable_json};
 use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::Value;
@@ -54,18 +54,6 @@ pub fn write_stdout(text: &str) -> Result<bool, Failure> {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(Failure::new(format!("cannot write to stdout: {error}"))),
     }
-}
-
-/// Escapes the unprintable characters that JSON allows in a string. The document keeps its meaning.
-pub fn printable_json(json: &str) -> String {
-    let mut text = String::with_capacity(json.len());
-    for character in json.chars() {
-        match character != '\n' && is_unprintable(character) {
-            true => text += &format!("\\u{:04x}", u32::from(character)),
-            false => text.push(character),
-        }
-    }
-    text
 }
 
 /// Escapes every unprintable character except the line breaks.
@@ -178,6 +166,8 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use api_model::text::is_unprintable;
+
     use super::*;
 
     const NAME: &str = "a\x1b[2J\r\n\u{9b}\u{7f}\u{202e}é";

@@ -1,5 +1,6 @@
 //! Writes the commands that messages recommend. Every name is quoted for a shell.
 
+pub use api_model::text::flag;
 use api_model::text::quote;
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::api::users::QuotaEntity;
@@ -11,11 +12,6 @@ pub fn lockstep(verb: &str, name: &str, flags: &str) -> String {
         true => format!("lockstep {verb}{flags} -- {}", quote(name)),
         false => format!("lockstep {verb} {}{flags}", quote(name)),
     }
-}
-
-/// Returns a flag with its value, after a space.
-pub fn flag(name: &str, value: &str) -> String {
-    format!(" --{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quote(value))
 }
 
 /// Writes the commands of Kafka's own tools for one cluster.

@@ -74,7 +74,7 @@ fn outage(failure: &Failure) -> String {
 fn document(format: Format, rows: &Received<Vec<MirrorRow>>) -> Result<String, Failure> {
     Ok(match format {
         Format::Human => display::table(rows) + "\n\n",
-        Format::Json => output::printable_json(&rows.json.to_string()) + "\n",
+        Format::Json => api_model::text::printable_json(&rows.json.to_string()) + "\n",
         Format::Yaml => format!("---\n{}\n", output::render(format, &rows.json, String::new)?),
     })
 }
