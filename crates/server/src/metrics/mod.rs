@@ -2,6 +2,7 @@
 //! startup. The `/metrics` route reads the gauges and process metrics on each scrape.
 
 pub(crate) mod gauges;
+mod log_escape;
 mod log_filter;
 pub(crate) mod process;
 pub(crate) mod table;

@@ -5,6 +5,7 @@ use std::io::IsTerminal as _;
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tracing_subscriber::EnvFilter;
 
+use super::log_escape::{PrintableFields, PrintableJson};
 use super::log_filter::LogFilter;
 use crate::config::LogFormat;
 
@@ -30,8 +31,8 @@ pub fn start_log(format: LogFormat, filter: &str) -> anyhow::Result<()> {
         // Otherwise a failed write to stderr would be reported on stderr, which panics.
         .log_internal_errors(false);
     let result = match format {
-        LogFormat::Text => builder.try_init(),
-        LogFormat::Json => builder.json().try_init(),
+        LogFormat::Text => builder.fmt_fields(PrintableFields).try_init(),
+        LogFormat::Json => builder.json().map_event_format(PrintableJson).try_init(),
     };
     result.map_err(|e| anyhow::anyhow!("cannot initialize logging: {e}"))?;
     for problem in given.warnings {

@@ -2,6 +2,7 @@
 
 pub(crate) mod embedded;
 mod monitoring;
+mod node_process;
 mod parallel_links;
 mod terminal;
 mod waves;
