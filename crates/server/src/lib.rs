@@ -16,6 +16,7 @@
 
 pub mod api;
 pub mod config;
+pub mod hangup;
 mod https;
 pub mod metrics;
 pub mod node;

@@ -171,6 +171,7 @@ fn raise_file_limit(connections: u64) {
 }
 
 async fn run_until_signal(settings: Settings) -> std::io::Result<()> {
+    server::hangup::ignore()?;
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     tracing::info!(
         relay = &*settings.token.name,

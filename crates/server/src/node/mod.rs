@@ -47,7 +47,7 @@ use crate::peering::membership::Membership;
 use crate::peering::search::{SearchOutcome, search};
 use crate::peering::trust;
 use crate::wiring::Wiring;
-use crate::{api, relays};
+use crate::{api, hangup, relays};
 
 /// Two threads are enough, because consensus mostly waits for the disk.
 const CONTROL_THREADS: usize = 2;
@@ -374,6 +374,7 @@ struct Signals {
 
 impl Signals {
     fn listen(until_stdin_ends: bool) -> std::io::Result<Self> {
+        hangup::ignore()?;
         let terminate = signal(SignalKind::terminate())?;
         let interrupt = signal(SignalKind::interrupt())?;
         Ok(Self { terminate, interrupt, stdin_end: until_stdin_ends.then(stdin_end).transpose()? })

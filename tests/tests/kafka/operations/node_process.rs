@@ -5,6 +5,7 @@ use serde_json::Value;
 use tests::kafka::groups::commit_offsets;
 use tests::lockstep::link_fixture::LINK;
 use tests::lockstep::node::{Node, find_binary};
+use tests::support::process::{Signal, signal_pid};
 use tests::support::scenario::Scenario;
 use tests::wait_until;
 
@@ -46,4 +47,18 @@ fn a_group_name_forges_no_line_of_the_log() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn a_node_outlives_sighup() {
+    Scenario::share("sighup", |scenario| {
+        let mut node = Node::bootstrap("node-1", scenario.directory())?;
+        signal_pid(node.pid()?, Signal::HUP)?;
+        wait_until("the node logs the signal", LIMIT, || {
+            ensure!(node.log_text()?.contains("SIGHUP is ignored"));
+            Ok(())
+        })?;
+        node.cli(&["status"])?;
+        node.sigterm()
+    });
 }

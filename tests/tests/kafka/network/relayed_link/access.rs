@@ -9,7 +9,7 @@ use tests::kafka::client::{Batching, write_records};
 use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::lockstep::mirror::mirrored;
 use tests::support::connect_proxy::USER_AND_PASSWORD;
-use tests::support::process::Process;
+use tests::support::process::{Process, Signal};
 use tests::verify::wire::RawReader;
 use tests::wait_until;
 
@@ -41,8 +41,11 @@ pub fn register_source(fixture: &mut Fixture) -> Result<()> {
     let relayed = [&direct[..], &["--relay", RELAY]].concat();
     fixture.check_refused(&direct, &["no response"])?;
     fixture.check_refused(&relayed, &[NAMED])?;
-    fixture.process = Some(fixture.spawn(&fixture.relay, "relay", USER_AND_PASSWORD)?);
+    let mut process = fixture.spawn(&fixture.relay, "relay", USER_AND_PASSWORD)?;
     fixture.relay.wait_connected(&[&fixture.node], 1)?;
+    // All later steps need a relay that has outlived this signal.
+    process.signal(Signal::HUP)?;
+    fixture.process = Some(process);
     fixture.node.cli(&relayed).map(drop)
 }
 
