@@ -2,23 +2,37 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use ::schemas::{Copier, Error, Survey, mode, preview};
 use catalog::schema_scope::{CONTEXTS_MAX, ContextIds, MAIN_CONTEXT};
 use catalog::schemas::{SchemaPhase, SchemaReport, SchemaStep, SchemaSync};
 use catalog::{Catalog, Feature, Link};
 use settings::link_keys::SCHEMA_SOURCE_CONTEXT;
+use tokio::time::Instant;
 
 use super::{SchemaTask, TASK};
+
+/// Listing is hard work for a large registry, so the source rests this many times as long as its lists took.
+const REST_PER_LISTING: u32 = 4;
+/// With a longer rest, the link would soon report that its schemas are not synced.
+const REST_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct Copiers {
     pub main: Copier,
     pub further: BTreeMap<String, Copier>,
+    /// How long the source took to return its lists in the last pass.
+    listing_time: Duration,
 }
 
 impl Copiers {
     pub fn new(main: Copier) -> Self {
-        Self { main, further: BTreeMap::new() }
+        Self { main, further: BTreeMap::new(), listing_time: Duration::ZERO }
+    }
+
+    /// Returns how long the source should be left alone after the last pass.
+    pub fn rest(&self) -> Duration {
+        (self.listing_time * REST_PER_LISTING).min(REST_MAX)
     }
 
     pub fn all(&mut self) -> impl Iterator<Item = &mut Copier> {
@@ -51,7 +65,10 @@ impl Copiers {
 impl SchemaTask {
     /// Lists the main context of the source, and chooses the further ones.
     pub(super) async fn survey(&self, copiers: &mut Copiers) -> Result<Survey, Error> {
+        copiers.listing_time = Duration::ZERO;
+        let began = Instant::now();
         let mut survey = copiers.main.survey().await?;
+        copiers.listing_time = began.elapsed();
         let catalog = &self.catalog.applied().catalog;
         copiers.choose(catalog, &self.link_in(catalog), &mut survey.omitted_contexts);
         Ok(survey)
@@ -90,8 +107,12 @@ impl SchemaTask {
             {
                 break;
             }
+            let began = Instant::now();
             let further = match copier.survey().await {
-                Ok(survey) => self.pass_context(name, copier, &survey, sync).await,
+                Ok(survey) => {
+                    copiers.listing_time += began.elapsed();
+                    self.pass_context(name, copier, &survey, sync).await
+                }
                 Err(error) => Err(error),
             };
             match (&mut result, further) {

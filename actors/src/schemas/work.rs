@@ -81,16 +81,20 @@ impl SchemaTask {
                 return;
             }
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
-            if let Err(error) = result {
-                self.record_failure(&sync, error).await;
-                sleep(RETRY.delay(failures)).await;
-                failures += 1;
-                continue;
+            let mut due = Instant::now() + copiers.rest();
+            match result {
+                Ok(()) => {
+                    failures = 0;
+                    due = due.max(began + SCHEMA_SYNC_MS.duration(&link.configs));
+                }
+                Err(error) => {
+                    self.record_failure(&sync, error).await;
+                    sleep(RETRY.delay(failures)).await;
+                    failures += 1;
+                }
             }
-            failures = 0;
-            while began.elapsed() < SCHEMA_SYNC_MS.duration(&link.configs)
-                && self.link().schemas.wanted_pass == number
-            {
+            // A promotion asks for a pass, and does not wait for the interval or the rest.
+            while Instant::now() < due && self.link().schemas.wanted_pass == number {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -205,7 +209,8 @@ impl SchemaTask {
                     tracing::debug!(link = %link.name, "{TASK}: the registries were not compared: {error}")
                 }
             }
-            sleep(SCHEMA_SYNC_MS.duration(&link.configs) * COMPARE_SLOWDOWN).await;
+            let interval = SCHEMA_SYNC_MS.duration(&link.configs) * COMPARE_SLOWDOWN;
+            sleep(interval.max(copiers.rest())).await;
         }
     }
 

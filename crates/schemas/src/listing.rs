@@ -20,7 +20,8 @@ use crate::version::{Reference, Version};
 pub(crate) const EVERY_CONTEXT: &str = "&subjectPrefix=%3A%2A%3A";
 pub(crate) const CONCURRENT_SUBJECTS: usize = 8;
 const SUBJECTS_PER_PAGE: usize = 5_000;
-const SCHEMAS_PER_PAGE: usize = 250;
+/// Confluent's registry allows no more. It converts and sorts the whole list for each page, so few pages are cheaper.
+const SCHEMAS_PER_PAGE: usize = 1_000;
 /// These limits bound the memory and the time that one list takes.
 const ENTRIES_MAX: usize = 200_000;
 const NAME_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -73,7 +74,7 @@ impl Registry {
             let page: Vec<T> = match self.client.get(&format!("{path}&offset={offset}&limit={limit}")).await {
                 // The page may have been too large.
                 Err(Error::Invalid(_)) if limit > 1 => {
-                    limit = limit.div_ceil(16);
+                    limit = limit.div_ceil(4);
                     continue;
                 }
                 page => page?,

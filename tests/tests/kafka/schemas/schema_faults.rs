@@ -1,6 +1,7 @@
-//! Tests registries that send bad responses or ask for a pause.
+//! Tests registries that send bad responses, are slow or ask for a pause.
 
 use std::sync::mpsc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -10,6 +11,7 @@ use tests::support::scenario::Scenario;
 use super::fixture::{Fixture, LIMIT, SYNC_ON};
 
 const RETRY_AFTER: Duration = Duration::from_secs(4);
+const SLOW_LIST: Duration = Duration::from_secs(1);
 
 #[test]
 fn a_bad_response_gives_a_clear_error_and_deletes_nothing() {
@@ -64,5 +66,30 @@ fn no_request_follows_before_retry_after_has_passed() {
         ensure!(second - first >= RETRY_AFTER, "the next request came after {:?}", second - first);
         fixture.west.server.clear_hook();
         fixture.wait_copied()
+    });
+}
+
+/// A slow machine can only lengthen the rest, so it cannot fail this test.
+#[test]
+fn a_source_that_lists_slowly_gets_large_pages_and_a_rest() {
+    Scenario::share("schema-slow-lists", |scenario| {
+        let fixture = Fixture::mirroring(scenario, &[])?;
+        let (sender, arrivals) = mpsc::channel();
+        fixture.east.server.set_hook(move |request, handle| {
+            let path = &request.path_and_query;
+            if path.contains("latestOnly=true")
+                && path.contains("deleted=false")
+                && path.contains("offset=0&")
+            {
+                sender.send((Instant::now(), path.clone())).ok();
+                thread::sleep(SLOW_LIST);
+            }
+            Some(handle())
+        });
+        let (first, path) = arrivals.recv_timeout(LIMIT)?;
+        ensure!(path.ends_with("limit=1000"), "{path}");
+        let (second, _) = arrivals.recv_timeout(LIMIT)?;
+        ensure!(second - first >= 5 * SLOW_LIST, "the next list came after {:?}", second - first);
+        Ok(())
     });
 }
