@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use api_model::states::GroupOffsetState;
-use api_model::text::{printable, quote};
+use api_model::text::{flag, printable};
 use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use clap::Args;
 use serde_json::json;
@@ -133,7 +133,7 @@ fn stays(row: &GroupOffsetRow) -> bool {
 }
 
 fn hint(link: &str, state: &GroupOffsetState, group: &str) -> String {
-    let reset = format!("run 'lockstep link sync-offsets {link} --reset {}'", quote(group));
+    let reset = format!("run 'lockstep link sync-offsets {link}{}'", flag("reset", group));
     match state {
         GroupOffsetState::NotSyncedBack => format!(
             "to copy the offsets of '{}', set {OFFSET_SYNC_BACK_ENABLE}=true on the opposite link",
@@ -279,6 +279,8 @@ mod tests {
                 && hint.contains("l --reset app'"),
             "{message}; {hint}"
         );
+        let like_a_flag = super::hint("l", &GroupOffsetState::Ahead, "--yes");
+        assert!(like_a_flag.contains("l --reset=--yes'"), "{like_a_flag}");
         let (message, hint) = failure_of(&[row(5, None, "PENDING")], &["the source: away"]).expect("pending");
         assert!(
             message.ends_with("30 s: 1; the source: away") && hint.contains("task list l'"),
