@@ -97,15 +97,16 @@ pub fn check_half_link(
 
 /// Checks that the same configs can serve both halves of a bidirectional link.
 fn check_both_halves(draft: &mut Draft) {
-    if !draft.configs.contains_key(SOURCE_CLUSTER) {
+    if draft.configs.contains_key(Link::PREFIX_KEY) {
+        // This is Confluent's form for writing in both clusters, which depends on the prefix.
+        let message = "is not allowed on a BIDIRECTIONAL link, because its topics swap roles and need the same \
+             name on both clusters; to write in both clusters, remove link.mode, and create one link with its own \
+             prefix for each direction";
+        draft.problems.add(Link::PREFIX_KEY, message);
+    } else if !draft.configs.contains_key(SOURCE_CLUSTER) {
         let message = "a BIDIRECTIONAL link writes to both clusters; register the source and set source.cluster \
              to its name";
         draft.problems.add(Link::MODE_KEY, message);
-    }
-    if draft.configs.contains_key(Link::PREFIX_KEY) {
-        let message = "is not allowed on a BIDIRECTIONAL link, because its topics swap roles and need the same \
-             name on both clusters; omit the key";
-        draft.problems.add(Link::PREFIX_KEY, message);
     }
 }
 

@@ -95,9 +95,14 @@ fn an_invalid_config_is_rejected_with_its_key_and_a_next_step() {
              source.cluster to its name",
         ),
         (
-            vec![source, ("link.mode", "bidirectional"), ("cluster.link.prefix", "east.")],
+            vec![
+                ("bootstrap.servers", "a:1"),
+                ("link.mode", "bidirectional"),
+                ("cluster.link.prefix", "east."),
+            ],
             "cluster.link.prefix: is not allowed on a BIDIRECTIONAL link, because its topics swap \
-             roles and need the same name on both clusters; omit the key",
+             roles and need the same name on both clusters; to write in both clusters, remove link.mode, \
+             and create one link with its own prefix for each direction",
         ),
         (
             vec![source, ("link.mode", "BIDIRECTIONAL"), ("acl.sync.mode", "mirror")],
