@@ -9,11 +9,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use api_model::states::Health;
 use api_model::text::{printable, printable_json};
 use clap::ValueEnum;
-use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::Value;
+use unicode_width::UnicodeWidthStr;
 
 use super::failure::Failure;
 use super::terminal::{self, fit, progress};
+
+/// In a pipe, no cell is padded to more columns than this.
+const PADDED_WIDTH_MAX: usize = 80;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -106,13 +109,26 @@ pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> St
     if let Some(size) = terminal::stdout_size() {
         return fit::table(header, &rows, size.columns);
     }
-    let mut table = Table::new();
-    table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.set_header(header.to_vec());
-    for row in rows {
-        table.add_row(row);
-    }
-    lines(&table.to_string())
+    let headings = header.iter().map(|heading| (*heading).to_owned()).collect();
+    aligned(&[vec![headings], rows].concat())
+}
+
+/// Pads the cells to the width of their column. A very long cell shifts the rest of its own row, and widens no other.
+fn aligned(rows: &[Vec<String>]) -> String {
+    let width_of = |column: usize| {
+        let widths = rows.iter().map(|row| row[column].width());
+        widths.filter(|width| *width <= PADDED_WIDTH_MAX).max().unwrap_or_default()
+    };
+    let widths = Vec::from_iter((0..rows.first().map_or(0, Vec::len)).map(width_of));
+    let line = |row: &Vec<String>| {
+        let mut line = String::new();
+        for (cell, width) in row.iter().zip(&widths) {
+            line += cell;
+            line += &" ".repeat(width.saturating_sub(cell.width()) + fit::GAP);
+        }
+        line.trim_end().to_owned()
+    };
+    Vec::from_iter(rows.iter().map(line)).join("\n")
 }
 
 /// Formats one name and value per line, with the values aligned.
@@ -122,15 +138,8 @@ pub fn fields(rows: &[(&str, String)]) -> String {
         return fit::fields(&rows, size.columns);
     }
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
-    let lines: Vec<String> = rows.iter().map(|(name, value)| format!("{name:width$}{value}")).collect();
-    self::lines(&lines.join("\n"))
-}
-
-/// Removes the padding from both ends of each line. A line whose first cell is empty keeps its indentation.
-fn lines(text: &str) -> String {
-    let unpadded = text.lines().map(|line| line.strip_prefix(' ').unwrap_or(line).trim_end());
-    let lines: Vec<&str> = unpadded.collect();
-    lines.join("\n")
+    let line = |(name, value): &(&str, String)| format!("{name:width$}{value}").trim_end().to_owned();
+    Vec::from_iter(rows.iter().map(line)).join("\n")
 }
 
 /// Formats milliseconds since the Unix epoch as an RFC 3339 timestamp.
@@ -186,6 +195,15 @@ mod tests {
         let text = render(Format::Json, &data, String::new).expect("JSON");
         assert!(!text.replace('\n', "").contains(is_unprintable), "{text}");
         assert_eq!(serde_json::from_str::<Value>(&text).expect("valid"), data);
+    }
+
+    #[test]
+    fn one_long_value_does_not_widen_the_other_rows() {
+        let row = |cells: [&str; 3]| cells.map(str::to_owned).to_vec();
+        let long = "x".repeat(1_400);
+        let text =
+            table(&["NAME", "VALUE", "SOURCE"], [row(["a", &long, "set"]), row(["b", "東京", "default"])]);
+        assert_eq!(text, format!("NAME  VALUE  SOURCE\na     {long}  set\nb     東京   default"));
     }
 
     #[test]

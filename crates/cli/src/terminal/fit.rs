@@ -3,7 +3,7 @@
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The space between two columns.
-const GAP: usize = 2;
+pub const GAP: usize = 2;
 /// A column is at least as wide as its longest word, unless the word is longer than this.
 const WORD_MAX: usize = 50;
 /// A column is not wrapped to less than this.
