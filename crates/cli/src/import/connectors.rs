@@ -134,7 +134,7 @@ pub fn read(configs: Vec<Vec<Setting>>) -> Result<Settings, String> {
     // Each pair of a source connector and a checkpoint connector is a flow. Flows that are alike are merged later.
     for (source, checkpoints) in sources.into_iter().zip(checkpoints) {
         for index in 0..checkpoints.len().max(1) {
-            let flow = settings.add_flow(&source.aliases[0], &source.aliases[1], "")?;
+            let flow = settings.add_flow(&source.aliases[0], &source.aliases[1], "", None)?;
             // The connector's own key `enabled` follows, and overrides this one.
             settings.add(format!("{flow}enabled"), "true", source.label.clone());
             for config in [source].into_iter().chain(checkpoints.get(index).copied()) {

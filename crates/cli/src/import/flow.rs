@@ -1,5 +1,6 @@
 //! Reads one of MirrorMaker 2's flows as the draft of a link.
 
+use catalog::fillers::FIRST_COPY;
 use serde_json::json;
 use settings::key::{Key, ValueType};
 use settings::link_keys as link;
@@ -7,7 +8,7 @@ use settings::topic::{ALWAYS, synced_topic_configs};
 
 use super::link::Draft;
 use super::patterns::{ANY, LOOK_AROUND_ADVICE, Selection, dotted_name, remove_matches};
-use super::policy::{PACKAGE, Policy};
+use super::policy::{INTERNAL_BEFORE_KAFKA_4, PACKAGE, Policy};
 use super::settings::{FlowKeys, Settings};
 
 const TOPICS_EXCLUDED: &str = r"mm2.*\.internal, .*\.replica, __.*";
@@ -26,7 +27,7 @@ impl Flow<'_> {
     pub fn take(&mut self, names: &[&str], outcome: &str) -> Option<(String, String)> {
         let own = names.iter().map(|name| format!("{}{name}", self.keys.scope));
         let keys: Vec<String> = own.chain(names.iter().map(|name| (*name).to_owned())).collect();
-        self.settings.take(&keys, outcome)
+        self.settings.take_resolved(&keys, outcome)
     }
 
     pub fn flag(&mut self, name: &str, default: bool, outcome: &str) -> bool {
@@ -49,6 +50,8 @@ impl Flow<'_> {
             self.runs("sync.topic.acls", true, &mapped_to(link::ACL_SYNC_ENABLE.name), &link::ACL_SYNC_MS);
         self.import_topic_configs();
         self.import_consumer();
+        // With the default, a compacted backlog would take far longer than with MirrorMaker 2.
+        self.draft.configs.insert(link::GAP_FILL.name.into(), json!(FIRST_COPY));
         if self.flag(link::PAUSED.name, false, &mapped_to(link::PAUSED.name)) {
             self.draft.configs.insert(link::PAUSED.name.into(), json!(true));
         }
@@ -73,6 +76,14 @@ impl Flow<'_> {
             ));
         }
         self.draft.topics.excluded.extend(excluded);
+        if self.keys.kafka_major.is_none() && self.may_select_internal_names() {
+            self.warn(&format!(
+                "topics: the link can mirror topics that end in '-internal' or '.internal', as MirrorMaker 2 of Kafka 4 \
+                 does; earlier versions never copy them, so for those add an EXCLUDE filter with the REGEX \
+                 '{INTERNAL_BEFORE_KAFKA_4}' to {}",
+                link::AUTO_CREATE_FILTERS
+            ));
+        }
         let outcome = "mapped to the link's mirrors";
         self.draft.replication_factor = self.replication_factor(outcome);
         self.draft.refreshes_topics = self.runs(
@@ -81,6 +92,21 @@ impl Flow<'_> {
             "mapped if 'topics' has only names",
             &link::METADATA_MAX_AGE_MS,
         );
+    }
+
+    /// Returns true if the flow may select a topic that only MirrorMaker 2 of Kafka 4 copies.
+    fn may_select_internal_names(&self) -> bool {
+        let Selection { included, excluded } = &self.draft.topics;
+        let mut samples = Vec::new();
+        for pattern in included {
+            match dotted_name(pattern) {
+                Some(name) => samples.push(name),
+                None => samples.extend(["a-internal".to_owned(), "a.internal".to_owned()]),
+            }
+        }
+        samples.retain(|name| name.ends_with("-internal") || name.ends_with(".internal"));
+        // An invalid exclusion is refused where the link's filters are written.
+        remove_matches(&mut samples, excluded).is_ok() && !samples.is_empty()
     }
 
     /// Returns the replication factor, unless the flow leaves it to the destination.
@@ -188,7 +214,7 @@ impl Flow<'_> {
             format!("{source}.consumer.{key}"),
             format!("{scope}consumer.{key}"),
         ];
-        let found = self.settings.take(&effective, outcome);
+        let found = self.settings.take_resolved(&effective, outcome);
         let has_value = found.is_some_and(|(found, _)| found.eq_ignore_ascii_case(value));
         for owner in ["", scope.as_str(), &format!("{clusters_scope}{source}.")] {
             for role in [

@@ -90,14 +90,15 @@ fn read(text: &str) -> Result<Settings, String> {
 
 /// Adds a flow for each pair of the clusters that `mm2.properties` lists.
 fn with_listed_flows(mut settings: Settings) -> Result<Settings, String> {
-    let (list, _) = settings.take(&["clusters".into()], "mapped to clusters").unwrap_or_default();
+    let (list, _) = settings.take_resolved(&["clusters".into()], "mapped to clusters").unwrap_or_default();
     settings.aliases =
         list.split(',').map(str::trim).filter(|alias| !alias.is_empty()).map(str::to_owned).collect();
     if settings.aliases.len() < 2 {
-        return Err(format!(
+        let advice = format!(
             "clusters: must list 2 to {CLUSTERS_MAX} aliases, separated by commas; give mm2.properties or a {} resource",
             strimzi::KIND
-        ));
+        );
+        return Err([settings.refusals, vec![advice]].concat().join("\n"));
     }
     check_aliases(&settings.aliases)?;
     for source in &settings.aliases {
@@ -107,6 +108,7 @@ fn with_listed_flows(mut settings: Settings) -> Result<Settings, String> {
                 target: target.clone(),
                 scope: format!("{source}->{target}."),
                 clusters_scope: String::new(),
+                kafka_major: None,
             }
         }));
     }
@@ -215,8 +217,8 @@ fn import(text: &str) -> Result<(Document, Vec<String>), String> {
             .into(),
     );
     report.push(
-        "warning: with the default gap.fill, a compacted topic's backlog is copied far more slowly than by MirrorMaker 2; \
-         add 'gap.fill: first-copy' to each link's configs, and start consumers when their mirror is ACTIVE"
+        "warning: the first copy of a compacted topic can show tombstones to its consumers; start them when their mirror \
+         is ACTIVE"
             .into(),
     );
     Ok((document, distinct(&report)))

@@ -8,6 +8,8 @@ use super::flow::{Flow, mapped_to};
 pub const PACKAGE: &str = "org.apache.kafka.connect.mirror.";
 /// An alias or a separator becomes part of topic names, so Kafka's limit on those applies.
 pub const NAME_BYTES_MAX: usize = 249;
+/// Before Kafka 4, every policy withholds these topics, whatever `topics.exclude` says (KAFKA-17200).
+pub const INTERNAL_BEFORE_KAFKA_4: &str = r".*[\-\.]internal";
 
 pub struct Policy {
     pub prefix: String,
@@ -49,6 +51,9 @@ impl Policy {
             "__.*".to_owned(),
             r"\..*".to_owned(),
         ];
+        if keys.kafka_major.is_some_and(|major| major < 4) {
+            excluded.push(INTERNAL_BEFORE_KAFKA_4.to_owned());
+        }
         if keeps_names {
             return Self { prefix: String::new(), excluded };
         }

@@ -38,6 +38,8 @@ pub struct FlowKeys {
     pub scope: String,
     /// The text before the alias in the keys of a cluster. It separates the resources of one file.
     pub clusters_scope: String,
+    /// The major version of MirrorMaker 2's Kafka, if the file names it.
+    pub kafka_major: Option<u32>,
 }
 
 #[derive(Default)]
@@ -75,7 +77,13 @@ impl Settings {
     }
 
     /// Adds a flow whose aliases another flow may have too, and returns the prefix for its keys.
-    pub fn add_flow(&mut self, source: &str, target: &str, clusters_scope: &str) -> Result<String, String> {
+    pub fn add_flow(
+        &mut self,
+        source: &str,
+        target: &str,
+        clusters_scope: &str,
+        kafka_major: Option<u32>,
+    ) -> Result<String, String> {
         if self.flows.len() == FLOWS_MAX {
             return Err(format!("the file has more than {FLOWS_MAX} flows; split it into several files"));
         }
@@ -86,6 +94,7 @@ impl Settings {
             target: target.into(),
             scope: scope.clone(),
             clusters_scope: clusters_scope.into(),
+            kafka_major,
         });
         Ok(scope)
     }
@@ -107,6 +116,17 @@ impl Settings {
         let setting = &mut self.all[index];
         setting.outcome = Some(outcome.to_owned());
         Some((setting.value.clone(), setting.label.clone()))
+    }
+
+    /// Works like [`take`](Self::take) for a value that the import must understand. It refuses one that MirrorMaker 2
+    /// or a template would still fill in.
+    pub fn take_resolved(&mut self, keys: &[String], outcome: &str) -> Option<(String, String)> {
+        let (value, label) = self.take(keys, outcome)?;
+        if value.contains("${") {
+            self.refusals.push(format!("{label}: has a reference or a placeholder; write the value out"));
+            return None;
+        }
+        Some((value, label))
     }
 
     /// Returns one line for each key. `scopes` are the prefixes of the clusters and flows, and `off` are those of

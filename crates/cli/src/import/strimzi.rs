@@ -38,6 +38,7 @@ fn add_resource(settings: &mut Settings, spec: &Value, scope: &str, resource: &s
         settings.aliases.insert(alias.to_owned());
         aliases.push(alias);
     }
+    let kafka_major = text_of(&spec["version"]).split('.').next().and_then(|major| major.parse().ok());
     for (index, mirror) in mirrors.iter().enumerate() {
         let place = format!("{resource}mirrors[{index}]");
         let alias = |new: &Value, old: &str| {
@@ -49,6 +50,7 @@ fn add_resource(settings: &mut Settings, spec: &Value, scope: &str, resource: &s
             &alias(&mirror["source"], "sourceCluster")?,
             &alias(&spec["target"], "targetCluster")?,
             scope,
+            kafka_major,
         )?;
         for (field, connector) in [
             ("sourceConnector", Connector::Source),

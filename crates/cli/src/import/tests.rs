@@ -31,7 +31,7 @@ fn an_enabled_flow_selects_the_same_topics_and_no_secret_is_shown() {
     let text = document.to_yaml().expect("YAML") + &report.join("\n");
     assert!(text.contains("from_env: B_SASL_JAAS_CONFIG") && !text.contains("hunter2"), "{text}");
     assert!(text.contains("line 12: tasks.max: not needed"), "{text}");
-    assert!(text.contains("gap.fill: first-copy") && !link.configs.contains_key("gap.fill"), "{text}");
+    assert_eq!(link.configs["gap.fill"], "first-copy");
 }
 
 #[test]
@@ -264,4 +264,44 @@ fn several_resources_share_the_clusters_that_have_the_same_address() {
         document.links.iter().map(|link| &link.name).collect::<Vec<_>>(),
         ["there-here", "here-there"]
     );
+}
+
+#[test]
+fn a_value_that_is_not_filled_in_is_refused_as_such() {
+    for line in [
+        "A->B.topics=${env:WANTED}",
+        "A->B.topics=${WANTED}",
+        "groups.exclude=a,${file:/etc/lists:groups}",
+        "replication.policy.separator=${SEPARATOR}",
+        "A.consumer.auto.offset.reset=${START}",
+        "clusters=${CLUSTERS}",
+    ] {
+        let problems = import(&format!("{PROPERTIES}{line}")).err().expect(line);
+        let first = problems.lines().next().expect("a problem");
+        assert!(first.starts_with("line 13: ") && first.contains("reference or a placeholder"), "{problems}");
+    }
+}
+
+#[test]
+fn the_version_of_kafka_decides_about_topics_that_end_in_internal() {
+    const WARNING: &str = "end in '-internal'";
+    let kafka_3 = "version: 3.7.0,";
+    for (version, patterns, is_mirrored, warns) in [
+        (kafka_3, "topicsPattern: '.*'", false, false),
+        (kafka_3, "topicsPattern: '.*', topicsExcludePattern: other", false, false),
+        ("version: 4.0.0,", "topicsPattern: '.*'", true, false),
+        ("", "topicsPattern: '.*'", true, true),
+        ("", "topicsPattern: salaries-internal", true, true),
+        ("", "topicsPattern: orders", false, false),
+        ("", "topicsPattern: '.*', topicsExcludePattern: '.*internal'", false, false),
+    ] {
+        let (document, report) = imported(&format!(
+            "kind: KafkaMirrorMaker2\nspec: {{{version} target: {{alias: west, bootstrapServers: w:1}}, mirrors: \
+             [{{sourceConnector: {{}}, source: {{alias: east, bootstrapServers: e:1}}, {patterns}}}]}}"
+        ));
+        let filters = document["links"][0]["configs"]["auto.create.mirror.topics.filters"].to_string();
+        let filters = Filters::parse_topics(&filters).expect("valid");
+        assert_eq!(filters.includes("salaries-internal"), is_mirrored, "{version} {patterns}");
+        assert_eq!(report.contains(WARNING), warns, "{version} {patterns}");
+    }
 }
