@@ -19,7 +19,7 @@ pub mod kfake;
 pub mod ledger_process;
 #[cfg(feature = "node")]
 pub mod oauth;
-pub mod policy;
+pub mod plugins;
 #[cfg(feature = "secured")]
 pub mod secured;
 #[cfg(feature = "witness")]

@@ -6,8 +6,8 @@ use catalog::{MirrorError, MirrorTopic};
 use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
 use data_path::config::topic::left_out::{INVALID_CONFIG, INVALID_REQUEST};
 use kafka::api::offsets::LogEnds;
-use kafka::api::topics::TopicAdminError;
-use kafka::{Error, ErrorCode};
+use kafka::api::topics::{TopicAdminError, topic_configs};
+use kafka::{Client, Error, ErrorCode};
 
 use super::replicas::FactorRule;
 use super::state::SetUp;
@@ -72,8 +72,25 @@ pub(super) async fn check(context: &LinkContext, set_up: &mut SetUp) -> Result<(
     if take_over::is_former_topic(mirror, &readings.topic, &logs) {
         return Err(SetUpWait::DeletedTopic { topic: mirror.name.clone() }.into());
     }
+    if ends_only_at_prepared_offsets(mirror, &logs) && is_tiered(destination, &mirror.name).await? {
+        let why = "the log start of the tiered topic to rise to its prepared offset";
+        return Err(SetUpWait::Log(why.to_owned()).into());
+    }
     readings.logs = logs;
     check_empty(mirror, &readings.logs)
+}
+
+/// Returns true if some logs do not look empty, and each of those ends where its directory was prepared.
+fn ends_only_at_prepared_offsets(mirror: &MirrorTopic, logs: &BTreeMap<i32, LogEnds>) -> bool {
+    let prepared = |index: i32| mirror.preparation.as_ref()?.start_offsets.get(index as usize).copied();
+    let mut used = logs.iter().filter(|(_, log)| !empty_logs::is_empty(log)).peekable();
+    used.peek().is_some() && used.all(|(index, log)| prepared(*index) == Some(log.end_offset))
+}
+
+/// A tiered log starts at 0 whatever its first segment is, until a periodic task of its broker raises the start.
+async fn is_tiered(destination: &Client, topic: &str) -> Result<bool, Error> {
+    let configs = topic_configs(destination, topic).await?;
+    Ok(configs.get("remote.storage.enable").is_some_and(|config| config.value.eq_ignore_ascii_case("true")))
 }
 
 fn not_known_yet(error: Error) -> SetupError {
@@ -119,7 +136,34 @@ pub(super) fn check_empty(mirror: &MirrorTopic, logs: &BTreeMap<i32, LogEnds>) -
 
 #[cfg(test)]
 mod tests {
+    use std::ops::Range;
+    use std::sync::Arc;
+
+    use catalog::preparation::Preparation;
+
     use super::*;
+
+    #[test]
+    fn only_a_log_that_ends_at_its_prepared_offset_can_still_become_empty() {
+        let preparation =
+            Some(Arc::new(Preparation { start_offsets: vec![100, 200], ..Preparation::default() }));
+        let mirror = MirrorTopic { preparation, ..MirrorTopic::default() };
+        for (ranges, expected) in [
+            ([0..100, 0..200], true),
+            ([0..100, 0..0], true),
+            ([100..100, 200..200], false),
+            ([0..100, 0..201], false),
+        ] {
+            let log = |range: &Range<i64>| LogEnds {
+                start_offset: range.start,
+                end_offset: range.end,
+                high_watermark: range.end,
+            };
+            let logs = (0..).zip(ranges.iter().map(log)).collect();
+            assert_eq!(ends_only_at_prepared_offsets(&mirror, &logs), expected, "{ranges:?}");
+            assert!(!ends_only_at_prepared_offsets(&MirrorTopic::default(), &logs));
+        }
+    }
 
     #[test]
     fn every_create_topics_error_code_is_retriable_or_fatal() {

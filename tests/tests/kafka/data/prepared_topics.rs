@@ -11,9 +11,10 @@ use serde_json::Value;
 use tests::kafka::admin::{elect_preferred_leaders, placement, wait_placement};
 use tests::kafka::client::{delete_records, topic_names, write_keyed};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
+use tests::kafka::plugins::with_tiered_storage;
 use tests::load::create_topic;
 use tests::lockstep::link_fixture::{LINK, WEST, sides};
-use tests::lockstep::mirror::wait_caught_up;
+use tests::lockstep::mirror::{create_link, wait_caught_up};
 use tests::lockstep::node::Node;
 use tests::lockstep::preparation::{Script, prepare_all};
 use tests::support::scenario::Scenario;
@@ -44,6 +45,37 @@ fn topics_start_at_a_trillion_despite_every_mistake() {
             world.change_leaders_and_restart()?;
             scenario.note("restarted a broker");
             world.restore()
+        })
+    });
+}
+
+/// The log of a tiered topic starts at 0 until its broker has looked for remote segments.
+#[test]
+fn a_tiered_topic_starts_at_a_trillion() {
+    Scenario::share("prepared-tiered-topic", |scenario| {
+        scenario.sampled_versions(|version, directory| {
+            let config = |name| KafkaConfig::single(name, directory).version(version);
+            let east = KafkaCluster::start(config("east"))?;
+            let west = KafkaCluster::start(with_tiered_storage(config(WEST))?)?;
+            let mut node = Node::bootstrap("node-1", directory)?;
+            east.prepare_directory(ORDERS, 0, START)?;
+            create_topic(&east.bootstrap(), ORDERS, 1, &[])?;
+            write_keyed(&east.bootstrap(), ORDERS, 0, 10)?;
+            create_link(&node, &east, &west, LINK)?;
+            node.cli(&["link", "prepare", LINK, "--begin"])?;
+            node.cli(&[
+                "mirror",
+                "create",
+                ORDERS,
+                "--link",
+                LINK,
+                "--yes",
+                "--config=remote.storage.enable=true",
+            ])?;
+            prepare_all(&node, LINK, &west, directory)?;
+            wait_caught_up(&mut node, &east, &west, (LINK, ORDERS), LIMIT)?;
+            let (source, mirror) = sides(&east, &west, ORDERS);
+            compare::records(&source, &mirror).map(drop)
         })
     });
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tests::kafka::admin::set_topic_config;
 use tests::kafka::client::{add_partitions, own_topic_configs, write_values};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
-use tests::kafka::policy::with_topic_policy;
+use tests::kafka::plugins::with_topic_policy;
 use tests::load::{create_topic, now_ms};
 use tests::lockstep::mirror::create_link;
 use tests::lockstep::node::Node;
