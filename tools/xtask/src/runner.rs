@@ -119,7 +119,6 @@ impl Runner {
             }
             Step::DeployFiles => left_out = deploy::check(&Profile::Dev.binary("lockstep")?)?,
             Step::ApiCompatibility => openapi::check(&Profile::Dev.binary("lockstep")?)?,
-            Step::ArchiveRehearsal => left_out = dist::rehearse(&Profile::Dev.binary("lockstep")?)?,
             Step::ReleaseArchive => left_out = dist::write_release()?,
             // The step consists of its build.
             Step::OptimisedBinaries => {}

@@ -26,8 +26,8 @@ const PROGRAMS: [(&str, &str); 4] = [
 const KERBEROS_PACKAGES: [&str; 4] = ["krb5-admin-server", "krb5-kdc", "krb5-user", "libfaketime"];
 /// A check that lacks one of these Debian packages is named as left out.
 const OPTIONAL_PACKAGES: [(Tier, &str); 3] = [
-    (Tier::Kafka, "docker-compose dpkg-dev python3-venv systemd"),
-    (Tier::Full, "iproute2 nftables"),
+    (Tier::Kafka, "docker-compose python3-venv systemd"),
+    (Tier::Full, "dpkg-dev iproute2 nftables"),
     (Tier::Nightly, "buildah mmdebstrap"),
 ];
 /// The tools from conda-forge, as program and package. The versions are fixed, because new versions have new lints.

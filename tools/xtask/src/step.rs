@@ -43,7 +43,6 @@ pub enum Step {
     Demo(Features),
     DeployFiles,
     ApiCompatibility,
-    ArchiveRehearsal,
     ReleaseArchive,
     OptimisedBinaries,
     ReleasedBinaries,
@@ -74,7 +73,6 @@ impl Step {
             Step::Demo(features) => format!("demo {features}"),
             Step::ApiCompatibility => "API compatibility".into(),
             Step::DeployFiles => "deploy files".into(),
-            Step::ArchiveRehearsal => "packages of the test build".into(),
             Step::ReleaseArchive => "release packages".into(),
             Step::OptimisedBinaries => "optimised binaries".into(),
             Step::ReleasedBinaries => format!("binaries of {}", released::describe()),
@@ -100,11 +98,9 @@ impl Step {
             Step::ToolTests(features) | Step::CrateTests(features) | Step::Demo(features) => {
                 Some(Build::Dev(*features))
             }
-            Step::BrokerTests
-            | Step::DeployFiles
-            | Step::ApiCompatibility
-            | Step::ArchiveRehearsal
-            | Step::EveryFeature => Some(Build::Dev(Features::Librdkafka)),
+            Step::BrokerTests | Step::DeployFiles | Step::ApiCompatibility | Step::EveryFeature => {
+                Some(Build::Dev(Features::Librdkafka))
+            }
             Step::OptimisedBinaries | Step::Modules { .. } => Some(Build::Optimised),
             Step::Simulation { build, .. } => Some(*build),
         }
@@ -122,9 +118,7 @@ impl Step {
             | Step::EveryFeature => Inputs::Everything,
             Step::CrateTests(_) | Step::BrokerTests => Inputs::Crates,
             Step::Demo(_) | Step::OptimisedBinaries => Inputs::ProductAnd(&[]),
-            Step::DeployFiles | Step::ArchiveRehearsal | Step::ReleaseArchive => {
-                Inputs::ProductAnd(&PACKAGING)
-            }
+            Step::DeployFiles | Step::ReleaseArchive => Inputs::ProductAnd(&PACKAGING),
             Step::ApiCompatibility => Inputs::ProductAnd(&[openapi::RELEASED, "tools/xtask/src/openapi.rs"]),
             Step::Simulation { .. } => Inputs::Simulation,
             Step::Modules { modules, .. } => Inputs::Modules(modules),

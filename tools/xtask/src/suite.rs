@@ -33,13 +33,13 @@ pub enum Tier {
 const ADDITIONS: [(Tier, &str); 3] = [
     (
         Tier::Kafka,
-        "real Kafka, `lockstep verify`, the console in a browser, deploy/, the release archive and the linters of \
+        "real Kafka, `lockstep verify`, the console in a browser, deploy/ and the linters of \
          other languages: cargo xtask test --kafka",
     ),
     (
         Tier::Full,
         "the long tests on Kafka, upgrades from the releases, other brokers, the chart on a Kubernetes API \
-         server, the long simulation, the other feature set and the API documentation: cargo xtask test --full",
+         server, the long simulation, the packages, the other feature set and the API documentation: cargo xtask test --full",
     ),
     (
         Tier::Nightly,
@@ -156,15 +156,7 @@ fn run_kafka(runner: &Runner) -> Result<()> {
     test_without_kafka(runner, features)?;
     beside(
         || runner.run(&simulations(Build::Dev(features), &sim::BESIDE_KAFKA)),
-        || {
-            runner.run(&[
-                Step::DeployFiles,
-                Step::ApiCompatibility,
-                Step::ArchiveRehearsal,
-                Step::BrokerTests,
-                Step::EveryFeature,
-            ])
-        },
+        || runner.run(&[Step::DeployFiles, Step::ApiCompatibility, Step::BrokerTests, Step::EveryFeature]),
     )
 }
 

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use harness::workspace_root;
 
-use super::{BINARY, MAN_PAGES, NOTICES, Purpose, TemporaryDirectory, copy, files_in, write_file};
+use super::{BINARY, MAN_PAGES, NOTICES, TemporaryDirectory, copy, files_in, write_file};
 use crate::exec;
 
 /// Each entry has a file's path in the archive, and its path on the system.
@@ -33,7 +33,7 @@ pub(super) const PLACES: [(&str, &str); 16] = [
 pub(super) const PRIVATE_FILES: [&str; 2] = ["etc/lockstep/lockstep.env", "etc/lockstep/lockstep-relay.env"];
 
 /// Writes the package into `output`, and returns its file name.
-pub(super) fn pack(content: &Path, version: &str, purpose: Purpose, output: &Path) -> Result<String> {
+pub(super) fn pack(content: &Path, version: &str, output: &Path) -> Result<String> {
     let work = TemporaryDirectory::new("debian")?;
     // The tools of dpkg expect this layout.
     let debian = work.path().join("debian");
@@ -70,12 +70,8 @@ pub(super) fn pack(content: &Path, version: &str, purpose: Purpose, output: &Pat
 
     let architecture = exec::output(Command::new("dpkg").arg("--print-architecture"))?;
     let name = format!("lockstep_{version}_{}.deb", architecture.trim());
-    let compression = match purpose {
-        Purpose::Release => "-Zxz",
-        Purpose::Rehearsal => "-Znone",
-    };
     let mut build = Command::new("dpkg-deb");
-    exec::run(build.args(["--root-owner-group", compression, "--build"]).arg(&root).arg(output.join(&name)))?;
+    exec::run(build.args(["--root-owner-group", "-Zxz", "--build"]).arg(&root).arg(output.join(&name)))?;
     Ok(name)
 }
 

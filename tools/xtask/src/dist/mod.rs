@@ -48,13 +48,6 @@ pub struct Arguments {
     binary: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy)]
-enum Purpose {
-    Release,
-    /// A rehearsal saves the time for compressing the Debian package.
-    Rehearsal,
-}
-
 pub fn run(arguments: &Arguments) -> Result<()> {
     let left_out = match &arguments.binary {
         Some(given) => {
@@ -75,16 +68,8 @@ pub fn write_release() -> Result<Vec<String>> {
     write(&release_lockstep()?)
 }
 
-/// Packs `binary`, checks the packages and discards them. A test build must not end up in `target/dist`, where it
-/// could be mistaken for a release.
-pub fn rehearse(binary: &Path) -> Result<Vec<String>> {
-    let packages = Packages::pack(binary, Purpose::Rehearsal)?;
-    check::run(&packages)?;
-    Ok(packages.left_out())
-}
-
 fn write(binary: &Path) -> Result<Vec<String>> {
-    let packages = Packages::pack(binary, Purpose::Release)?;
+    let packages = Packages::pack(binary)?;
     check::run(&packages)?;
     let folder = workspace_root().join("target").join("dist");
     for name in files_in(packages.folder.path())? {
@@ -105,7 +90,7 @@ struct Packages {
 }
 
 impl Packages {
-    fn pack(binary: &Path, purpose: Purpose) -> Result<Packages> {
+    fn pack(binary: &Path) -> Result<Packages> {
         let version_line = exec::output(Command::new(binary).arg("--version"))?;
         let version = version_in(&version_line)?;
         let target = exec::output(Command::new("rustc").args(["--print", "host-tuple"]))?;
@@ -129,7 +114,7 @@ impl Packages {
         ]);
         exec::run(tar.args(["--file", &packages.archive(), &packages.name]).current_dir(&folder))?;
         if on_path("dpkg-shlibdeps").is_ok() {
-            packages.debian = Some(debian::pack(&content, version, purpose, &folder)?);
+            packages.debian = Some(debian::pack(&content, version, &folder)?);
         }
         fs::remove_dir_all(&content).with_context(|| format!("remove {}", content.display()))?;
         for name in files_in(&folder)? {
