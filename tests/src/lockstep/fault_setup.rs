@@ -67,7 +67,7 @@ pub fn start_clusters(
     for (key, value) in properties.iter().chain(age.destination_properties) {
         west = west.property(key, value);
     }
-    let (east, west) = (KafkaCluster::start(east)?, KafkaCluster::start(west)?);
+    let (east, west) = KafkaCluster::start_both(east, west)?;
     // Time-based retention would delete the old records at different times in the two clusters.
     create_topic(&east.bootstrap(), TOPIC, PARTITIONS, &[("retention.ms", "-1")])?;
     Ok((east, west))

@@ -101,12 +101,12 @@ pub fn start_clusters(
     parent: &Path,
     properties: &[(&str, &str)],
 ) -> Result<(KafkaCluster, KafkaCluster)> {
-    let start = |name: &str| {
+    let config = |name: &str| {
         let plain = KafkaConfig::single(name, parent).version(version);
         let set = |config: KafkaConfig, (key, value): &(&str, &str)| config.property(key, value);
-        KafkaCluster::start(properties.iter().fold(plain, set))
+        properties.iter().fold(plain, set)
     };
-    Ok((start("east")?, start(WEST)?))
+    KafkaCluster::start_both(config("east"), config(WEST))
 }
 
 pub fn sides(source: &KafkaCluster, mirror: &KafkaCluster, topic: &str) -> (Side, Side) {

@@ -84,6 +84,11 @@ impl KafkaConfig {
         self.properties.insert(key.to_owned(), value.to_owned());
         self
     }
+
+    fn default_jvm(&self) -> Vec<String> {
+        let heap = if self.brokers == 1 { HEAP_SINGLE_BROKER } else { HEAP_MULTI_BROKER };
+        std::iter::once(heap).chain(JVM_LOW_OVERHEAD).map(str::to_owned).collect()
+    }
 }
 
 /// A running cluster. Dropping it kills its brokers.
@@ -125,9 +130,18 @@ impl KafkaCluster {
 
     /// [`start`](Self::start) with more arguments for `kafka-storage format`, such as SCRAM users.
     pub fn start_formatted(config: KafkaConfig, format_arguments: &[String]) -> Result<KafkaCluster> {
-        let heap = if config.brokers == 1 { HEAP_SINGLE_BROKER } else { HEAP_MULTI_BROKER };
-        let jvm = std::iter::once(heap).chain(JVM_LOW_OVERHEAD).map(str::to_owned).collect();
+        let jvm = config.default_jvm();
         Self::start_tuned(config, format_arguments, jvm)
+    }
+
+    /// Starts two clusters at the same time.
+    pub fn start_both(first: KafkaConfig, second: KafkaConfig) -> Result<(KafkaCluster, KafkaCluster)> {
+        let launch = |config: KafkaConfig| {
+            let jvm = config.default_jvm();
+            Self::launch(config, &[], jvm)
+        };
+        let (first, second) = (launch(first)?, launch(second)?);
+        Ok((first.when_ready()?, second.when_ready()?))
     }
 
     /// Like [`start_formatted`](Self::start_formatted), with custom JVM options for the brokers.
@@ -136,6 +150,11 @@ impl KafkaCluster {
         format_arguments: &[String],
         jvm: Vec<String>,
     ) -> Result<KafkaCluster> {
+        Self::launch(config, format_arguments, jvm)?.when_ready()
+    }
+
+    /// Starts the brokers, and does not wait for them.
+    fn launch(config: KafkaConfig, format_arguments: &[String], jvm: Vec<String>) -> Result<KafkaCluster> {
         ensure!(config.brokers > 0, "a cluster needs a broker");
         let artifacts = Artifacts::ensure(&config.version)?;
         let mut brokers = BTreeMap::new();
@@ -154,11 +173,15 @@ impl KafkaCluster {
             }
             cluster.spawn(id)?;
         }
-        let all: Vec<u16> = cluster.brokers.keys().copied().collect();
-        for id in &all {
-            cluster.wait_ready(*id, &all)?;
-        }
         Ok(cluster)
+    }
+
+    fn when_ready(mut self) -> Result<KafkaCluster> {
+        let all: Vec<u16> = self.brokers.keys().copied().collect();
+        for id in &all {
+            self.wait_ready(*id, &all)?;
+        }
+        Ok(self)
     }
 
     /// Returns the value for `bootstrap.servers`. It does not change while the cluster exists.

@@ -55,8 +55,7 @@ fn a_tiered_topic_starts_at_a_trillion() {
     Scenario::share("prepared-tiered-topic", |scenario| {
         scenario.sampled_versions(|version, directory| {
             let config = |name| KafkaConfig::single(name, directory).version(version);
-            let east = KafkaCluster::start(config("east"))?;
-            let west = KafkaCluster::start(with_tiered_storage(config(WEST))?)?;
+            let (east, west) = KafkaCluster::start_both(config("east"), with_tiered_storage(config(WEST))?)?;
             let mut node = Node::bootstrap("node-1", directory)?;
             east.prepare_directory(ORDERS, 0, START)?;
             create_topic(&east.bootstrap(), ORDERS, 1, &[])?;
