@@ -87,7 +87,7 @@ impl TestBinary {
         self.is_in("tests") && self.name == "kafka"
     }
 
-    fn is_in(&self, package: &str) -> bool {
+    pub fn is_in(&self, package: &str) -> bool {
         self.folder == workspace_root().join(package)
     }
 
@@ -112,10 +112,12 @@ pub fn unit_tests(features: Features) -> Result<Vec<TestBinary>> {
     Ok(binaries)
 }
 
-/// Builds the product, the simulation and the end-to-end tests for the full check.
-pub fn optimised() -> Result<()> {
-    build(Profile::Optimised, Features::Librdkafka, &["--bin", LOCKSTEP, "--bin", "sim", "--test", "kafka"])
-        .map(drop)
+/// Builds the programs and the tests that the full check optimises, and returns the tests that need no Kafka.
+pub fn optimised() -> Result<Vec<TestBinary>> {
+    let targets = ["--bin", LOCKSTEP, "--bin", "sim", "--test", "fleet", "--test", "kafka"];
+    let mut binaries = build(Profile::Optimised, Features::Librdkafka, &targets)?;
+    binaries.retain(|tests| !tests.is_end_to_end());
+    Ok(binaries)
 }
 
 /// Builds the end-to-end tests, and returns the `lockstep` binary for them.

@@ -1,22 +1,18 @@
 //! The checks of Rust code that need no broker.
 
-use std::process::Command;
-use std::time::Duration;
+use anyhow::Result;
 
-use anyhow::{Result, ensure};
-
-use crate::build::{self, Features, TestBinary};
+use crate::build::{self, Features};
+use crate::crate_tests::{self, Selection};
 use crate::exec::{self, cargo};
-
-/// The slowest test binary takes up to ten minutes on two slow cores. After 60 seconds, a binary names each test that is
-/// still running.
-const TEST_BINARY_LIMIT: Duration = Duration::from_secs(25 * 60);
 
 /// Runs `cargo xtask check`.
 pub fn run() -> Result<()> {
     format()?;
     lints(Features::Plain)?;
-    run_tests(&build::unit_tests(Features::Plain)?)
+    let binaries = build::unit_tests(Features::Plain)?;
+    crate_tests::run(&binaries, Selection::Tools)?;
+    crate_tests::run(&binaries, Selection::Quick)
 }
 
 pub fn format() -> Result<()> {
@@ -37,20 +33,4 @@ pub fn lints(features: Features) -> Result<()> {
 pub fn docs() -> Result<()> {
     let mut doc = cargo(&["doc", "--workspace", "--no-deps", "--keep-going"]);
     exec::run(doc.args(Features::Librdkafka.flags()).env("RUSTDOCFLAGS", "-D warnings"))
-}
-
-/// Runs one test binary at a time, because some tests have deadlines.
-pub fn run_tests(binaries: &[TestBinary]) -> Result<()> {
-    ensure!(!binaries.is_empty(), "the build produced no tests");
-    let mut failures = Vec::new();
-    for tests in binaries {
-        let mut command = Command::new(&tests.path);
-        if let Err(error) =
-            exec::run_within(command.arg("--quiet").current_dir(&tests.folder), TEST_BINARY_LIMIT)
-        {
-            failures.push(format!("the tests '{}' of {}: {error:#}", tests.name, tests.folder.display()));
-        }
-    }
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
-    Ok(())
 }

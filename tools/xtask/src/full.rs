@@ -1,7 +1,6 @@
 //! Runs the parts of the full check, and lists those that the current sources still need.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
@@ -11,8 +10,8 @@ use crate::runner::Runner;
 use crate::suite::{self, Tier};
 use crate::{fresh_seed, parts, reports, setup};
 
-/// A part should fit into this time on two cores. A busy machine is no failure, so a longer part is only reported.
-const PART_DURATION_MAX: Duration = Duration::from_secs(30 * 60);
+/// A part should fit into this time on two cores.
+const PART_BUDGET_MINUTES: f32 = 30.0;
 
 /// The full check has its own file, so that a run of a shorter tier keeps its passes.
 pub fn progress_file() -> Result<PathBuf> {
@@ -64,26 +63,19 @@ pub fn run(names: &[String], progress: Progress) -> Result<()> {
     eprintln!(
         "The full check has seed {seed}. `cargo xtask test --full --continue` runs all that it still needs"
     );
-    let mut remarks = Vec::new();
+    let mut hint = None;
     let outcome = parts.iter().try_for_each(|part| {
         let name = part.name;
-        let started = Instant::now();
-        let outcome = runner.measure(&format!("part {name}"), || runner.run(&part.steps));
-        if started.elapsed() > PART_DURATION_MAX {
-            remarks.push(format!(
-                "The part {name} took more than {} minutes. Unless a build or a busy machine was the cause, split it \
-                 in tools/xtask/src/parts.rs.",
-                PART_DURATION_MAX.as_secs() / 60
-            ));
-        }
+        let outcome =
+            runner.measure(&format!("part {name}"), Some(PART_BUDGET_MINUTES), || runner.run(&part.steps));
         if outcome.is_err() {
-            remarks.push(format!("`cargo xtask test --part {name} --seed {seed}` repeats what has failed."));
+            hint = Some(format!("`cargo xtask test --part {name} --seed {seed}` repeats what has failed."));
         }
         outcome
     });
-    eprintln!("\nMinutes:\n{}\n", runner.minutes());
+    eprintln!("\n{}", runner.minutes());
     list_needed()?;
-    remarks.iter().for_each(|remark| eprintln!("{remark}"));
+    hint.iter().for_each(|hint| eprintln!("{hint}"));
     outcome?;
     suite::print_left_out(Tier::Full, &runner);
     Ok(())

@@ -3,12 +3,14 @@
 mod bench;
 mod check;
 mod company;
+mod crate_tests;
 mod deploy;
 mod dist;
 mod full;
 mod inputs;
 mod kafka;
 mod linters;
+mod minutes;
 mod mutants;
 mod nextest;
 mod nightly;
@@ -50,11 +52,11 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-    /// Run the format check, clippy and the unit tests
+    /// Run the format check, clippy and the quick tests of the crates
     Check,
     /// Install what the tests on real Kafka need. It installs Debian packages with sudo
     Setup(setup::Arguments),
-    /// Run the lints, the unit tests, a short simulation and the demo. Flags add real Kafka
+    /// Run the quick tests of the crates, a short simulation and the demo. Flags add the lints and real Kafka
     Test(suite::Arguments),
     /// List the parts of the full check that the current sources still need
     Parts,

@@ -64,6 +64,7 @@ pub fn all(sources: &Snapshot, seed: u64) -> Vec<Part> {
         Part { name: "crates", steps: crates },
         Part { name: "plain", steps: vec![Step::CrateTests(Plain), Step::Demo(Plain)] },
         Part { name: "build-optimised", steps: vec![Step::OptimisedBinaries] },
+        Part { name: "budgets", steps: vec![Step::RequestBudgets] },
         Part { name: "build-released", steps: vec![Step::ReleasedBinaries] },
     ];
     for (name, _) in END_TO_END_PARTS {
@@ -149,6 +150,7 @@ mod tests {
             ("tests/tests/kafka/data/topic_matrix.rs", "lints data"),
             ("tests/tests/kafka/fleet/fleet_founding.rs", "lints fleet upgrades"),
             ("tools/xtask/src/sim.rs", "lints"),
+            ("actors/tests/fleet/budgets/acls.rs", "lints crates plain budgets"),
             ("docs/performance.md", "lints crates plain"),
             ("docs/connect.md", "lints crates plain core-and-auth"),
             ("docs/migrate.md", "lints crates plain docs"),
@@ -161,7 +163,7 @@ mod tests {
         progress.seed = 2;
         assert_eq!(
             names(&before, &progress, false),
-            "lints plain build-optimised build-released sim-seeds sim-features dist"
+            "lints plain build-optimised budgets build-released sim-seeds sim-features dist"
         );
     }
 }

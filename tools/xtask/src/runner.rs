@@ -8,7 +8,9 @@ use anyhow::{Context, Result, ensure};
 use harness::support::scenario::BOTH_VERSIONS_VARIABLE;
 
 use crate::build::{self, Profile, TestBinary};
+use crate::crate_tests::{self, Selection};
 use crate::inputs::{Inputs, Snapshot, module_of_test};
+use crate::minutes::Minutes;
 use crate::nextest::{self, Run, Tests};
 use crate::progress::Progress;
 use crate::step::{Build, Step};
@@ -24,7 +26,7 @@ pub struct Runner {
     progress: Mutex<Progress>,
     /// Both feature sets write the same programs, so only the last build is usable.
     last_build: Mutex<LastBuild>,
-    minutes: Mutex<Vec<String>>,
+    minutes: Mutex<Minutes>,
     left_out: Mutex<Vec<String>>,
 }
 
@@ -59,7 +61,7 @@ impl Runner {
             if let Some(build) = step.build() {
                 self.build(build)?;
             }
-            let left_out = self.measure(&name, || self.perform(step))?;
+            let left_out = self.measure(&name, step.budget_minutes(), || self.perform(step))?;
             if left_out.is_empty() {
                 lock(&self.progress).record(&name, checksum)?;
             }
@@ -74,25 +76,30 @@ impl Runner {
             return Ok(());
         }
         last.kind = None;
-        last.tests = self.measure(&build.name(), || match build {
+        last.tests = self.measure(&build.name(), build.budget_minutes(), || match build {
             Build::Dev(features) => build::unit_tests(features),
-            Build::Optimised => build::optimised().map(|()| Vec::new()),
+            Build::Optimised => build::optimised(),
         })?;
         last.kind = Some(build);
         Ok(())
     }
 
     /// Runs `work`, and adds its duration to [`minutes`](Self::minutes).
-    pub fn measure<T>(&self, name: &str, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub fn measure<T>(
+        &self,
+        name: &str,
+        budget_minutes: Option<f32>,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
         let started = Instant::now();
         let outcome = work().with_context(|| format!("'{name}' failed"));
-        lock(&self.minutes).push(format!("{:5.1}  {name}", started.elapsed().as_secs_f32() / 60.0));
+        lock(&self.minutes).add(name, started.elapsed(), budget_minutes);
         outcome
     }
 
-    /// Returns one line for each step that this process has run.
+    /// Returns the table of the steps that this process has run.
     pub fn minutes(&self) -> String {
-        lock(&self.minutes).join("\n")
+        lock(&self.minutes).to_string()
     }
 
     /// Returns the checks that could not run on this machine.
@@ -109,8 +116,10 @@ impl Runner {
             Step::ApiDocumentation => check::docs()?,
             Step::OtherLinters => linters::run()?,
             Step::LinterSamples => linters::check_samples()?,
-            Step::ToolTests(_) => self.run_binaries(TestBinary::is_of_tool)?,
-            Step::CrateTests(_) => self.run_binaries(|tests| !tests.is_of_tool())?,
+            Step::ToolTests(_) => self.run_crate_tests(Selection::Tools)?,
+            Step::QuickCrateTests(_) => self.run_crate_tests(Selection::Quick)?,
+            Step::CrateTests(_) => self.run_crate_tests(Selection::Unoptimised)?,
+            Step::RequestBudgets => self.run_crate_tests(Selection::RequestBudgets)?,
             Step::BrokerTests => exec::run(&mut self.nextest(step, Tests::Crates, &[])?)?,
             Step::Demo(_) => {
                 // The demo fails unless its mirror has every record of its source.
@@ -140,10 +149,9 @@ impl Runner {
         Ok(left_out)
     }
 
-    fn run_binaries(&self, is_selected: impl Fn(&TestBinary) -> bool) -> Result<()> {
-        let mut binaries = lock(&self.last_build).tests.clone();
-        binaries.retain(is_selected);
-        check::run_tests(&binaries)
+    fn run_crate_tests(&self, selection: Selection) -> Result<()> {
+        let binaries = lock(&self.last_build).tests.clone();
+        crate_tests::run(&binaries, selection)
     }
 
     /// Runs the tests that have not passed with their module's present sources, and records each pass at once.

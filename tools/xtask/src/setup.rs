@@ -1,4 +1,5 @@
-//! `cargo xtask setup` installs what the tests on Kafka need. No other command installs a system package.
+//! `cargo xtask setup` installs what the tests on Kafka need. Only it and `cargo xtask test --setup` install a system
+//! package.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -67,6 +68,15 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Arguments { full: true, .. } => Tier::Full,
         _ => Tier::Kafka,
     };
+    install(tier)
+}
+
+/// Installs only what the compiler needs, so that it can start before the rest is installed.
+pub fn install_build_packages() -> Result<()> {
+    install_from_debian(&missing(&BUILD_PACKAGES)?.unwrap_or_default())
+}
+
+pub fn install(tier: Tier) -> Result<()> {
     let programs = PROGRAMS.iter().filter(|(program, _)| on_path(program).is_err()).map(|(_, names)| names);
     let optional = OPTIONAL_PACKAGES.iter().filter(|(from, _)| *from <= tier).map(|(_, names)| names);
     let packages: Vec<_> = programs

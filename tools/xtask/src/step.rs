@@ -1,4 +1,4 @@
-//! The steps of which the tiers and the parts of the full check consist: their names, their builds and their inputs.
+//! The steps of which the tiers and the parts of the full check consist: their names, builds, inputs and budgets.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ const PACKAGING: [&str; 4] = ["LICENSE", "deploy", "tools/xtask/src/deploy", "to
 pub enum Build {
     /// All programs and tests, without optimisation.
     Dev(Features),
-    /// The product, the simulation and the end-to-end tests.
+    /// The product, the simulation, the tests of the fleet and the end-to-end tests.
     Optimised,
 }
 
@@ -24,6 +24,15 @@ impl Build {
         match self {
             Build::Dev(features) => format!("build {features}"),
             Build::Optimised => "optimised build".to_owned(),
+        }
+    }
+
+    /// The budget of the README's command assumes that the demo has been built.
+    pub fn budget_minutes(self) -> Option<f32> {
+        match self {
+            Build::Dev(Features::Plain) => Some(6.0),
+            Build::Dev(Features::Librdkafka) => Some(17.0),
+            Build::Optimised => None,
         }
     }
 }
@@ -37,7 +46,12 @@ pub enum Step {
     LinterSamples,
     /// The own tests of xtask and of the harness. Some of them read the sources of the end-to-end tests.
     ToolTests(Features),
+    /// The crates' tests without the [long ones](crate::crate_tests).
+    QuickCrateTests(Features),
+    /// All tests of the crates except those of [`Step::RequestBudgets`].
     CrateTests(Features),
+    /// The tests that count the requests of large links, which are slow without optimisation.
+    RequestBudgets,
     /// The crates' tests that start a real broker.
     BrokerTests,
     Demo(Features),
@@ -68,7 +82,9 @@ impl Step {
             Step::OtherLinters => "other linters".into(),
             Step::LinterSamples => "linters find mistakes".into(),
             Step::ToolTests(features) => format!("tests of xtask and the harness {features}"),
+            Step::QuickCrateTests(features) => format!("quick crate tests {features}"),
             Step::CrateTests(features) => format!("crate tests {features}"),
+            Step::RequestBudgets => "budgets of requests".into(),
             Step::BrokerTests => format!("crate tests on a real broker, seed {seed}"),
             Step::Demo(features) => format!("demo {features}"),
             Step::ApiCompatibility => "API compatibility".into(),
@@ -95,14 +111,37 @@ impl Step {
             | Step::LinterSamples
             | Step::ReleaseArchive
             | Step::ReleasedBinaries => None,
-            Step::ToolTests(features) | Step::CrateTests(features) | Step::Demo(features) => {
-                Some(Build::Dev(*features))
-            }
+            Step::ToolTests(features)
+            | Step::QuickCrateTests(features)
+            | Step::CrateTests(features)
+            | Step::Demo(features) => Some(Build::Dev(*features)),
             Step::BrokerTests | Step::DeployFiles | Step::ApiCompatibility | Step::EveryFeature => {
                 Some(Build::Dev(Features::Librdkafka))
             }
-            Step::OptimisedBinaries | Step::Modules { .. } => Some(Build::Optimised),
+            Step::OptimisedBinaries | Step::RequestBudgets | Step::Modules { .. } => Some(Build::Optimised),
             Step::Simulation { build, .. } => Some(*build),
+        }
+    }
+
+    /// Returns the minutes that a step of the first two tiers may take on two cores. Steps in the background get a part
+    /// of the machine, so their budgets are those of the steps beside them. The full check has a budget for each part.
+    pub fn budget_minutes(&self) -> Option<f32> {
+        match self {
+            Step::Format | Step::ToolTests(_) | Step::Demo(_) => Some(0.5),
+            Step::DeployFiles | Step::ApiCompatibility | Step::BrokerTests => Some(1.0),
+            Step::QuickCrateTests(_) => Some(3.0),
+            Step::Simulation { build: Build::Dev(_), .. } => Some(3.0),
+            Step::OtherLinters => Some(5.0),
+            Step::Clippy(_) | Step::EveryFeature => Some(10.0),
+            Step::ApiDocumentation
+            | Step::LinterSamples
+            | Step::CrateTests(_)
+            | Step::RequestBudgets
+            | Step::ReleaseArchive
+            | Step::OptimisedBinaries
+            | Step::ReleasedBinaries
+            | Step::Simulation { build: Build::Optimised, .. }
+            | Step::Modules { .. } => None,
         }
     }
 
@@ -115,8 +154,10 @@ impl Step {
             | Step::OtherLinters
             | Step::LinterSamples
             | Step::ToolTests(_)
+            | Step::QuickCrateTests(_)
             | Step::EveryFeature => Inputs::Everything,
             Step::CrateTests(_) | Step::BrokerTests => Inputs::Crates,
+            Step::RequestBudgets => Inputs::ProductAnd(&["actors/tests/fleet"]),
             Step::Demo(_) | Step::OptimisedBinaries => Inputs::ProductAnd(&[]),
             Step::DeployFiles | Step::ReleaseArchive => Inputs::ProductAnd(&PACKAGING),
             Step::ApiCompatibility => Inputs::ProductAnd(&[openapi::RELEASED, "tools/xtask/src/openapi.rs"]),

@@ -1,7 +1,8 @@
-//! `cargo xtask test`: the suite, in three tiers. No tier changes anything outside the checkout and the caches.
+//! `cargo xtask test`: the suite, in three tiers. Without `--setup`, no tier changes anything outside the checkout and
+//! the caches.
 //!
-//! The cheap checks run first, and the first step that fails ends the run. The first two tiers use fixed seeds, so
-//! their result depends only on the sources. Each of them lints and builds one feature set. The third tier consists of
+//! The first step that fails ends the run. The first two tiers use fixed seeds, so their result depends only on the
+//! sources. Each of them builds one feature set, and has a budget of minutes. The third tier consists of
 //! [parts](crate::parts), and also searches with a fresh seed.
 
 use std::thread;
@@ -19,6 +20,10 @@ use crate::{exec, fresh_seed, full, released, reports, setup, sim};
 
 /// The seed of the first two tiers.
 const FIXED_SEED: u64 = 1;
+/// The first tier should take this long on two cores, after the demo has been built.
+const LOCAL_BUDGET_MINUTES: f32 = 10.0;
+/// The second tier should take this long on two cores, in a fresh clone.
+const KAFKA_BUDGET_MINUTES: f32 = 35.0;
 
 /// Each tier includes the checks of those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,13 +38,14 @@ pub enum Tier {
 const ADDITIONS: [(Tier, &str); 3] = [
     (
         Tier::Kafka,
-        "real Kafka, `lockstep verify`, the console in a browser, deploy/ and the linters of \
-         other languages: cargo xtask test --kafka",
+        "the format, clippy, the linters of other languages, real Kafka, `lockstep verify`, the console in a browser \
+         and deploy/: cargo xtask test --kafka",
     ),
     (
         Tier::Full,
-        "the long tests on Kafka, upgrades from the releases, other brokers, the chart on a Kubernetes API \
-         server, the long simulation, the packages, the other feature set and the API documentation: cargo xtask test --full",
+        "the long tests of the crates and on Kafka, upgrades from the releases, other brokers, the chart on a \
+         Kubernetes API server, the long simulation, the packages, the other feature set and the API documentation: \
+         cargo xtask test --full",
     ),
     (
         Tier::Nightly,
@@ -49,9 +55,12 @@ const ADDITIONS: [(Tier, &str); 3] = [
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Also run a short test of every feature on real Kafka. `cargo xtask setup` installs what this needs
+    /// Also run the lints, and a short test of every feature on real Kafka. `cargo xtask setup` installs what this needs
     #[arg(long, env = "XTASK_KAFKA", value_parser = FalseyValueParser::new())]
     kafka: bool,
+    /// First install what the tests need, like `cargo xtask setup`. With --kafka, that runs beside the compiler
+    #[arg(long, env = "XTASK_SETUP", value_parser = FalseyValueParser::new())]
+    setup: bool,
     /// Start a new full check, and run all its parts. This takes hours on two cores
     #[arg(long)]
     full: bool,
@@ -91,10 +100,12 @@ impl Arguments {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let progress = arguments.progress()?;
     if arguments.full || !arguments.parts.is_empty() {
+        if arguments.setup {
+            setup::install(Tier::Full)?;
+        }
         return full::run(&arguments.parts, progress);
     }
     let tier = if arguments.kafka { Tier::Kafka } else { Tier::Local };
-    setup::require(tier)?;
     let command = if arguments.kafka { "cargo xtask test --kafka" } else { "cargo xtask test" };
     let hint = format!(
         "`{command} --seed {}` repeats this run, and `{command} --continue` continues it",
@@ -102,9 +113,11 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     );
     eprintln!("{hint}");
     let runner = Runner::new(Snapshot::read()?, progress)?;
-    let outcome =
-        runner.measure(command, || if arguments.kafka { run_kafka(&runner) } else { run_local(&runner) });
-    eprintln!("\nMinutes:\n{}\n", runner.minutes());
+    let outcome = match arguments.kafka {
+        true => runner.measure(command, Some(KAFKA_BUDGET_MINUTES), || run_kafka(&runner, arguments.setup)),
+        false => runner.measure(command, Some(LOCAL_BUDGET_MINUTES), || run_local(&runner)),
+    };
+    eprintln!("\n{}", runner.minutes());
     outcome.inspect_err(|_| eprintln!("{hint}"))?;
     print_left_out(tier, &runner);
     Ok(())
@@ -142,33 +155,42 @@ pub fn run_kafka_modules(names: &[String], seed: Option<u64>, profile: Profile) 
 }
 
 fn run_local(runner: &Runner) -> Result<()> {
-    compile(runner, Features::Plain)?;
+    runner.build(Build::Dev(Features::Plain))?;
     test_without_kafka(runner, Features::Plain)
 }
 
-fn run_kafka(runner: &Runner) -> Result<()> {
+fn run_kafka(runner: &Runner, installs: bool) -> Result<()> {
     let features = Features::Librdkafka;
-    // The downloads and the other linters share the machine with the compiler, which has no deadline.
-    beside(
-        || setup::download_kafka().and_then(|()| runner.run(&[Step::OtherLinters])),
-        || compile(runner, features),
-    )?;
+    if installs {
+        runner.measure("install the build's packages", Some(1.0), setup::install_build_packages)?;
+    } else {
+        setup::require(Tier::Kafka)?;
+    }
+    runner.run(&[Step::Format])?;
+    // These steps share the machine with the compiler, which has no deadline.
+    let prepare = || {
+        if installs {
+            runner.measure("install the tools", Some(5.0), || setup::install(Tier::Kafka))?;
+        }
+        runner.measure("download Kafka", Some(5.0), setup::download_kafka)?;
+        runner.run(&[Step::OtherLinters])
+    };
+    beside(prepare, || runner.build(Build::Dev(features)))?;
     test_without_kafka(runner, features)?;
+    // The tests on Kafka mostly wait. Clippy starts after the simulations, because its lock on the build folder would keep
+    // nextest from starting.
+    let mut background = simulations(Build::Dev(features), &sim::BESIDE_KAFKA);
+    background.push(Step::Clippy(features));
     beside(
-        || runner.run(&simulations(Build::Dev(features), &sim::BESIDE_KAFKA)),
+        || runner.run(&background),
         || runner.run(&[Step::DeployFiles, Step::ApiCompatibility, Step::BrokerTests, Step::EveryFeature]),
     )
-}
-
-fn compile(runner: &Runner, features: Features) -> Result<()> {
-    runner.run(&[Step::Format, Step::Clippy(features)])?;
-    runner.build(Build::Dev(features))
 }
 
 fn test_without_kafka(runner: &Runner, features: Features) -> Result<()> {
     beside(
         || runner.run(&simulations(Build::Dev(features), &sim::SHORT)),
-        || runner.run(&[Step::ToolTests(features), Step::CrateTests(features), Step::Demo(features)]),
+        || runner.run(&[Step::ToolTests(features), Step::QuickCrateTests(features), Step::Demo(features)]),
     )
 }
 

@@ -1,0 +1,109 @@
+//! Runs the tests that need no broker. A few of them take most of the time, so the first two tiers leave those to the
+//! full check: the ones in `long-tests.txt`, and the budgets of requests.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use crate::build::TestBinary;
+use crate::exec;
+
+const LONG_TESTS: &str = include_str!("../long-tests.txt");
+/// The module of `actors/tests/fleet/` that counts the requests of large links.
+const REQUEST_BUDGETS: &str = "budgets::";
+/// The slowest test binary takes up to ten minutes on two slow cores. After 60 seconds, a binary names each test that is
+/// still running.
+const TEST_BINARY_LIMIT: Duration = Duration::from_secs(25 * 60);
+
+#[derive(Debug, Clone, Copy)]
+pub enum Selection {
+    /// The own tests of xtask and of the harness.
+    Tools,
+    /// The other crates' tests, without the long ones and the budgets of requests.
+    Quick,
+    /// The other crates' tests, without the budgets of requests.
+    Unoptimised,
+    RequestBudgets,
+}
+
+impl Selection {
+    /// Returns the filters for a test binary, or `None` if none of its tests is selected.
+    fn filters(self, tests: &TestBinary) -> Option<Vec<&'static str>> {
+        let is_fleet = tests.is_in("actors") && tests.name == "fleet";
+        let mut skipped = Vec::from_iter(is_fleet.then_some(REQUEST_BUDGETS));
+        match self {
+            Selection::Tools => return tests.is_of_tool().then(Vec::new),
+            Selection::RequestBudgets => return is_fleet.then(|| vec![REQUEST_BUDGETS]),
+            Selection::Quick | Selection::Unoptimised if tests.is_of_tool() => return None,
+            Selection::Quick => {
+                let own = long_tests().filter(|(package, _)| tests.is_in(package));
+                skipped.extend(own.map(|(_, name)| name));
+            }
+            Selection::Unoptimised => {}
+        }
+        Some(skipped.into_iter().flat_map(|name| ["--skip", name]).collect())
+    }
+}
+
+/// Returns the package's folder and the name of each long test.
+fn long_tests() -> impl Iterator<Item = (&'static str, &'static str)> {
+    LONG_TESTS.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' '))
+}
+
+/// Runs one test binary at a time, because some tests have deadlines. Each binary uses all cores.
+pub fn run(binaries: &[TestBinary], selection: Selection) -> Result<()> {
+    let selected =
+        Vec::from_iter(binaries.iter().filter_map(|tests| Some((tests, selection.filters(tests)?))));
+    ensure!(!selected.is_empty(), "the build produced no tests");
+    let mut failures = Vec::new();
+    for (tests, filters) in selected {
+        let mut command = Command::new(&tests.path);
+        command.arg("--quiet").args(filters).current_dir(&tests.folder);
+        if let Err(error) = exec::run_within(&mut command, TEST_BINARY_LIMIT) {
+            failures.push(format!("the tests '{}' of {}: {error:#}", tests.name, tests.folder.display()));
+        }
+    }
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use harness::workspace_root;
+
+    use super::*;
+
+    fn binary(package: &str, name: &str) -> TestBinary {
+        TestBinary { name: name.into(), path: "tests".into(), folder: workspace_root().join(package) }
+    }
+
+    #[test]
+    fn the_full_check_runs_what_the_quick_selection_skips() {
+        let fleet = binary("actors", "fleet");
+        assert!(Selection::Quick.filters(&fleet).unwrap().len() > 2);
+        assert_eq!(Selection::Unoptimised.filters(&fleet).unwrap(), ["--skip", REQUEST_BUDGETS]);
+        assert_eq!(Selection::RequestBudgets.filters(&fleet).unwrap(), [REQUEST_BUDGETS]);
+        let consensus = binary("consensus", "it");
+        assert!(Selection::Quick.filters(&consensus).unwrap().contains(&"--skip"));
+        assert_eq!(Selection::Unoptimised.filters(&consensus), Some(Vec::new()));
+        assert_eq!(Selection::RequestBudgets.filters(&consensus), None);
+        assert!(
+            workspace_root().join("actors/tests/fleet").join(REQUEST_BUDGETS.trim_end_matches(':')).is_dir()
+        );
+    }
+
+    /// A renamed test would silently lengthen every run again. A filter also skips each test whose name it begins.
+    #[test]
+    fn each_long_test_exists_once() {
+        let sources = crate::sources::list().unwrap();
+        for (package, name) in long_tests() {
+            let start = format!("fn {}", name.rsplit("::").next().unwrap());
+            let files = sources.iter().filter(|path| path.starts_with(package));
+            let texts = files.filter_map(|path| fs::read_to_string(workspace_root().join(path)).ok());
+            assert_eq!(texts.map(|text| text.matches(&start).count()).sum::<usize>(), 1, "{package} {name}");
+        }
+    }
+}
