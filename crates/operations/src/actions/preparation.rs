@@ -10,8 +10,9 @@ use assessment::snapshot::FleetSnapshot;
 use catalog::preparation::PreparationRequest;
 use catalog::risks::RiskKind;
 use catalog::{Action, Catalog, Link};
-use futures_util::future::BoxFuture;
-use tokio::time::Instant;
+use futures_util::future::{BoxFuture, try_join_all};
+use kafka::api::versions::{self, ApiKey};
+use tokio::time::{Instant, timeout};
 
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
@@ -44,10 +45,31 @@ pub fn describe<'a>(
         let has_unseen = link.is_preparing && has_unseen_topics(api, catalog, link).await?;
         let mut row = view::row(catalog, link, &snapshot, has_unseen);
         if include_script {
-            row.script = Some(view::script(link).map_err(|error| ApiError::conflict(error.message))?);
+            let script = view::script(link, sets_strays_aside(api, catalog, link).await?);
+            row.script = Some(script.map_err(|error| ApiError::conflict(error.message))?);
         }
         Ok(row)
     })
+}
+
+/// Returns true if every broker of the destination runs Kafka 3.8 or later with KRaft (ADR 29).
+async fn sets_strays_aside(api: &Api, catalog: &Catalog, link: &Link) -> ApiResult<bool> {
+    let destination = api.clients.destination(catalog, link).map_err(PreflightError::from)?;
+    let read = async {
+        let brokers = destination.metadata(Some(&[])).await?.brokers;
+        try_join_all(brokers.into_keys().map(|broker| destination.control(broker))).await
+    };
+    let cause = match timeout(LIST_TIMEOUT, read).await {
+        Ok(Ok(connections)) => {
+            let key = ApiKey::DescribeTopicPartitions as i16;
+            return Ok(connections.iter().all(|connection| versions::offered(connection).contains_key(&key)));
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("a broker did not respond within {} s", LIST_TIMEOUT.as_secs()),
+    };
+    let cluster = format!("cluster '{}'", link.destination);
+    let message = format!("the script depends on the versions of its brokers: {cause}");
+    Err(PreflightError::Unreachable { cluster, message }.into())
 }
 
 /// A script that is written just after the link's creation would otherwise lack topics.

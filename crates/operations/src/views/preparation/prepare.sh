@@ -6,6 +6,8 @@
 set -euf
 
 cluster_id='@CLUSTER_ID@'
+# This is yes if every broker sets unused partition directories aside when it starts.
+sets_strays_aside=@SETS_STRAYS_ASIDE@
 # A line has a topic's state, its name, and the first offset of each partition.
 topics='@TOPICS@'
 
@@ -21,6 +23,13 @@ check_log_dir() {
     # shellcheck disable=SC2012 # Many broker images have no find.
     owner=$(ls -ln "$checkpoint" | { read -r _ _ user _ && echo "$user"; })
     [ "$owner" = "$(id -u)" ] || refuse "Run this as the broker's user, whose id is $owner."
+}
+
+# Any other broker fails to start while a partition is in two log directories. Only KRaft writes version 1 of this file.
+check_several_allowed() {
+    [ "$sets_strays_aside" = yes ] && grep -Fqx version=1 "$1/meta.properties" && return 0
+    refuse "Several log directories need Kafka 3.8 or later with KRaft, or the broker could not restart." \
+        "Do not pass only one of them. Fill the topics with 'lockstep link prepare LINK --fill' instead."
 }
 
 # Succeeds if a directory holds exactly our empty files. Kafka adds others to a partition that it uses.
@@ -59,6 +68,10 @@ clean() {
             rm "$dir/$name/$base.log" "$dir/$name/$base.index" "$dir/$name/$base.timeindex"
             rmdir "$dir/$name"
             count=$((count + 1))
+        elif [ -e "$dir/$name/$base.log" ] && [ ! -e "$dir/$name/partition.metadata" ]; then
+            # A broker writes that file into each partition that it uses.
+            say "$dir/$name was kept, because its files have changed." \
+                "If the broker does not use it, stop the broker and delete it."
         fi
     done
 }
@@ -66,7 +79,10 @@ clean() {
 result=Prepared
 if [ "${1-}" = --clean ]; then result=Removed && shift; fi
 [ $# -gt 0 ] || refuse "Usage: sh SCRIPT [--clean] LOG_DIR..."
-for dir; do check_log_dir "$dir"; done
+for dir; do
+    check_log_dir "$dir"
+    if [ "$result" = Prepared ] && [ $# -gt 1 ]; then check_several_allowed "$dir"; fi
+done
 printf '%s\n' "$topics" | {
     count=0
     status=0

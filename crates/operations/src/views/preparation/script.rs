@@ -8,10 +8,11 @@ use catalog::preparation::PreparationPhase;
 const TEMPLATE: &str = include_str!("prepare.sh");
 
 /// Returns the script. It also lists the topics that no longer wait, so that `--clean` covers earlier rounds.
+/// It refuses several log directories unless every broker `sets_strays_aside`.
 ///
 /// # Errors
 /// Refuses a name that a shell or a path would interpret. Brokers report these names, so they are not trusted.
-pub fn script(link: &Link) -> Result<String, InvalidRequest> {
+pub fn script(link: &Link, sets_strays_aside: bool) -> Result<String, InvalidRequest> {
     check_name("the destination's cluster id", &link.destination_cluster_id)?;
     let mut topics = String::from("\n");
     for mirror in link.mirrors.values() {
@@ -25,14 +26,17 @@ pub fn script(link: &Link) -> Result<String, InvalidRequest> {
             Vec::from_iter(preparation.start_offsets.iter().map(|offset| offset.max(&0).to_string()));
         topics.push_str(&format!("{state} {} {}\n", mirror.name, offsets.join(" ")));
     }
-    Ok(TEMPLATE.replace("@CLUSTER_ID@", &link.destination_cluster_id).replace("@TOPICS@", &topics))
+    Ok(TEMPLATE
+        .replace("@SETS_STRAYS_ASIDE@", if sets_strays_aside { "yes" } else { "no" })
+        .replace("@CLUSTER_ID@", &link.destination_cluster_id)
+        .replace("@TOPICS@", &topics))
 }
 
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::path::PathBuf;
-    use std::process::Command;
+    use std::process::{Command, Output};
     use std::sync::Arc;
 
     use catalog::MirrorTopic;
@@ -61,7 +65,7 @@ mod tests {
                 disk.write(&format!("{directory}/meta.properties"), "version=1\ncluster.id=-west\n");
                 disk.write(&format!("{directory}/replication-offset-checkpoint"), "");
             }
-            disk.write("script", &script(&link("-t", PreparationPhase::Waiting)).unwrap());
+            disk.write("script", &script(&link("-t", PreparationPhase::Waiting), true).unwrap());
             disk
         }
 
@@ -74,16 +78,13 @@ mod tests {
             fs::write(self.path(name), text).unwrap();
         }
 
-        /// Returns the exit code and the output.
+        fn output(&self, arguments: &[&str]) -> Output {
+            Command::new("sh").current_dir(self.0.path()).arg("script").args(arguments).output().unwrap()
+        }
+
+        /// Runs the script on both directories, and returns the exit code and the output.
         fn run(&self, flags: &[&str]) -> String {
-            let mut shell = Command::new("sh");
-            let output = shell
-                .current_dir(self.0.path())
-                .arg("script")
-                .args(flags)
-                .args(["a", "b *"])
-                .output()
-                .unwrap();
+            let output = self.output(&[flags, &["a", "b *"]].concat());
             format!("{} {}", output.status.code().unwrap(), String::from_utf8_lossy(&output.stdout).trim())
         }
     }
@@ -91,9 +92,9 @@ mod tests {
     #[test]
     fn a_name_that_is_not_plain_text_gets_no_script() {
         for name in ["a'b", "a b", "../a", "a\nb", "$(a)"] {
-            assert!(script(&link(name, PreparationPhase::Waiting)).is_err(), "{name}");
+            assert!(script(&link(name, PreparationPhase::Waiting), true).is_err(), "{name}");
             assert!(
-                script(&Link { destination_cluster_id: name.into(), ..Link::default() }).is_err(),
+                script(&Link { destination_cluster_id: name.into(), ..Link::default() }, true).is_err(),
                 "{name}"
             );
         }
@@ -110,7 +111,7 @@ mod tests {
         disk.write("b */-t-0/.hidden", "");
         disk.write(&format!("a/-t-2/{LOG}"), "records");
         assert_eq!(disk.run(&[]), "1 Prepared directories: 0");
-        disk.write("script", &script(&link("-t", PreparationPhase::Prepared)).unwrap());
+        disk.write("script", &script(&link("-t", PreparationPhase::Prepared), true).unwrap());
         assert_eq!(disk.run(&["--clean"]), "0 Removed directories: 1");
         assert!(!disk.path("b */-t-2").exists());
         assert!(["a/-t-0", "b */-t-0", "a/-t-2"].iter().all(|kept| disk.path(kept).join(LOG).exists()));
@@ -122,6 +123,30 @@ mod tests {
         disk.write("b */-t-0/00000000000000000000.log", "");
         assert_eq!(disk.run(&[]), "1 Prepared directories: 2");
         assert!(!disk.path("a/-t-0").exists() && !disk.path("b */-t-0").join(LOG).exists());
+    }
+
+    #[test]
+    fn a_broker_that_could_not_restart_gets_no_partition_in_two_log_directories() {
+        let with_zookeeper = Disk::new();
+        with_zookeeper.write("b */meta.properties", "version=0\ncluster.id=-west\n");
+        let too_old = Disk::new();
+        too_old.write("script", &script(&link("-t", PreparationPhase::Waiting), false).unwrap());
+        for disk in [with_zookeeper, too_old] {
+            assert_eq!(disk.run(&[]), "2 ");
+            assert!(!disk.path("a/-t-0").exists());
+            assert!(disk.output(&["b *"]).status.success(), "one log directory is safe");
+            assert_eq!(disk.run(&["--clean"]), "0 Removed directories: 2");
+        }
+    }
+
+    #[test]
+    fn cleaning_names_the_unused_directories_that_it_keeps() {
+        let disk = Disk::new();
+        disk.run(&[]);
+        disk.write("a/-t-0/partition.metadata", "");
+        disk.write("b */-t-0/leader-epoch-checkpoint", "");
+        let said = String::from_utf8(disk.output(&["--clean", "a", "b *"]).stderr).unwrap();
+        assert!(said.starts_with("b */-t-0 was kept") && said.lines().count() == 1, "{said}");
     }
 
     #[test]
