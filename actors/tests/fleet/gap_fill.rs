@@ -101,7 +101,7 @@ async fn the_configs_can_be_restored_after_a_deletion() {
     let catalog = world.consensus.catalog();
     let link = &catalog.links[&mirror().link];
     world.consensus.apply(Action::DeleteMirror { mirror: mirror() }).expect("accepted");
-    after_delete::restore_configs(&world.clients(), &catalog, link, &link.mirrors[TOPIC])
+    after_delete::restore_configs(&world.clients(), &catalog, link, &link.mirrors[TOPIC], None)
         .await
         .expect("restored");
     assert_eq!(configs(&world), ["0.5", WEEK_MS]);

@@ -75,8 +75,10 @@ async fn remove_among(context: &LinkContext, link: &Link, failed: &[&MirrorTopic
         };
         if !mirror.replaced_configs.is_empty() {
             let clients = LinkClients::new(context.dial.clone());
-            let restored = after_delete::restore_configs(&clients, &applied.catalog, link, mirror).await;
-            restored.map_err(|error| error.to_string())?;
+            let permit = context.permit([Duty::Operation], |_, _| true);
+            let restore =
+                after_delete::restore_configs(&clients, &applied.catalog, link, mirror, Some(permit));
+            restore.await.map_err(|error| error.to_string())?;
         }
         context
             .catalog

@@ -87,6 +87,7 @@ pub fn fence<'a>(
 }
 
 /// Restores the configs that were changed for removing fillers. A topic that no longer exists needs nothing.
+/// A task of the link passes its permit as `gate`.
 ///
 /// # Errors
 /// Returns the reason why the configs could not be read or set.
@@ -95,6 +96,7 @@ pub fn restore_configs<'a>(
     catalog: &'a Catalog,
     link: &'a Link,
     mirror: &'a MirrorTopic,
+    gate: Option<Gate>,
 ) -> BoxFuture<'a, Result<(), PreflightError>> {
     Box::pin(async move {
         let (destination, topic) = (clients.destination_for_changes(catalog, link)?, &*mirror.name);
@@ -107,7 +109,7 @@ pub fn restore_configs<'a>(
             Ok::<_, kafka::Error>((!is_recreated && !changes.is_empty()).then_some(changes))
         };
         match read.await {
-            Ok(Some(changes)) => topics::alter_topic_configs(&destination, topic, &changes, None)
+            Ok(Some(changes)) => topics::alter_topic_configs(&destination, topic, &changes, gate)
                 .await
                 .map_err(|error| PreflightError::Unreachable { cluster, message: error.to_string() }),
             Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {

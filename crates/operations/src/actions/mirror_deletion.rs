@@ -204,7 +204,7 @@ async fn restore_configs(api: &Api, catalog: &Catalog, link: &Link, mirror: &Mir
     if mirror.replaced_configs.is_empty() {
         return Ok(());
     }
-    let restore = after_delete::restore_configs(&api.clients, catalog, link, mirror);
+    let restore = after_delete::restore_configs(&api.clients, catalog, link, mirror, None);
     within(RESTORE_TIMEOUT, destination_of(link), restore).await.map_err(|error| {
         let originals =
             mirror.replaced_configs.iter().map(|(key, config)| format!("{key}={}", config.original));
