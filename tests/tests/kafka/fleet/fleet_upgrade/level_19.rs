@@ -141,11 +141,12 @@ impl Fixture {
         let east = Site::start("east", scenario, &fleet)?;
         let west = Site::start(WEST, scenario, &fleet)?;
         acls::create(&east.kafka.bootstrap(), &[WRITE_GRANT])?;
+        let mut fixture = Fixture { fleet, east, west, topics: Vec::new() };
+        // The topic exists before the link, because the sync copies a write grant whose topic it cannot find.
+        fixture.change_source()?;
         let create =
             ["link", "create", LINK, "--source=east", "--destination", WEST, "--all", SHORT_INTERVALS];
-        fleet.any()?.cli(&[&create, flags].concat())?;
-        let mut fixture = Fixture { fleet, east, west, topics: Vec::new() };
-        fixture.change_source()?;
+        fixture.fleet.any()?.cli(&[&create, flags].concat())?;
         fixture.wait_protected().context("before the upgrade")?;
         Ok(fixture)
     }
