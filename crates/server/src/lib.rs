@@ -10,6 +10,7 @@
 //! - `metrics` lists and exports the metrics, and sets up the log.
 //! - `peering` joins the fleet, and handles the requests of other nodes.
 //! - `config` reads the node's settings.
+//! - `hangup` keeps SIGHUP from ending the process.
 
 // The documentation of a public module may link to its private parts.
 #![allow(rustdoc::private_intra_doc_links)]
