@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::cuts::{CutStep, Hold};
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 use data_path::clusters::high_watermarks;
 use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
@@ -102,12 +102,7 @@ impl Members {
 
 fn refusal(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<String> {
     let source = &mirror.source_topic;
-    let upstream =
-        catalog.links.values().filter(|other| other.destination_cluster_id == link.source_cluster_id);
-    if upstream
-        .filter_map(|other| other.mirrors.get(source))
-        .any(|upstream| upstream.status != MirrorStatus::Stopped)
-    {
+    if catalog.routes().previous_hop(link, source).is_some() {
         return Some(format!("the source topic '{source}' is itself a mirror, which keeps no transactions"));
     }
     let twin = link

@@ -4,6 +4,7 @@
 //! - [`command`]: the commands that change the catalog.
 //! - [`Feature`]: the behaviours that need an upgraded fleet, and their command levels.
 //! - [`apply`](Catalog::apply): applies a command. It is deterministic and never panics.
+//! - [`routes`]: says how the links connect the clusters.
 //! - [`placement`]: plans which node runs each mirror partition.
 //! - [`voters`]: plans the Raft membership, one change at a time.
 //! - [`recovery`]: the record from which a new fleet rebuilds a link.
@@ -21,6 +22,7 @@ pub mod command;
 pub mod model;
 pub mod placement;
 pub mod recovery;
+pub mod routes;
 
 pub use capabilities::{Capabilities, Capability};
 pub use command::{Action, Command, CommandError, Feature, Outcome};

@@ -139,9 +139,11 @@ impl LoopCheck<'_> {
 
     /// Checks that the topic is not the unused copy of a topic that the destination has deleted.
     async fn check_kept_copy(&self, topic: &str) -> Result<(), Obstacle> {
-        let copy =
-            links_between(self.catalog, &self.link.destination_cluster_id, &self.link.source_cluster_id)
-                .find_map(|other| Some((other, other.kept_copies.get(topic)?)));
+        let copy = self
+            .catalog
+            .routes()
+            .opposite(self.link)
+            .find_map(|other| Some((other, other.kept_copies.get(topic)?)));
         let Some((other, copy)) = copy else { return Ok(()) };
         match Box::pin(kept_copy::read(self.source.0, copy))
             .await
@@ -170,9 +172,7 @@ impl LoopCheck<'_> {
 
     /// Checks that the topic is not a stopped mirror of this fleet whose original is still at the destination.
     fn check_stopped_mirror(&self, topic: &str) -> Result<(), Obstacle> {
-        for other in
-            links_between(self.catalog, &self.link.destination_cluster_id, &self.link.source_cluster_id)
-        {
+        for other in self.catalog.routes().opposite(self.link) {
             let Some(mirror) = other.mirrors.get(topic).filter(|m| m.status == MirrorStatus::Stopped) else {
                 continue;
             };
@@ -205,9 +205,9 @@ impl LoopCheck<'_> {
         let Self { link, source: (source, source_topics), destination: (destination, _), .. } = *self;
         let _permit = self.comparisons.acquire().await;
         let is_mirror = has_held_configs(source, topic).await?;
+        let mut direct = self.catalog.routes().parallel(link).chain([link]);
         let follows_source =
-            links_between(self.catalog, &link.source_cluster_id, &link.destination_cluster_id)
-                .find_map(|link| Some(*link.mirrors.get(candidate)?.source_topic == *candidate));
+            direct.find_map(|link| Some(*link.mirrors.get(candidate)?.source_topic == *candidate));
         let names_destination = names_cluster(prefix, &link.destination);
         let signs = Signs {
             has_same_name: prefix.is_empty(),
@@ -246,17 +246,6 @@ impl LoopCheck<'_> {
             origin => origin,
         })
     }
-}
-
-fn links_between<'a>(
-    catalog: &'a Catalog,
-    source: &'a str,
-    destination: &'a str,
-) -> impl Iterator<Item = &'a Link> {
-    let links = catalog.links.values().map(|link| &**link);
-    links.filter(move |link| {
-        *link.source_cluster_id == *source && *link.destination_cluster_id == *destination
-    })
 }
 
 /// Returns true if the topic itself sets an unlimited timestamp bound and the producer's compression, as every

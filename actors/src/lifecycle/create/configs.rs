@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use catalog::MirrorTopic;
 use data_path::clusters::topic_configs::{self, alter, search};
-use data_path::clusters::{chained_source, partition_leaders, temporary_cleanup_policy};
+use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
 use data_path::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
 use data_path::config::topic::{self, BOUND_BEFORE_3_6, overrides};
 use data_path::support::concurrency::together;
@@ -108,7 +108,7 @@ pub(super) async fn read_source(context: &LinkContext, set: &mut [SetUp]) -> Set
             partition_leaders::listed(&metadata, &mirror.source_topic).map_err(SetupError::at_source)?;
         check_source_id(mirror, source)?;
         if let Some(link) = applied.catalog.links.get(&context.link) {
-            chained_source::undo_temporary_configs(
+            temporary_cleanup_policy::show_original_configs(
                 &applied.catalog,
                 link,
                 &mirror.source_topic,

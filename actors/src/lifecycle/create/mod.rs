@@ -4,6 +4,7 @@
 //!
 //! - `set_ups` is the link's loop. It takes sets of topics through the `steps`, in the order that `state` decides.
 //! - `new_topic` creates topics, with the factor from `replicas`, and `configs` gives topics their configs.
+//! - `upstream` waits for a source topic that is itself a new mirror.
 //! - `empty_starts` accepts empty logs that start above offset 0.
 //! - `preparation` holds a topic until its directories are prepared, and then checks its replicas.
 //! - `take_over` keeps or deletes topics that have records, and `adoption_check` compares a whole topic with its source.
@@ -19,6 +20,7 @@ pub(crate) mod set_ups;
 mod state;
 mod steps;
 mod take_over;
+mod upstream;
 
 use catalog::{MirrorKey, MirrorTopic};
 

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use catalog::ProducerIdentity;
-use data_path::clusters::chained_source;
 use data_path::support::concurrency::{Patience, in_groups};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -171,7 +170,7 @@ async fn resolve_starts(context: &LinkContext, set_up: &mut SetUp) -> Result<(),
     let LinkContext { clusters, catalog, .. } = context;
     let SetUp { key, mirror, readings, .. } = set_up;
     if let Some(reason) =
-        chained_source::wait_reason(&catalog.applied().catalog, key, mirror, clusters.now_ms())
+        super::upstream::wait_reason(&catalog.applied().catalog, key, mirror, clusters.now_ms())
     {
         return Err(SetUpWait::StartOffsets(reason).into());
     }

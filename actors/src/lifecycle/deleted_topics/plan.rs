@@ -89,12 +89,7 @@ impl Facts<'_> {
         }
         for topic in excluded(catalog, link) {
             // A restore deletes the topic on its way to becoming a mirror.
-            let is_mirror = || {
-                catalog
-                    .links
-                    .values()
-                    .any(|back| back.is_reverse_of(link) && back.mirrors.contains_key(topic))
-            };
+            let is_mirror = || catalog.routes().reversal(link, topic).is_some();
             if is_gone((self.source)(topic), link.deleted_mirror_id(topic)) && !is_mirror() {
                 work.insert(Work { topic: topic.clone(), step: CleanUpStep::ForgetExcluded });
             }

@@ -7,7 +7,7 @@ use catalog::ownership::RECORD_PREFIX;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use data_path::clusters::capabilities::weaker_guarantees;
-use data_path::clusters::{self, chained_source, partition_leaders, temporary_cleanup_policy};
+use data_path::clusters::{self, partition_leaders, temporary_cleanup_policy};
 use data_path::config::link::GapFill;
 use data_path::config::topic::left_out::LeftOut;
 use data_path::config::topic::{Values, durability, values};
@@ -149,7 +149,12 @@ impl NewMirrors<'_> {
         let request = topic.request;
         let found = clusters::topic_configs::source::read(self.source, &request.source_topic).await;
         let mut found = found.map_err(|e| unreachable(&self.source_name(), &e))?;
-        chained_source::undo_temporary_configs(self.catalog, self.link, &request.source_topic, &mut found);
+        temporary_cleanup_policy::show_original_configs(
+            self.catalog,
+            self.link,
+            &request.source_topic,
+            &mut found,
+        );
         let mut wanted = topic_configs(&found, request, synced)?;
         configs::check_level(&wanted, self.catalog.level())?;
         gap_fill::check(&mut wanted, self.catalog.level())?;

@@ -106,7 +106,7 @@ impl Split {
             };
             part.insert(mirror.source_topic.clone());
         }
-        for back in catalog.links.values().filter(|back| back.is_reverse_of(link)) {
+        for back in catalog.routes().opposite(link) {
             let reversed = back.mirrors.values().filter(|mirror| mirror.former_source.is_some());
             split.moved.extend(reversed.map(|mirror| mirror.name.clone()));
         }

@@ -43,7 +43,7 @@ pub struct DestinationMirrors {
 impl DestinationMirrors {
     pub fn of(catalog: &Catalog, link: &Link) -> Self {
         let mut all = Self::default();
-        let links = || to_same_destination(catalog, link);
+        let links = || catalog.routes().arriving_at(&link.destination_cluster_id);
         all.has_staging = link.is_transactional()
             || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
         all.has_records = link.keeps_record() || links().any(|link| link.keeps_record());
@@ -137,15 +137,14 @@ impl DestinationMirrors {
     }
 }
 
-/// Returns the links that have the same destination as `link`, including itself.
-pub fn to_same_destination<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
-    catalog.links.values().filter(|other| other.destination_cluster_id == link.destination_cluster_id)
-}
-
 /// Returns true if any link to the destination has a mirror of this name that is not STOPPED.
 pub fn is_mirrored(catalog: &Catalog, link: &Link, topic: &str) -> bool {
-    let mut mirrors = to_same_destination(catalog, link).filter_map(|link| link.mirrors.get(topic));
-    mirrors.any(|mirror| mirror.status != MirrorStatus::Stopped)
+    catalog.routes().mirrors_at(&link.destination_cluster_id, topic).any(|hop| hop.is_copy())
+}
+
+/// Returns true if a running mirror of the link was a source before.
+pub fn has_returning_clients(catalog: &Catalog, link: &Link) -> bool {
+    link.mirrors.values().any(|mirror| !mirror.is_fenced() && catalog.routes().leads_home(link, mirror))
 }
 
 /// Returns true if the ACL is a literal ACL for exactly this topic.

@@ -234,7 +234,9 @@ pub(super) async fn plan_with_local(
 /// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
 /// destination form. These ACLs originate from the destination. The source's write blocks count among them.
 pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
-    let known = reverse_links(catalog, link)
+    let known = catalog
+        .routes()
+        .opposite(link)
         .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
         .chain(super::write_block::own_denies(catalog, &link.source_cluster_id))
         .collect();
@@ -245,34 +247,17 @@ pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
 pub fn topic_acls_from_destination(catalog: &Catalog, link: &Link, topic: &str) -> BTreeSet<Acl> {
     let prefixes = ResourcePrefixes::of(&link.configs);
     let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
-    let known = reverse_links(catalog, link)
+    let known = catalog
+        .routes()
+        .opposite(link)
         .flat_map(|other| record::recorded_for(catalog, &other.id, topic).into_keys())
         .chain(super::write_block::own_denies_of(catalog, &link.source_cluster_id, topic));
     prefixes.at_destination(&known.collect())
 }
 
-/// Returns true if the mirror's source topic was once mirrored from this destination.
-pub fn is_former_source(catalog: &Catalog, link: &Link, topic: &str) -> bool {
-    let mut records = reverse_links(catalog, link).filter_map(|other| catalog.acls.get(&other.id));
-    link.mirrors.get(topic).is_some_and(|mirror| {
-        mirror.former_source.is_some()
-            || records.any(|record| record.stopped.contains_key(&mirror.source_topic))
-    })
-}
-
-pub(super) fn reverse_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
-    catalog.links.values().filter(|other| other.is_reverse_of(link))
-}
-
 /// Returns the ACLs that other links wrote at the destination.
 pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
-    other_links(catalog, link).flat_map(|other| record::written(catalog, &other.id)).collect()
-}
-
-/// Returns the other links with the same destination.
-fn other_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
-    let links = catalog.links.values().filter(|other| other.id != link.id);
-    links.filter(|other| other.destination_cluster_id == link.destination_cluster_id)
+    catalog.routes().neighbours(link).flat_map(|other| record::written(catalog, &other.id)).collect()
 }
 
 /// Returns Lockstep's principals on one link: those that Kafka derives from its credentials by default, and
@@ -312,7 +297,7 @@ pub async fn principals_of_others(
     };
     for other in catalog.links.values().filter(touches) {
         let context = format!("link '{}': ", other.name);
-        let named = settings::own_principals_of(&other.configs);
+        let named = own_principals_of(&other.configs);
         let configs = client::client_configs_even_if_taken(catalog, other);
         let (source, destination) = configs
             .map_err(|error| Problem::of_link(ProblemKind::Misconfigured, format!("{context}{error}")))?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use catalog::link_operation::OperationKind;
 use catalog::positions::Fingerprint;
 use catalog::risks::RiskKind;
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Error;
@@ -35,10 +35,8 @@ const DETAIL: &str =
 /// Returns true if Lockstep may commit offsets for the mirror's source topic. It may not if that topic is itself a
 /// mirror that has stopped.
 pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
-    let upstream =
-        catalog.links.values().filter(|other| other.destination_cluster_id == link.source_cluster_id);
-    let mut upstream = upstream.filter_map(|other| other.mirrors.get(&mirror.source_topic));
-    !upstream.any(|topic| topic.is_fenced() || topic.status == MirrorStatus::Stopped)
+    let mut upstream = catalog.routes().mirrors_at(&link.source_cluster_id, &mirror.source_topic);
+    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy())
 }
 
 /// A position on a mirror that is not known to be Lockstep's.

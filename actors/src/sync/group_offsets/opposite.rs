@@ -52,13 +52,10 @@ pub async fn compare(
     scan: &mut GroupScan,
 ) -> Differences {
     let mut mirrors = BTreeMap::new();
-    for other in catalog.links.values() {
-        let clusters = (&other.destination_cluster_id, &other.source_cluster_id);
-        if other.id != link.id && clusters == (&link.source_cluster_id, &link.destination_cluster_id) {
-            let theirs = OffsetSettings::of(&other.configs).map(Arc::new);
-            for mirror in report::mirrors(other).into_iter().filter(|mirror| mirror.producer.is_some()) {
-                mirrors.insert(mirror.name.clone(), (other, theirs.clone(), mirror));
-            }
+    for other in catalog.routes().opposite(link) {
+        let theirs = OffsetSettings::of(&other.configs).map(Arc::new);
+        for mirror in report::mirrors(other).into_iter().filter(|mirror| mirror.producer.is_some()) {
+            mirrors.insert(mirror.name.clone(), (other, theirs.clone(), mirror));
         }
     }
     let mut found = Differences::default();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::MirrorTopic;
-use data_path::clusters::chained_source;
 use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::topic_configs::source::assumed;
 use data_path::config::topic::left_out::Reason;
@@ -122,8 +121,11 @@ async fn try_check(
     for Topic { mirror, source, destination, unauthorized, remarks, wait, .. } in topics {
         // The configs that stand in for those of a source without DescribeConfigs say nothing about the held configs.
         let held_at_source = source.filter(|(configs, _)| *configs != assumed()).map(|(configs, _)| {
-            let upstream =
-                chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic);
+            let upstream = applied
+                .catalog
+                .routes()
+                .previous_hop(link, &mirror.source_topic)
+                .map(|hop| hop.mirror.overridden_source_configs.clone());
             upstream.unwrap_or_else(|| explicit_held_values(&configs))
         });
         let destination = destination.map(|(configs, _)| configs);

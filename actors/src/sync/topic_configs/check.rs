@@ -7,7 +7,6 @@ use std::time::Duration;
 use catalog::risks::RiskKind;
 use catalog::topic_checks::TopicCheck;
 use catalog::{Action, Catalog, Feature, Link, LinkId, MirrorTopic};
-use data_path::clusters::chained_source;
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
@@ -42,10 +41,11 @@ impl ReadTopics<'_> {
             (values, *layout)
         };
         let held_after_stop = match source {
-            Some((configs, _)) => {
-                chained_source::held_configs_after_stop(catalog, link, &mirror.source_topic)
-                    .unwrap_or_else(|| explicit_held_values(configs))
-            }
+            Some((configs, _)) => catalog
+                .routes()
+                .previous_hop(link, &mirror.source_topic)
+                .map(|hop| hop.mirror.overridden_source_configs.clone())
+                .unwrap_or_else(|| explicit_held_values(configs)),
             None => mirror.overridden_source_configs.clone(),
         };
         Reading {

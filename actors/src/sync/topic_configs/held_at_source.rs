@@ -2,7 +2,6 @@
 //! source is unavailable.
 
 use catalog::{Action, MirrorKey, MirrorTopic};
-use data_path::clusters::chained_source;
 use data_path::config::topic::explicit_held_values;
 
 use super::{ConfigSyncRound, Configs};
@@ -15,8 +14,11 @@ impl ConfigSyncRound<'_> {
         let SyncWriter::Sync(LinkContext { catalog, link, .. }) = self.writer else { return };
         let applied = catalog.applied();
         let Some(current_link) = applied.catalog.links.get(link) else { return };
-        let upstream =
-            chained_source::held_configs_after_stop(&applied.catalog, current_link, &mirror.source_topic);
+        let upstream = applied
+            .catalog
+            .routes()
+            .previous_hop(current_link, &mirror.source_topic)
+            .map(|hop| hop.mirror.overridden_source_configs.clone());
         let at_source = upstream.unwrap_or_else(|| explicit_held_values(source_configs));
         let owner = mirror.manager_assignment();
         let Some(assignment_epoch) =

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Catalog, LinkId, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::Unreadable;
+use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::source;
-use data_path::clusters::{chained_source, temporary_cleanup_policy};
 use data_path::config::topic::{durability, held_keys, portable, values};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::topics;
@@ -72,7 +72,7 @@ pub(super) fn source_topic(
     let name = &mirror.source_topic;
     let (mut configs, layout) = configs_of_topic(all, name, mirror.source_topic_id, "source")?;
     if let Some(link) = catalog.links.get(link) {
-        chained_source::undo_temporary_configs(catalog, link, name, &mut configs);
+        temporary_cleanup_policy::show_original_configs(catalog, link, name, &mut configs);
     }
     Ok((portable(configs), layout))
 }

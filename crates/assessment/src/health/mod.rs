@@ -15,7 +15,7 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::released_text;
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
-use crate::protection::{Facts, is_stop_final, standby_for, unfinished};
+use crate::protection::{Facts, is_stop_final, unfinished};
 pub use partition::{fill_seconds, of_view};
 
 /// Adds a reason to a health value.
@@ -71,7 +71,7 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
         Some((node, view)) if view.state == LinkState::Failed => outage(catalog, node, view).unwrap_or(OK),
         _ if link.is_paused() => OFF,
         // The opposite link uses the same clusters, and reports their outages.
-        Some((_, view)) if standby_for(catalog, link).is_some() => {
+        Some((_, view)) if catalog.routes().successor(link).is_some() => {
             match (Facts { catalog, link, snapshot }).link_error() {
                 Some(error) => Health::Degraded.because(error),
                 None if view.state == LinkState::Active => OK,

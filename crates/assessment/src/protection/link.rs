@@ -66,7 +66,7 @@ fn withheld_by_parallel_link(Facts { catalog, link, .. }: Facts<'_>) -> Option<F
     if ACL_SYNC_ENABLE.is_enabled(&link.configs) {
         return None;
     }
-    catalog.parallel_links(link).find_map(|other| {
+    catalog.routes().parallel(link).find_map(|other| {
         let running = link.mirrors.values().filter(|mirror| !mirror.is_fenced()).map(|mirror| &mirror.name);
         let topics: Names = running.filter(|topic| !withheld_grants(catalog, &other.id, topic).is_empty()).collect();
         let detail = format!(
@@ -74,22 +74,6 @@ fn withheld_by_parallel_link(Facts { catalog, link, .. }: Facts<'_>) -> Option<F
             other.name
         );
         (topics.count > 0).then(|| Finding { topics, ..Finding::new(AccessNotCopied, detail) })
-    })
-}
-
-/// Returns the opposite link if a failback or a reversal has handed it all topics of this link, and it still mirrors.
-pub fn standby_for<'a>(catalog: &'a Catalog, link: &Link) -> Option<&'a Link> {
-    let latest = link.operations.latest.as_ref();
-    if !link.mirrors.is_empty() || latest.is_some_and(|operation| operation.has_failed()) {
-        return None;
-    }
-    let back = latest.and_then(|operation| operation.back.as_ref());
-    // Several links can run in the other direction, so the operation's own reverse link comes first.
-    let candidates = back.and_then(|id| catalog.links.get(id)).into_iter().chain(catalog.links.values());
-    let mut opposite = candidates.map(|other| &**other).filter(|other| other.is_reverse_of(link));
-    opposite.find(|other| {
-        let mut running = other.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped);
-        running.any(|mirror| back == Some(&other.id) || mirror.former_source.is_some())
     })
 }
 
@@ -135,7 +119,7 @@ fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
     if !link.auto_creates_mirrors() {
         // The reverse link of a wave leaves new topics to the link that goes on.
         if link.operations.latest.as_ref().is_none_or(|latest| latest.is_wave)
-            && catalog.links.values().any(|other| other.is_reverse_of(link) && other.auto_creates_mirrors())
+            && catalog.routes().opposite(link).any(Link::auto_creates_mirrors)
         {
             return Vec::new();
         }
@@ -197,9 +181,7 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
     let by_choice =
         Finding::new(MirrorDeleted, "the mirror was deleted or reversed, and is not created again");
     let knows_ids = catalog.supports(Feature::DeletedTopics);
-    let is_reversed = |topic: &str| {
-        catalog.links.values().any(|back| back.is_reverse_of(link) && back.mirrors.contains_key(topic))
-    };
+    let is_reversed = |topic: &str| catalog.routes().reversal(link, topic).is_some();
     let (doubtful, chosen): (Vec<_>, Vec<_>) =
         deleted.filter(|topic| lacks_mirror(topic)).partition(|topic| {
             knows_ids
@@ -211,11 +193,7 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
     let detail = "the topic has no mirror, and may be newer than the one whose mirror was deleted";
     found.push(Finding { topics: doubtful.into_iter().collect(), ..Finding::new(PossibleSuccessor, detail) });
     found.extend(still_unmirrored(link, RiskKind::TopicSkipped, lacks_mirror));
-    let from_third_cluster = catalog.links.values().filter(|other| {
-        other.destination_cluster_id == link.source_cluster_id
-            && other.source_cluster_id != link.destination_cluster_id
-    });
-    let upstream = from_third_cluster.flat_map(|other| other.mirrors.values());
+    let upstream = catalog.routes().upstream(link).flat_map(|other| other.mirrors.values());
     let upstream =
         upstream.filter(|mirror| mirror.status != MirrorStatus::Stopped).map(|mirror| &mirror.name);
     let detail = "the topic is itself a mirror, and only a LITERAL filter mirrors it onwards";

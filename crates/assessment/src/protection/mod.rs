@@ -36,7 +36,6 @@ pub use codes::problems::Effect;
 
 pub use self::cut::{RESTART_ADVICE, lands_on_cut};
 pub use self::finding::Finding;
-pub use self::link::standby_for;
 pub use self::loss::{lags_without_foreign_records, last_known_lag, left_out_offsets};
 pub use self::schemas::{is_schema_pass_delayed, schema_dependents};
 pub use self::tasks::task_errors;
@@ -308,7 +307,10 @@ impl Facts<'_> {
         let scope = match stops.max_by_key(|kind| *kind == StopKind::FailOver) {
             _ if running > 0 => Scope::Forecast(StopKind::FailOver),
             Some(kind) => Scope::AllStopped(kind),
-            None => standby_for(self.catalog, self.link)
+            None => self
+                .catalog
+                .routes()
+                .successor(self.link)
                 .map_or(Scope::NoMirrors, |other| Scope::Standby(other.name.to_string())),
         };
         let (age_ms, old_offsets) = applications::offsets_age(self);

@@ -28,7 +28,7 @@ fn has_running_mirror(link: &Link) -> bool {
 /// Returns a warning if running mirrors of other links rely on this link's sync.
 pub fn schema_dependents(catalog: &Catalog, link: &Link) -> Option<String> {
     let others =
-        catalog.parallel_links(link).filter(|other| !other.syncs_schemas() && has_running_mirror(other));
+        catalog.routes().parallel(link).filter(|other| !other.syncs_schemas() && has_running_mirror(other));
     let names: Vec<_> = others.map(|other| &other.name).collect();
     (catalog.should_import_schemas(link) && !names.is_empty()).then(|| {
         format!(

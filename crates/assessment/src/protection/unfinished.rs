@@ -21,7 +21,7 @@ pub fn of_topic<'a>(catalog: &'a Catalog, link: &Link, topic: &Arc<str>) -> Opti
 /// Describes the mirror's own stop, or else the stop of the mirror that it has replaced in a reversal.
 pub fn row(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<UnfinishedStop> {
     let steps = if mirror.former_source.is_some() && mirror.stop.is_none() {
-        let mut opposite = catalog.links.values().filter(|other| link.is_reverse_of(other));
+        let mut opposite = catalog.routes().opposite(link);
         opposite.find_map(|other| of_topic(catalog, other, &mirror.source_topic))?
     } else {
         of_topic(catalog, link, &mirror.name)?

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::ApplyResult;
 use crate::adoption::ExistingTopicState;
 use crate::command::{CommandError, NewMirror, Outcome};
-use crate::model::{Catalog, Link, MirrorKey, MirrorStatus, ProducerIdentity, TopicId};
+use crate::model::{Catalog, Link, MirrorKey, ProducerIdentity, TopicId};
 
 impl Catalog {
     pub(super) fn adopt(
@@ -41,24 +41,13 @@ impl Catalog {
     /// Returns the link that mirrors the topic to its intended source, directly or through a chain of
     /// mirrors. The adoption check cannot detect such a cycle, because it would find the two logs equal.
     fn find_mirror_cycle(&self, new: &NewMirror) -> Option<&Link> {
-        let upstream = |&(link, topic): &(&Link, &Arc<str>)| {
-            let mut upstream_link =
-                self.links.values().filter(|there| there.destination_cluster_id == link.source_cluster_id);
-            upstream_link.find_map(|there| {
-                let mirror =
-                    there.mirrors.get(topic).filter(|mirror| mirror.status != MirrorStatus::Stopped)?;
-                Some((&**there, &mirror.source_topic))
-            })
-        };
         let own_link = self.links.get(&new.mirror.link)?;
-        // Bound the walk, because empty topics can be mirrors of each other.
-        let longest = self.links.values().map(|link| link.mirrors.len()).sum();
-        let mut chain =
-            std::iter::successors(upstream(&(own_link, &new.source_topic)), upstream).take(longest);
-        let found = chain.find(|(link, topic)| {
-            link.source_cluster_id == own_link.destination_cluster_id && **topic == new.mirror.topic
+        let hops = self.routes().to_origin(own_link, &new.source_topic);
+        let found = hops.iter().find(|hop| {
+            hop.link.source_cluster_id == own_link.destination_cluster_id
+                && hop.mirror.source_topic == new.mirror.topic
         });
-        found.map(|(link, _)| link)
+        found.map(|hop| hop.link)
     }
 
     pub(super) fn adoption_verified(

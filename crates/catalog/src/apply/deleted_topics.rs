@@ -104,7 +104,8 @@ impl Catalog {
         self.take_out_of_link(key)?;
         self.forget_exclusion(&key.link, &before.source_topic);
         self.take_out_of_promotion(key)?;
-        for opposite in self.opposite_links(&key.link) {
+        let opposite = self.routes().opposite(&self.links[&key.link]).map(|other| other.id.clone());
+        for opposite in Vec::from_iter(opposite) {
             self.end_failback_of(&opposite, &key.link, before, deletion.at_ms)?;
         }
         Ok(Outcome::Done)
@@ -196,11 +197,6 @@ impl Catalog {
                 Some(TopicFailback::LeaveOut("the topic was deleted during the operation".into()));
         }
         Ok(())
-    }
-
-    fn opposite_links(&self, id: &LinkId) -> Vec<LinkId> {
-        let Some(link) = self.links.get(id) else { return Vec::new() };
-        self.links.values().filter(|other| other.is_reverse_of(link)).map(|other| other.id.clone()).collect()
     }
 
     /// Makes a kept copy a failed mirror of its link again, so that it can be failed over or resumed.

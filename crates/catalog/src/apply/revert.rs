@@ -19,7 +19,7 @@ impl Catalog {
     /// Fails if the mirror has not stopped, or if its source is about to follow it.
     pub fn check_revert(&self, link: &Link, mirror: &MirrorTopic) -> Result<(), CommandError> {
         mirror.stopped()?;
-        for back in self.links.values().filter(|back| back.is_reverse_of(link)) {
+        for back in self.routes().opposite(link) {
             if let Some(opposite) = back.mirrors.get(&mirror.source_topic)
                 && opposite.source_topic == mirror.name
                 && opposite.status != MirrorStatus::Stopped

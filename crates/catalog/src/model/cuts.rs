@@ -273,7 +273,7 @@ impl Catalog {
         let describe = |topic: &Arc<str>| {
             let has_topic =
                 |other: &&Link| other.mirrors.values().any(|mirror| mirror.source_topic == *topic);
-            match self.parallel_links(link).find(has_topic) {
+            match self.routes().parallel(link).find(has_topic) {
                 Some(other) => format!("topic '{topic}', which link '{}' mirrors", other.name),
                 None => format!("topic '{topic}', which the link does not mirror in full"),
             }

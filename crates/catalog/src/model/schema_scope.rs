@@ -98,7 +98,7 @@ impl Catalog {
         }
         let stopped = link.schema_scope.stopped_topics.keys();
         let mut topics: BTreeMap<_, _> = stopped.map(|topic| (topic.clone(), Side::Destination)).collect();
-        let served = self.parallel_links(link).filter(|other| self.schema_provider(other).id == link.id);
+        let served = self.routes().parallel(link).filter(|other| self.schema_provider(other).id == link.id);
         for mirror in served.chain([link]).flat_map(|link| link.mirrors.values()) {
             if mirror.is_fenced() {
                 topics.entry(mirror.source_topic.clone()).or_insert(Side::Destination);

@@ -223,18 +223,9 @@ impl Link {
 }
 
 impl Catalog {
-    /// Returns the other links with the same source and destination.
-    pub fn parallel_links<'a>(&'a self, link: &'a Link) -> impl Iterator<Item = &'a Link> {
-        self.links.values().map(Arc::as_ref).filter(move |other| {
-            other.id != link.id
-                && other.source_cluster_id == link.source_cluster_id
-                && other.destination_cluster_id == link.destination_cluster_id
-        })
-    }
-
     /// Returns the link that syncs the schemas of this link's records. That is the link itself if no other one does.
     pub fn schema_provider<'a>(&'a self, link: &'a Link) -> &'a Link {
-        let others = self.parallel_links(link).filter(|other| other.syncs_schemas());
+        let others = self.routes().parallel(link).filter(|other| other.syncs_schemas());
         let other = others.min_by_key(|other| other.schemas.phase.has_ended());
         if link.has_schema_task() { link } else { other.unwrap_or(link) }
     }
@@ -247,8 +238,8 @@ impl Catalog {
                 || matches!(link.schemas.phase, SchemaPhase::Released { reserved_id: Some(_) })
         };
         has_synced(link)
-            || self.parallel_links(link).any(has_synced)
-            || self.links.values().any(|other| other.is_reverse_of(link) && has_synced(other))
+            || self.routes().parallel(link).any(has_synced)
+            || self.routes().opposite(link).any(has_synced)
     }
 
     /// Returns true if the link's filters can select a registry's topic. A link that has had its sync set to false from
@@ -269,8 +260,8 @@ impl Catalog {
     pub fn syncs_context_elsewhere(&self, link: &Link, context: &str) -> bool {
         let copies = |other: &Link| other.syncs_schemas() && other.source_schema_context() == context;
         let fills = |other: &Link| other.syncs_schemas() && other.schema_context() == context;
-        self.parallel_links(link).any(|other| copies(other) && other.schemas.report.is_some())
-            || self.links.values().any(|other| other.is_reverse_of(link) && fills(other))
+        self.routes().parallel(link).any(|other| copies(other) && other.schemas.report.is_some())
+            || self.routes().opposite(link).any(fills)
     }
 
     /// Returns another link that imports into the same context as `link`.

@@ -9,7 +9,6 @@
 //! - `log` reads and compares logs. `sequences` has the rules for producer sequence numbers.
 //! - `topic_configs` sets configs on a destination that may refuse some of them.
 //! - `temporary_cleanup_policy` lets a compacted mirror be trimmed.
-//! - `chained_source` handles a source topic that is itself a mirror.
 //! - `readers` finds the groups that subscribe to a topic.
 //! - `registry_topic` recognises the storage of a schema registry, and `mirror_maker_topic` that of MirrorMaker 2.
 //! - `recovery_store` keeps a link's recovery record, and `ownership` holds its changes back once another fleet has it.
@@ -18,7 +17,6 @@
 
 pub(crate) mod broker_limits;
 pub mod capabilities;
-pub mod chained_source;
 pub mod gap_sample;
 pub mod high_watermarks;
 pub mod kept_copy;

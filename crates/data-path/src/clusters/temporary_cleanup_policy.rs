@@ -12,9 +12,11 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{Catalog, Feature, LinkId, MirrorTopic};
+use catalog::{Catalog, Feature, Link, LinkId, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 use settings::link_keys::GAP_FILL_MARKERS_MAX;
+
+use crate::config::topic::cleaning;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTIONS: [&str; 2] = ["retention.ms", "retention.bytes"];
@@ -77,6 +79,29 @@ pub fn original_configs(
     let mut own = original_retention(mirror);
     own.insert(POLICY.to_owned(), mirror.configs.get(POLICY).cloned());
     own
+}
+
+/// Replaces the temporary configs in `found` with the original values, if the source topic is a mirror that
+/// still has a temporary cleanup policy or the configs for removing fillers.
+pub fn show_original_configs(
+    catalog: &Catalog,
+    link: &Link,
+    source_topic: &str,
+    found: &mut BTreeMap<String, ConfigValue>,
+) {
+    let routes = catalog.routes();
+    if let Some(hop) = routes.previous_hop(link, source_topic) {
+        cleaning::show_originals(&hop.mirror.replaced_configs, found);
+    }
+    let mut upstream = routes.mirrors_at(&link.source_cluster_id, source_topic).map(|hop| hop.mirror);
+    let temporary = upstream.find(|mirror| is_in_effect(mirror, found));
+    let Some(mirror) = temporary.filter(|mirror| mirror.is_compact_only()) else { return };
+    for (key, _) in CONFIGS {
+        match (mirror.configs.get(key), found.get_mut(key)) {
+            (Some(own), Some(found)) => found.value.clone_from(own),
+            _ => drop(found.remove(key)),
+        }
+    }
 }
 
 #[cfg(test)]
@@ -153,9 +178,9 @@ mod tests {
         let value =
             |found: &BTreeMap<String, ConfigValue>, key: &str| found.get(key).map(|of| of.value.clone());
         let mut elsewhere = found.clone();
-        crate::clusters::chained_source::undo_temporary_configs(&catalog, &onwards, "other", &mut elsewhere);
+        show_original_configs(&catalog, &onwards, "other", &mut elsewhere);
         assert_eq!(value(&elsewhere, "cleanup.policy"), Some("compact,delete".into()));
-        crate::clusters::chained_source::undo_temporary_configs(&catalog, &onwards, "state", &mut found);
+        show_original_configs(&catalog, &onwards, "state", &mut found);
         let keys = ["cleanup.policy", "retention.ms", "retention.bytes"];
         assert_eq!(keys.map(|key| value(&found, key)), [Some("compact".into()), Some("7000".into()), None]);
     }

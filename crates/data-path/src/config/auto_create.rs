@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use catalog::cuts::STAGING_PREFIX;
 use catalog::ownership::RECORD_PREFIX;
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
+use catalog::routes::Hop;
+use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use kafka::{ErrorCode, Metadata};
 use settings::filters::Filters;
 use settings::link_keys::{AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_FILTERS};
@@ -51,7 +52,7 @@ pub fn parallel_mirror<'a>(
     link: &'a Link,
     topic: &str,
 ) -> Option<(&'a Link, &'a MirrorTopic)> {
-    catalog.parallel_links(link).find_map(|other| {
+    catalog.routes().parallel(link).find_map(|other| {
         let mirror = other.mirrors.get(link.mirror_name(topic).as_str())?;
         (*mirror.source_topic == *topic && mirror.source_deletion.is_none()).then_some((other, &**mirror))
     })
@@ -71,7 +72,8 @@ fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, F
         return Vec::new();
     }
     let others = catalog
-        .parallel_links(link)
+        .routes()
+        .parallel(link)
         .filter(|other| other.is_transactional() && other.prefix() == link.prefix());
     others.filter_map(|other| Some((other, filters_of(other)?))).collect()
 }
@@ -80,7 +82,6 @@ fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, F
 pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: &Metadata) -> AutoCreatePlan {
     let mirrored: BTreeSet<&str> = link.mirrors_with_source().map(|mirror| &*mirror.source_topic).collect();
     let named: BTreeSet<&str> = filters.literal_names().collect();
-    let at_source = mirrors_at(catalog, &link.source_cluster_id);
     let detects_tools = AUTO_CREATE_DETECT_TOOLS.is_enabled(&link.configs);
     let preferred = preferred_links(catalog, link);
     let mut plan = AutoCreatePlan::default();
@@ -101,17 +102,16 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
             continue;
         }
         let topic_id = found.as_ref().map_or(TopicId::NONE, |found| TopicId(*found.topic_id.as_bytes()));
-        let upstream = at_source.get(&**topic);
-        let comes_from_here = upstream.is_some_and(|(other, mirror)| {
-            other.source_cluster_id == link.destination_cluster_id
-                && *mirror.source_topic == link.mirror_name(topic)
+        let upstream = catalog.routes().previous_hop(link, topic);
+        let comes_from_here = upstream.is_some_and(|hop| {
+            hop.link.is_reverse_of(link) && *hop.mirror.source_topic == link.mirror_name(topic)
         });
         if let Some((other, mirror)) = parallel_mirror(catalog, link, topic)
             && mirror.source_topic_id.may_match(&topic_id.0)
         {
             plan.remarks.insert(topic.as_str().into(), describe_owner(other, mirror));
             plan.on_other_links.insert(topic.clone(), other.name.clone());
-        } else if let Some((other, _)) = upstream
+        } else if let Some(Hop { link: other, .. }) = upstream
             && comes_from_here
         {
             let remark = format!(
@@ -119,7 +119,7 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
                 other.name
             );
             plan.remarks.insert(topic.as_str().into(), remark);
-        } else if let Some((other, _)) = upstream
+        } else if let Some(Hop { link: other, .. }) = upstream
             && !is_named
         {
             let remark = format!(
@@ -152,16 +152,9 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
     plan
 }
 
-/// Returns the cluster's mirror topics that have not stopped, each with its link.
-fn mirrors_at<'a>(catalog: &'a Catalog, cluster_id: &str) -> BTreeMap<&'a str, (&'a Link, &'a MirrorTopic)> {
-    let links = catalog.links.values().filter(|link| *link.destination_cluster_id == *cluster_id);
-    let mirrors = links.flat_map(|link| link.mirrors.values().map(move |mirror| (link, mirror)));
-    let running = mirrors.filter(|(_, mirror)| mirror.status != MirrorStatus::Stopped);
-    running.map(|(link, mirror)| (&*mirror.name, (&**link, &**mirror))).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use catalog::MirrorStatus;
     use kafka::TopicMetadata;
     use settings::filters::EVERY_TOPIC;
 

@@ -119,10 +119,7 @@ pub fn apply<'a>(
 /// Returns the path of the mirror that has replaced a stopped one, and that shows the steps which its stop still owes.
 fn reversed_mirror(catalog: &Catalog, link: &Link, topic: &str) -> Option<String> {
     let former_source = topic.strip_prefix(link.prefix())?;
-    let mut opposite = catalog.links.values().filter(|back| back.is_reverse_of(link));
-    opposite
-        .find(|back| back.mirrors.contains_key(former_source))
-        .map(|back| views::mirror_path(back, former_source))
+    catalog.routes().reversal(link, former_source).map(|hop| views::mirror_path(hop.link, former_source))
 }
 
 /// Names the overrides that a mirror loses, if there are any.

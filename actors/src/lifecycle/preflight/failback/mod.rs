@@ -15,7 +15,6 @@ mod writers;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use api_model::DivergentPartition;
 use catalog::failback::{Failback, FailbackMode};
@@ -46,22 +45,10 @@ impl FailbackRoute<'_> {
     }
 }
 
-/// Returns the links on which the mirror's source can become a mirror. They lead from the mirror's
-/// destination to its source, and their prefix allows the topic name.
-pub fn reverse_links<'a>(catalog: &'a Catalog, link: &Link, stopped: &MirrorTopic) -> Vec<&'a Arc<Link>> {
-    let leads_back =
-        |back: &&Arc<Link>| back.is_reverse_of(link) && stopped.source_topic.starts_with(back.prefix());
-    catalog.links.values().filter(leads_back).collect()
-}
-
 /// Returns advice to fail back if the planned mirror would replace the topic that its source was mirrored
 /// from. That topic may hold the only copy of records that were never mirrored.
 pub fn failback_hint(catalog: &Catalog, link: &Link, plan: &MirrorPlan) -> Option<String> {
-    let is_forward = |forward_link: &&Arc<Link>| {
-        forward_link.source_cluster_id == link.destination_cluster_id
-            && forward_link.destination_cluster_id == link.source_cluster_id
-    };
-    let there = catalog.links.values().filter(is_forward).find(|there| {
+    let there = catalog.routes().opposite(link).find(|there| {
         let mirror = there.mirrors.get(&*plan.source_topic);
         mirror.is_some_and(|mirror| {
             mirror.status == MirrorStatus::Stopped && *mirror.source_topic == *plan.mirror_topic

@@ -14,10 +14,10 @@ use settings::link_keys::{ACL_ACCEPTED_READERS, ACL_DESTINATION_CLOSED};
 use super::holds::{Hold, Holds};
 use super::{AccessInput, is_public, needs, topic};
 use crate::sync::acls::deny_overlap::MissingDenies;
-use crate::sync::acls::mirrors::{grants_write, is_literal_for};
+use crate::sync::acls::mirrors::{grants_write, has_returning_clients, is_literal_for};
 use crate::sync::acls::plan::{AclPlan, AclPlanInput};
 use crate::sync::acls::settings::AclSyncMode;
-use crate::sync::acls::{after_move, staging};
+use crate::sync::acls::staging;
 
 /// The search for readers ends after this many ACLs, because each may be compared with every mirror.
 const EXPOSURES_MAX: usize = 10;
@@ -270,7 +270,7 @@ fn admitted_readers(input: AccessInput<'_>, destination: &Authorizer<'_>, plan: 
                 reads_staging && mirrors.values().any(|mirror| is_refused(input, reader, mirror));
             is_exposed.then(|| (reader, staging::topics()))
         })?;
-        let cure = match input.is_local(grant) && after_move::leads_home(input.catalog, input.link) {
+        let cure = match input.is_local(grant) && has_returning_clients(input.catalog, input.link) {
             true => format!(
                 "Lockstep did not create this ACL, so a revocation at the source does not delete it. If it is \
                  revoked, run the kafka-acls command that 'lockstep doctor --link {}' prints. Otherwise narrow it",

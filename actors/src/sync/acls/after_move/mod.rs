@@ -22,10 +22,10 @@ pub use self::compare::{AccessChange, CHANGES_MAX};
 use self::compare::{Move, Side};
 use super::access::derived::{is_part_of, is_placeholder};
 use super::access::facts::Clusters;
-use super::mirrors::{grants_write, narrowed};
+use super::mirrors::{grants_write, has_returning_clients, narrowed};
 use super::plan::AclPlan;
 use super::preview::plan_now;
-use super::read::{AclLists, acls_from_destination, is_former_source, reverse_links, written_by_others};
+use super::read::{AclLists, acls_from_destination, written_by_others};
 use super::settings::AclSettings;
 use super::{record, recovery_topics, staging, write_block};
 
@@ -71,7 +71,7 @@ pub fn predict<'a>(
         let mut copied =
             &settings.prefix.at_destination(&lists.source.acls) - &acls_from_destination(catalog, link);
         copied.retain(|acl| settings.selects(acl) && !lists.own_principals.contains(&*acl.principal));
-        let is_return = mirrors.iter().any(|mirror| is_former_source(catalog, link, &mirror.name));
+        let is_return = mirrors.iter().any(|mirror| catalog.routes().leads_home(link, mirror));
         let exported =
             if is_return { exported(catalog, link, &lists.destination.acls) } else { BTreeSet::new() };
         let after = after_stop(&lists.destination.acls, &plan, &copied, mirrors);
@@ -132,11 +132,6 @@ fn after_stop(
     after
 }
 
-/// Returns true if a running mirror of the link was a source before.
-pub(super) fn leads_home(catalog: &Catalog, link: &Link) -> bool {
-    link.mirrors.values().any(|mirror| !mirror.is_fenced() && is_former_source(catalog, link, &mirror.name))
-}
-
 /// Describes the ACLs that only one cluster has deleted since the clients left. A round records the result, because
 /// a failover cannot read the source.
 pub(super) fn outdated_acls(
@@ -145,7 +140,7 @@ pub(super) fn outdated_acls(
     settings: &AclSettings,
     lists: &AclLists,
 ) -> Option<String> {
-    if !leads_home(catalog, link) {
+    if !has_returning_clients(catalog, link) {
         return None;
     }
     let at_source = settings.prefix.at_destination(&lists.source.acls);
@@ -189,7 +184,7 @@ fn copies_without_original(
     lists: &AclLists,
 ) -> BTreeSet<Acl> {
     let at_home = &lists.destination.acls;
-    let outward = reverse_links(catalog, link).filter(|other| other.prefix().is_empty());
+    let outward = catalog.routes().opposite(link).filter(|other| other.prefix().is_empty());
     let mut copies: BTreeSet<Acl> = outward.flat_map(|other| record::written(catalog, &other.id)).collect();
     copies.retain(|acl| {
         !at_home.contains(acl)
@@ -204,11 +199,11 @@ fn copies_without_original(
 /// Returns the ACLs of a former source that went with its clients when they left. If the link on which they left is
 /// deleted, that may be true of every ACL.
 fn exported(catalog: &Catalog, link: &Link, at_home: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-    if reverse_links(catalog, link).next().is_none() {
+    if catalog.routes().opposite(link).next().is_none() {
         return at_home.clone();
     }
     let mut exported = BTreeSet::new();
-    for outward in reverse_links(catalog, link) {
+    for outward in catalog.routes().opposite(link) {
         let settings = AclSettings::configured(&outward.configs);
         let has_arrived =
             |acl: &Acl| may_have_arrived(acl, record::state(catalog, &outward.id, &record::binding(acl)));

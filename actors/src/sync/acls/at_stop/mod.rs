@@ -269,7 +269,7 @@ async fn without_sync(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     // A parallel link withholds the grants of this link's mirrors too, and leaves stopped topics alone.
     let mut links = vec![&set.context.link];
     if let Some(link) = applied.catalog.links.get(&set.context.link) {
-        links.extend(applied.catalog.parallel_links(link).map(|other| &other.id));
+        links.extend(applied.catalog.routes().parallel(link).map(|other| &other.id));
     }
     let outcome = |mirror: &MirrorTopic| {
         let mut outcome = StepOutcome::default();

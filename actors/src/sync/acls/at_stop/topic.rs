@@ -17,7 +17,7 @@ use crate::sync::acls::attempt::Refusals;
 use crate::sync::acls::denied_writes::BlanketDenies;
 use crate::sync::acls::mirrors::grants_write;
 use crate::sync::acls::plan::RecordedAcls;
-use crate::sync::acls::read::{is_former_source, topic_acls_from_destination};
+use crate::sync::acls::read::topic_acls_from_destination;
 use crate::sync::acls::record;
 use crate::sync::acls::settings::AclSettings;
 use crate::sync::stop_set::StepOutcome;
@@ -66,7 +66,7 @@ impl TopicAcls<'_> {
             settings: self.input.settings,
             own_principals: self.input.own_principals,
             from_destination: &self.from_destination,
-            is_former_source: is_former_source(self.input.catalog, self.input.link, &self.mirror.name),
+            is_former_source: self.input.catalog.routes().leads_home(self.input.link, self.mirror),
             unexpanded: &NONE,
         }
     }

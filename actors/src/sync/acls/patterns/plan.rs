@@ -14,7 +14,7 @@ use settings::link_keys::ACL_SYNC_MODE;
 
 use super::{Topics, is_lockstep_topic};
 use crate::sync::acls::deny_overlap::{MissingDenies, blocked_remark};
-use crate::sync::acls::mirrors::{matching, narrowed, to_same_destination};
+use crate::sync::acls::mirrors::{matching, narrowed};
 
 pub type Obstacles = BTreeMap<Acl, Obstacle>;
 
@@ -85,7 +85,8 @@ pub fn risk(obstacles: &Obstacles, mirror: &MirrorTopic) -> Option<RiskChange> {
 /// Returns the destination's mirrors, of any link, that no producer may reach yet. A fenced mirror counts until it is
 /// `ready`, because its stop must first read its log ends and restore its configs.
 pub fn closed_mirrors(catalog: &Catalog, link: &Link, ready: &Topics) -> Topics {
-    let mirrors = to_same_destination(catalog, link).flat_map(|link| link.mirrors.values());
+    let mirrors =
+        catalog.routes().arriving_at(&link.destination_cluster_id).flat_map(|link| link.mirrors.values());
     let closed =
         mirrors.filter(|mirror| mirror.status != MirrorStatus::Stopped && !ready.contains(&mirror.name));
     closed.map(|mirror| mirror.name.clone()).collect()

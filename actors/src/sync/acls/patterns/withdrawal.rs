@@ -9,12 +9,12 @@ use catalog::acls::AclState;
 use catalog::{Catalog, Link, LinkId};
 use data_path::support::catalog_port::CatalogPort;
 use kafka::Client;
-use kafka::api::acls::{self, Acl};
+use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 
 use super::{Topics, covers_any, is_lockstep_topic, topic_names};
 use crate::sync::acls::attempt::{Attempt, Failure};
-use crate::sync::acls::mirrors::{DestinationMirrors, grants_write, matching, narrowed, to_same_destination};
+use crate::sync::acls::mirrors::{DestinationMirrors, grants_write, matching, narrowed};
 use crate::sync::acls::read::{own_principals, read, read_topics};
 use crate::sync::acls::scope::Scope;
 use crate::sync::acls::settings::AclSettings;
@@ -61,8 +61,9 @@ pub async fn withdraw_for_all_links(attempt: Attempt<'_>, closing: &Topics) -> R
     let applied = attempt.catalog.applied();
     let Some(link) = applied.catalog.links.get(attempt.link) else { return Ok(()) };
     let is_concerned =
-        |link: &&Arc<Link>| created(&applied.catalog, link).iter().any(|acl| covers_any(acl, closing));
-    let links: Vec<&Arc<Link>> = to_same_destination(&applied.catalog, link).filter(is_concerned).collect();
+        |link: &&Link| created(&applied.catalog, link).iter().any(|acl| covers_any(acl, closing));
+    let links: Vec<&Link> =
+        applied.catalog.routes().arriving_at(&link.destination_cluster_id).filter(is_concerned).collect();
     for link in links {
         Box::pin(withdraw(Attempt { link: &link.id, ..attempt }, closing)).await?;
     }
@@ -161,8 +162,11 @@ pub(super) async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> 
 fn while_none_is_fenced(attempt: Attempt<'_>, link: Arc<Link>, closed: Topics) -> Gate {
     permit::narrow(attempt.gate.clone(), attempt.catalog, move |catalog| {
         let is_fenced = |topic: &Arc<str>| {
-            let mut mirrors =
-                to_same_destination(catalog, &link).filter_map(|link| link.mirrors.get(topic)).peekable();
+            let mut mirrors = catalog
+                .routes()
+                .arriving_at(&link.destination_cluster_id)
+                .filter_map(|link| link.mirrors.get(topic))
+                .peekable();
             mirrors.peek().is_some() && mirrors.all(|mirror| mirror.is_fenced())
         };
         !closed.iter().any(is_fenced)
@@ -184,8 +188,11 @@ pub async fn kept_grants_warning(
     let own = own_principals(source, destination, &settings).await.map_err(|error| error.detail)?;
     let names: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
     let listed = read_topics(destination, &names, 0).await.map_err(|error| error.to_string())?;
-    let withdrawn: BTreeSet<Acl> =
-        to_same_destination(catalog, link).flat_map(|link| created(catalog, link)).collect();
+    let withdrawn: BTreeSet<Acl> = catalog
+        .routes()
+        .arriving_at(&link.destination_cluster_id)
+        .flat_map(|link| created(catalog, link))
+        .collect();
     let mut grants = &listed.described.acls - &withdrawn;
     grants.retain(|acl| grants_write(acl) && covers_any(acl, topics) && !own.contains(&*acl.principal));
     let Some(example) = grants.first() else { return Ok(None) };

@@ -14,7 +14,7 @@ use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Action, Catalog, Link};
 use futures_util::future::BoxFuture;
-use kafka::api::acls::{self, Acl, AclResults, Operation};
+use kafka::api::acls::{Acl, Operation};
 use kafka::api::authorized;
 use kafka::authorizer::inquiry::Usage;
 use kafka::net::connection::Gate;
@@ -23,7 +23,7 @@ use kafka::{Client, Connection, Error};
 use self::plan::{DenyPlan, Facts, deny};
 use super::access::facts::KnownRules;
 use super::attempt::{Attempt, Failure, within};
-use super::read::{connect, read_topics, reverse_links};
+use super::read::{connect, read_topics};
 use super::record::from_binding;
 use super::settings::own_principals_of;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
@@ -58,7 +58,7 @@ async fn read_facts(
 /// A reverse link inherits the key only with the ACL sync, so both links count.
 fn declared_principals(catalog: &Catalog, link: &Link) -> BTreeSet<String> {
     let mut declared = own_principals_of(&link.configs);
-    declared.extend(reverse_links(catalog, link).flat_map(|other| own_principals_of(&other.configs)));
+    declared.extend(catalog.routes().opposite(link).flat_map(|other| own_principals_of(&other.configs)));
     declared
 }
 

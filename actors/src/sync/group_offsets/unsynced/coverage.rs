@@ -42,11 +42,11 @@ impl<'a> Coverage<'a> {
     /// Returns `None` if the link cannot have the risk, whatever the source's groups have committed.
     pub fn of(catalog: &'a Catalog, link: &'a Link) -> Option<Self> {
         let groups = group_filters(link);
-        let is_alone = catalog.parallel_links(link).next().is_none();
+        let is_alone = catalog.routes().parallel(link).next().is_none();
         if groups.is_empty() || (is_alone && !groups.has_specific_includes()) {
             return None;
         }
-        let others = catalog.parallel_links(link).map(|other| OtherLink {
+        let others = catalog.routes().parallel(link).map(|other| OtherLink {
             name: &other.name,
             groups: group_filters(other),
             by_source_topic: other
@@ -55,10 +55,7 @@ impl<'a> Coverage<'a> {
                 .map(|mirror| (&*mirror.source_topic, &**mirror))
                 .collect(),
         });
-        let opposite = catalog.links.values().filter(|other| {
-            other.source_cluster_id == link.destination_cluster_id
-                && other.destination_cluster_id == link.source_cluster_id
-        });
+        let opposite = catalog.routes().opposite(link);
         let mut checked_elsewhere: BTreeSet<&str> =
             link.mirrors.values().map(|mirror| &*mirror.source_topic).collect();
         checked_elsewhere.extend(opposite.flat_map(|other| other.mirrors.keys()).map(|name| &**name));

@@ -59,7 +59,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     for count in 0u64.. {
         let mut pause_min = Duration::ZERO;
         let applied = shared.catalog.watch().borrow().clone();
-        let links = || links_to(&applied.catalog, &shared.cluster_id);
+        let links = || applied.catalog.routes().arriving_at(&shared.cluster_id);
         let mut mirrored = None;
         if let Some(client) = shared.client() {
             let watched = poller.watch_list.due(shared.now());
@@ -125,7 +125,7 @@ async fn wait_for_backlog(shared: &GovernorShared, polled_at: Instant, configure
             return;
         }
         let manages = |link: &Link| link.manager.named().is_none_or(|node| node == shared.catalog.node());
-        let is_manager = links_to(&applied.catalog, &shared.cluster_id).any(manages);
+        let is_manager = applied.catalog.routes().arriving_at(&shared.cluster_id).any(manages);
         let interval = if is_manager { POLL_INTERVAL_MAX } else { IDLE_POLL_INTERVAL };
         if polled_at.elapsed() >= interval {
             return;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use actors::lifecycle::preflight::failback::{FailbackRoute, reverse_links};
+use actors::lifecycle::preflight::failback::FailbackRoute;
 use api_model::names::check_name;
 use catalog::command::NewLink;
 use catalog::failback::FailbackMode;
@@ -18,8 +18,7 @@ use crate::error::{ApiError, ApiResult};
 /// Returns the link named `wanted`, or else the only link that leads back. A missing link is drafted.
 pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -> ApiResult<ReverseLink> {
     let source = writable_source(catalog, link)?;
-    let leads_back = |back: &&Arc<Link>| back.is_reverse_of(link) && back.prefix().is_empty();
-    let all: Vec<_> = catalog.links.values().filter(leads_back).collect();
+    let all: Vec<_> = catalog.routes().opposite(link).filter(|back| back.prefix().is_empty()).collect();
     let used = |from: &Link, to: &Link| {
         from.operations.latest.as_ref().is_some_and(|latest| latest.back.as_ref() == Some(&to.id))
     };
@@ -28,7 +27,7 @@ pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -
     let partner =
         partner.or_else(|| all.iter().find(|back| back.name == link.name || *back.name == default_name));
     // The reverse link of another link has that link's filters and syncs.
-    let is_free = |back: &&&Arc<Link>| {
+    let is_free = |back: &&&Link| {
         back.operations.latest.is_none() && !catalog.links.values().any(|other| used(other, back))
     };
     let free: Vec<_> = all.iter().filter(is_free).collect();
@@ -48,7 +47,9 @@ pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -
         }
     };
     match catalog.link_on(&source.name, name) {
-        Some(back) if leads_back(&back) => Ok(ReverseLink::Existing(back.id.clone())),
+        Some(back) if all.iter().any(|known| known.id == back.id) => {
+            Ok(ReverseLink::Existing(back.id.clone()))
+        }
         Some(_) => Err(ApiError::invalid(
             "back_link",
             format!(
@@ -132,7 +133,9 @@ fn find_reverse_link<'a>(
     stopped: &MirrorTopic,
     wanted: Option<&str>,
 ) -> ApiResult<&'a Arc<Link>> {
-    let all = reverse_links(catalog, link, stopped);
+    let allows_name = |back: &&Link| stopped.source_topic.starts_with(back.prefix());
+    let opposite = catalog.routes().opposite(link).filter(allows_name);
+    let all: Vec<&Arc<Link>> = opposite.map(|back| &catalog.links[&back.id]).collect();
     let named = |name: &str| all.iter().copied().find(|back| &*back.name == name);
     let conflict = |message: String| Err(ApiError::conflict(message));
     let source = catalog.cluster(&link.source_cluster_id).map(|cluster| cluster.name.clone());

@@ -7,7 +7,7 @@ use actors::lifecycle::preflight::PreflightError;
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::states::{Health, MirrorStatus};
 use api_model::{Finding, MirrorRow, ProblemKind, Subject};
-use assessment::protection::{BEHIND_FROM_MS, is_stop_final, standby_for};
+use assessment::protection::{BEHIND_FROM_MS, is_stop_final};
 use assessment::snapshot::ObservedLink;
 use catalog::{MirrorError, MirrorTopic, NodeState};
 use codes::doctor::{self, Check, Diagnosis};
@@ -105,7 +105,7 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
                 .with_commands([scope.link_command("resume", "")]),
         );
     }
-    if let Some(other) = standby_for(scope.catalog, scope.link) {
+    if let Some(other) = scope.catalog.routes().successor(scope.link) {
         return or_ok(
             findings,
             Check::Mirrors,

@@ -34,7 +34,7 @@ pub fn row(
             link.name
         ));
     }
-    for back in catalog.links.values().filter(|other| other.is_reverse_of(link)) {
+    for back in catalog.routes().opposite(link) {
         if back.mirrors.values().any(|mirror| mirror.awaits_preparation()) {
             let name = &back.name;
             let destination = &back.destination;

@@ -94,13 +94,9 @@ pub async fn truncate_and_restore(
 /// Returns the stopped mirrors of the links that lead in the opposite direction of `back`.
 fn stopped_mirrors<'a>(catalog: &'a Catalog, back: &Link) -> StoppedMirrors<'a> {
     let mut stopped = StoppedMirrors::new();
-    for link in catalog.links.values() {
-        let is_forward = link.source_cluster_id == back.destination_cluster_id
-            && link.destination_cluster_id == back.source_cluster_id;
-        for mirror in
-            link.mirrors.values().filter(|mirror| is_forward && mirror.status == MirrorStatus::Stopped)
-        {
-            stopped.entry(&*mirror.source_topic).or_default().push((&**link, &**mirror));
+    for link in catalog.routes().opposite(back) {
+        for mirror in link.mirrors.values().filter(|mirror| mirror.status == MirrorStatus::Stopped) {
+            stopped.entry(&*mirror.source_topic).or_default().push((link, &**mirror));
         }
     }
     stopped

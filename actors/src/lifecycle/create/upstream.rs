@@ -1,16 +1,10 @@
-//! Handles a source topic that is itself a mirror in this fleet.
+//! Decides how long the set-up waits for a source topic that is itself a mirror in this fleet.
 //!
-//! While the upstream mirror fills its prefix, its log holds fillers that are trimmed later and must not be
-//! mirrored. The upstream topic may also have temporary or held configs that the downstream mirror must not
-//! copy. A new mirror also waits for the upstream topic's log cleaner to remove the fillers of `gap.fill=cleaner`.
+//! While the upstream mirror fills its prefix, its log holds fillers that are trimmed later and must not be mirrored.
+//! A new mirror also waits for the upstream topic's log cleaner to remove the fillers of `gap.fill=cleaner`.
 
-use std::collections::BTreeMap;
-
-use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
-use kafka::api::topics::ConfigValue;
-
-use crate::clusters::temporary_cleanup_policy;
-use crate::config::topic::cleaning;
+use catalog::routes::Hop;
+use catalog::{Catalog, MirrorKey, MirrorStatus, MirrorTopic};
 
 /// The time within which a mirror that has become ready records whether it has a prefix to fill.
 const PREFIX_KNOWN_WITHIN_MS: i64 = 5_000;
@@ -18,8 +12,8 @@ const PREFIX_KNOWN_WITHIN_MS: i64 = 5_000;
 /// Returns the reason to wait if the source topic is a mirror whose prefix may not be settled yet, or whose
 /// fillers are about to be removed.
 pub fn wait_reason(catalog: &Catalog, key: &MirrorKey, mirror: &MirrorTopic, now_ms: i64) -> Option<String> {
-    let mut upstream = upstream_mirrors(catalog, catalog.links.get(&key.link)?, &mirror.source_topic);
-    upstream.find_map(|(link, upstream)| {
+    let source = &catalog.links.get(&key.link)?.source_cluster_id;
+    catalog.routes().mirrors_at(source, &mirror.source_topic).find_map(|Hop { link, mirror: upstream }| {
         let fillers = match awaits_cleaning(upstream, mirror.status_since_ms) {
             true => " and holds fillers that the log cleaner has yet to remove",
             false if is_prefix_settled(upstream, now_ms) => return None,
@@ -41,53 +35,6 @@ fn awaits_cleaning(upstream: &MirrorTopic, created_ms: i64) -> bool {
             fillers.since_ms <= created_ms
                 && (fillers.to.is_some() || fillers.cleaned_at_ms.is_none_or(|at_ms| at_ms <= created_ms))
         })
-}
-
-/// Returns the mirrors, including stopped ones, whose destination topic is the given source topic of `link`.
-fn upstream_mirrors<'a>(
-    catalog: &'a Catalog,
-    link: &'a Link,
-    topic: &'a str,
-) -> impl Iterator<Item = (&'a Link, &'a MirrorTopic)> {
-    let upstream_link =
-        catalog.links.values().filter(|there| there.destination_cluster_id == link.source_cluster_id);
-    upstream_link.filter_map(|there| Some((&**there, &**there.mirrors.get(topic)?)))
-}
-
-/// Replaces the temporary configs in `found` with the original values, if the source topic is a mirror that
-/// still has a temporary cleanup policy or the configs for removing fillers.
-pub fn undo_temporary_configs(
-    catalog: &Catalog,
-    link: &Link,
-    topic: &str,
-    found: &mut BTreeMap<String, ConfigValue>,
-) {
-    for (_, mirror) in upstream_mirrors(catalog, link, topic) {
-        if mirror.status != MirrorStatus::Stopped {
-            cleaning::show_originals(&mirror.replaced_configs, found);
-        }
-    }
-    let temporary = upstream_mirrors(catalog, link, topic)
-        .find(|(_, mirror)| temporary_cleanup_policy::is_in_effect(mirror, found));
-    let Some((_, mirror)) = temporary.filter(|(_, mirror)| mirror.is_compact_only()) else { return };
-    for (key, _) in temporary_cleanup_policy::CONFIGS {
-        match (mirror.configs.get(key), found.get_mut(key)) {
-            (Some(own), Some(found)) => found.value.clone_from(own),
-            _ => drop(found.remove(key)),
-        }
-    }
-}
-
-/// Returns the values that the source topic's held configs will get when it stops. Returns `None` unless the
-/// source topic is a mirror that has not stopped.
-pub fn held_configs_after_stop(
-    catalog: &Catalog,
-    link: &Link,
-    topic: &str,
-) -> Option<BTreeMap<String, String>> {
-    let mut upstream = upstream_mirrors(catalog, link, topic);
-    let (_, mirror) = upstream.find(|(_, mirror)| mirror.status != MirrorStatus::Stopped)?;
-    Some(mirror.overridden_source_configs.clone())
 }
 
 fn is_prefix_settled(mirror: &MirrorTopic, now_ms: i64) -> bool {
@@ -165,25 +112,6 @@ mod tests {
         let fillers = Some(catalog::Fillers::begin(None, 5, 1, 101));
         let partitions = vec![catalog::model::MirrorPartition { fillers, ..Default::default() }];
         assert!(!awaits_cleaning(&MirrorTopic { partitions, ..Default::default() }, 100), "they are newer");
-    }
-
-    /// A chained mirror must not record the held values of its source as the values to restore.
-    #[test]
-    fn a_mirror_of_a_mirror_gets_what_the_first_source_has() {
-        let (mut catalog, [first, second]) = chain();
-        let link = Arc::make_mut(catalog.links.get_mut(&first.link).expect("a link"));
-        let mirror = Arc::make_mut(link.mirrors.get_mut(&first.topic).expect("a mirror"));
-        mirror.overridden_source_configs =
-            BTreeMap::from([("compression.type".to_owned(), "zstd".to_owned())]);
-        let wanted = mirror.overridden_source_configs.clone();
-        let found = |catalog: &Catalog, key: &MirrorKey| {
-            held_configs_after_stop(catalog, &catalog.links[&key.link], &key.topic)
-        };
-        assert_eq!(found(&catalog, &second), Some(wanted));
-        assert_eq!(found(&catalog, &first), None, "its source is not a mirror");
-        let link = Arc::make_mut(catalog.links.get_mut(&first.link).expect("a link"));
-        Arc::make_mut(link.mirrors.get_mut(&first.topic).expect("a mirror")).status = MirrorStatus::Stopped;
-        assert_eq!(found(&catalog, &second), None, "the stopped source has its own values");
     }
 
     #[test]

@@ -1,0 +1,124 @@
+//! The map of routes, which says how the links of a fleet connect its clusters (ADR 32).
+//!
+//! The map stores nothing. Each question is answered from the catalog, in a time that grows with the number of links.
+
+use std::sync::Arc;
+
+use crate::{Catalog, Link, MirrorStatus, MirrorTopic};
+
+#[derive(Clone, Copy)]
+pub struct Routes<'a> {
+    catalog: &'a Catalog,
+}
+
+/// One step of a topic's route: a mirror and its link.
+#[derive(Clone, Copy, Debug)]
+pub struct Hop<'a> {
+    pub link: &'a Link,
+    pub mirror: &'a MirrorTopic,
+}
+
+impl Hop<'_> {
+    /// Returns true until the mirror is STOPPED, and its topic belongs to clients.
+    pub fn is_copy(&self) -> bool {
+        self.mirror.status != MirrorStatus::Stopped
+    }
+}
+
+impl Catalog {
+    pub fn routes(&self) -> Routes<'_> {
+        Routes { catalog: self }
+    }
+}
+
+/// These methods relate links to each other. The link that they take need not be in the catalog yet.
+impl<'a> Routes<'a> {
+    fn links(self) -> impl Iterator<Item = &'a Link> {
+        self.catalog.links.values().map(Arc::as_ref)
+    }
+
+    /// Returns the links whose destination is this Kafka cluster.
+    pub fn arriving_at(self, cluster_id: &str) -> impl Iterator<Item = &'a Link> {
+        self.links().filter(move |link| *link.destination_cluster_id == *cluster_id)
+    }
+
+    /// Returns the other links with the same destination.
+    pub fn neighbours(self, link: &Link) -> impl Iterator<Item = &'a Link> {
+        self.arriving_at(&link.destination_cluster_id).filter(move |other| other.id != link.id)
+    }
+
+    /// Returns the other links with the same source and destination.
+    pub fn parallel(self, link: &Link) -> impl Iterator<Item = &'a Link> {
+        self.neighbours(link).filter(move |other| other.source_cluster_id == link.source_cluster_id)
+    }
+
+    /// Returns the links that lead from the link's destination to its source.
+    pub fn opposite(self, link: &Link) -> impl Iterator<Item = &'a Link> {
+        self.links().filter(move |other| other.is_reverse_of(link))
+    }
+
+    /// Returns the links that lead from a third cluster to the link's source.
+    pub fn upstream(self, link: &Link) -> impl Iterator<Item = &'a Link> {
+        self.arriving_at(&link.source_cluster_id).filter(move |other| !other.is_reverse_of(link))
+    }
+
+    /// Returns the opposite link if a failback or a reversal has handed it all topics of this link, and it still mirrors.
+    pub fn successor(self, link: &Link) -> Option<&'a Link> {
+        let latest = link.operations.latest.as_ref();
+        if !link.mirrors.is_empty() || latest.is_some_and(|operation| operation.has_failed()) {
+            return None;
+        }
+        let back = latest.and_then(|operation| operation.back.as_ref());
+        // Several links can run in the other direction, so the operation's own reverse link comes first.
+        let own = self.opposite(link).filter(|other| back == Some(&other.id));
+        own.chain(self.opposite(link)).find(|other| {
+            let mut running = other.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped);
+            running.any(|mirror| back == Some(&other.id) || mirror.former_source.is_some())
+        })
+    }
+
+    /// Returns true if the mirror's source topic was once mirrored from the link's destination.
+    pub fn leads_home(self, link: &Link, mirror: &MirrorTopic) -> bool {
+        mirror.former_source.is_some()
+            || self.opposite(link).any(|other| self.has_left(other, &mirror.source_topic))
+    }
+
+    /// Returns true if the link has had a mirror of this name, which stopped and was then deleted or reversed.
+    fn has_left(self, link: &Link, topic: &str) -> bool {
+        self.catalog.acls.get(&link.id).is_some_and(|record| record.stopped.contains_key(topic))
+    }
+}
+
+/// These methods follow one topic.
+impl<'a> Routes<'a> {
+    /// Returns the mirrors, including stopped ones, that fill this topic of a Kafka cluster.
+    pub fn mirrors_at(self, cluster_id: &str, topic: &str) -> impl Iterator<Item = Hop<'a>> {
+        self.arriving_at(cluster_id)
+            .filter_map(move |link| Some(Hop { link, mirror: link.mirrors.get(topic)? }))
+    }
+
+    /// Returns the mirror that fills a source topic of the link, unless that topic belongs to clients.
+    pub fn previous_hop(self, link: &Link, source_topic: &str) -> Option<Hop<'a>> {
+        self.mirrors_at(&link.source_cluster_id, source_topic).find(Hop::is_copy)
+    }
+
+    /// Returns the hops through which records reach a source topic of the link, the nearest first. The source of the last
+    /// hop is the topic's origin, where its clients write. Without a hop, the link's own source is the origin.
+    pub fn to_origin(self, link: &Link, source_topic: &str) -> Vec<Hop<'a>> {
+        let mut hops: Vec<Hop<'a>> = Vec::new();
+        let mut next = self.previous_hop(link, source_topic);
+        // Empty topics can be mirrors of each other, so the walk ends at a mirror that it has seen.
+        while let Some(hop) =
+            next.filter(|hop| !hops.iter().any(|seen| std::ptr::eq(seen.mirror, hop.mirror)))
+        {
+            next = self.previous_hop(hop.link, &hop.mirror.source_topic);
+            hops.push(hop);
+        }
+        hops
+    }
+
+    /// Returns the mirror that a failback or a reversal has made of a source topic of the link. It may have stopped since.
+    pub fn reversal(self, link: &Link, source_topic: &str) -> Option<Hop<'a>> {
+        self.mirrors_at(&link.source_cluster_id, source_topic).find(|hop| hop.link.is_reverse_of(link))
+    }
+}
