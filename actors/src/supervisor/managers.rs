@@ -72,7 +72,7 @@ async fn release(port: Arc<dyn CatalogPort>, link: Arc<Link>, locks: Option<Arc<
     let in_doubt = match locks {
         Some(locks) => {
             let is_writing = timeout(WRITES_WAIT, locks.sync_writes().write()).await.is_err();
-            let updates = locks.commit_ledger().unsaved();
+            let updates = locks.commit_ledger().unsaved(tokio::time::Instant::now());
             let save =
                 |updates: &[_]| Action::SavePositions { link: link.id.clone(), updates: updates.to_vec() };
             for updates in updates.chunks(catalog::positions::UPDATES_MAX) {

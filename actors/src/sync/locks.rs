@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_path::support::partition_locks::PartitionLocks;
+use offset_rules::ledger::Ledger;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
-use crate::sync::acls::access::facts::LinkRules;
-use crate::sync::acls::patterns::ReadyMirrors;
-use crate::sync::group_offsets::ledger::Ledger;
+use super::acls::access::facts::LinkRules;
+use super::acls::patterns::ReadyMirrors;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.

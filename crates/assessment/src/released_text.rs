@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::group_offsets::{self, kept};
-use actors::sync::{acls, restored_offsets};
+use actors::sync::{acls, group_offsets, restored_offsets};
 use api_model::{ErrorRow, LagRow, Problem, ProblemKind, Subject};
 use catalog::schemas::{FEW_IDS_LEFT, SchemaReport};
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::{MirrorError, MirrorTopic};
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::stored;
+use offset_rules::kept;
 
 /// A working ACL sync confirms its record every minute, unless its interval is longer.
 const ACLS_STALE_FROM_MS: i64 = 300_000;

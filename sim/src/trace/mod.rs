@@ -23,7 +23,7 @@ use tracing::{Event, Level, Metadata, Subscriber};
 use crate::env::time::SimTime;
 
 /// Crates whose logs belong to the trace. Libraries' do not: openraft logs the machine's time.
-const TRACED_CRATES: [&str; 12] = [
+const TRACED_CRATES: [&str; 13] = [
     "actors",
     "assessment",
     "broker",
@@ -31,6 +31,7 @@ const TRACED_CRATES: [&str; 12] = [
     "consensus",
     "data_path",
     "kafka",
+    "offset_rules",
     "operations",
     "peers",
     "relay",

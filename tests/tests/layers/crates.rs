@@ -63,6 +63,7 @@ fn the_assessment_does_no_io() {
         "data-path",
         "humantime",
         "kafka",
+        "offset-rules",
         "peers",
         "relay",
         "serde",
@@ -92,8 +93,8 @@ fn places_with_io(src: &str) -> Vec<String> {
     let mut found = Vec::new();
     for file in imports::files(in_workspace(src)) {
         for (number, line) in (1..).zip(read(&file).lines()) {
-            // A method such as `awaits_preparation` is not the keyword.
-            let line = line.replace(".awaits_", ".");
+            // A method such as `awaits_preparation` is not the keyword, and the type of a point in time is no clock.
+            let line = line.replace(".awaits_", ".").replace("use tokio::time::Instant;", "");
             if !line.trim_start().starts_with("//") && signs.iter().any(|sign| line.contains(sign)) {
                 found.push(format!("{}:{number}", file.display()));
             }

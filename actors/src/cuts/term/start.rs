@@ -17,6 +17,7 @@ use data_path::support::concurrency::try_join_ordered;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::record::coordinator_logs::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use offset_rules::settings::OffsetSettings;
 use parking_lot::Mutex;
 use settings::filters::Filters;
 
@@ -24,7 +25,6 @@ use super::{HeldPartition, HeldPartitions, Term, held_partitions};
 use crate::cuts::context::Context;
 use crate::cuts::plan::{Commit, Planner};
 use crate::sync::group_offsets::cut::stable_offsets;
-use crate::sync::group_offsets::settings::OffsetSettings;
 
 impl HeldPartition {
     fn sealed(&self) -> Option<&SealedPartition> {

@@ -9,9 +9,9 @@ use api_model::limits::LISTED_MAX;
 use catalog::restored_offsets::RestoredOffsets;
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
+use offset_rules::restored::{ResumeRange, offsets_to_keep};
 
 use super::{MirrorPlan, PreflightError};
-use crate::sync::restored_offsets::plan::{ResumeRange, offsets_to_keep};
 use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
 /// The time limit for reading all groups. It is below the API's limit for planning a topic.

@@ -13,11 +13,11 @@ use data_path::config::link_size::LinkSize;
 use data_path::support::concurrency::together;
 use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Client, TopicMetadata};
+use offset_rules::settings::OffsetSettings;
 
 use super::log_ends::LogEndReading;
 use crate::sync::group_offsets::coordinators;
 use crate::sync::group_offsets::read::Side;
-use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::wait::Wait;
 
 /// A failover does not wait for the source, and reports unconfirmed log ends as unknown.

@@ -13,13 +13,13 @@ use data_path::clusters::high_watermarks::TopicEnds;
 use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::Client;
+use offset_rules::settings::OffsetSettings;
 
 use super::catch_up::QUIET;
 use super::promotion::Promotion;
 use super::unread::KnownBacklogs;
 use crate::lifecycle::link_operation::{TASK, set_remark};
 use crate::sync::group_offsets::at_stop::backlogs;
-use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::wait::Wait;
 
 pub(crate) fn is_held(link: &Link) -> bool {

@@ -53,7 +53,7 @@ fn last_positions(context: &LinkContext, topics: &[Stopping]) -> Vec<Action> {
     if promoted.is_empty() || !context.catalog.applied().catalog.supports(Feature::Waves) {
         return Vec::new();
     }
-    let unsaved = context.locks.commit_ledger().unsaved_at_stop(&promoted);
+    let unsaved = context.locks.commit_ledger().unsaved_at_stop(&promoted, tokio::time::Instant::now());
     unsaved
         .chunks(UPDATES_MAX)
         .map(|updates| Action::SavePositions { link: context.link.clone(), updates: updates.to_vec() })

@@ -13,9 +13,9 @@ use data_path::clusters::log_offsets::{self, OffsetKind, Readings};
 use data_path::support::concurrency::try_join_ordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
+use offset_rules::settings::OffsetSettings;
 
 use crate::sync::group_offsets::at_stop::{Backlog, backlogs};
-use crate::sync::group_offsets::settings::OffsetSettings;
 
 /// The maximum number of fetches in flight.
 const READS_MAX: usize = 16;

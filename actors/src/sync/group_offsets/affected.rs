@@ -13,6 +13,7 @@ use data_path::support::concurrency::try_join_ordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::subscriptions::{self, Subscription};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, timeout_at};
 
 use super::coordinators;
@@ -20,7 +21,6 @@ use super::findings::{GroupsByTopic, WITHOUT_OFFSET};
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::requests::Requests;
 use super::scan::GroupScan;
-use super::settings::OffsetSettings;
 use crate::sync::problems::{self, Request};
 
 /// The synced groups that consume each source topic, or the reason why they are not known.

@@ -6,82 +6,30 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::link_operation::OperationKind;
-use catalog::positions::Fingerprint;
 use catalog::risks::RiskKind;
-use catalog::{Catalog, Link, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Error;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use kafka::api::groups::{self, GroupOffsets};
 use kafka::net::connection::Gate;
+use offset_rules::back::{BackSyncStep, Position, may_write_source};
+use offset_rules::kept::list;
+use offset_rules::plan::{Author, original};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::cache::RENEW_INTERVAL;
 use super::findings::{Findings, GroupsByTopic};
-use super::kept::list;
-use super::ledger::fingerprint;
-use super::plan::Author;
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
-use super::settings::OffsetSettings;
 use crate::sync::permit;
 use crate::sync::problems::{self, Request};
 
 const DETAIL: &str =
     "the offset sync cannot copy the positions of these groups from the mirror to the source topic";
-
-/// Returns true if Lockstep may commit offsets for the mirror's source topic. It may not if that topic is itself a
-/// mirror that has stopped.
-pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
-    let mut upstream = catalog.routes().mirrors_at(&link.source_cluster_id, &mirror.source_topic);
-    !upstream.any(|hop| hop.mirror.is_fenced() || !hop.is_copy())
-}
-
-/// A position on a mirror that is not known to be Lockstep's.
-struct Position {
-    mirror: TopicPartition,
-    original: TopicPartition,
-    found: GroupOffset,
-    author: Author,
-    last_synced_back: Option<Fingerprint>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum BackSyncStep {
-    Nothing,
-    /// The source has the position already.
-    Confirm,
-    Commit,
-    /// The source lacks the position, and must not get it for this reason.
-    Refuse(&'static str),
-}
-
-impl Position {
-    /// `offsets` are the mirror's start offset and high watermark.
-    fn step(&self, at_source: Option<&GroupOffset>, (start, end): (i64, i64)) -> BackSyncStep {
-        let is_equal = at_source.map(fingerprint) == Some(fingerprint(&self.found));
-        let is_ahead = at_source.is_none_or(|source| source.offset < self.found.offset);
-        let is_source_own = at_source.is_some_and(|source| {
-            !source.has_leader_epoch && Some(fingerprint(source)) == self.last_synced_back
-        });
-        match self.author {
-            Author::Other if is_equal => BackSyncStep::Confirm,
-            Author::Other if is_ahead && self.found.offset > end => {
-                BackSyncStep::Refuse("it is beyond the mirror's end")
-            }
-            Author::Other if is_ahead || is_source_own => BackSyncStep::Commit,
-            // This commit renews Lockstep's own position at the source.
-            Author::SyncedBack if is_equal && is_source_own => BackSyncStep::Commit,
-            // The group may have been reset at the source since this position was committed.
-            Author::Unknown | Author::BeforeMirror if is_ahead && self.found.offset > start => {
-                BackSyncStep::Refuse("it is not known to be a client's commit on the mirror")
-            }
-            _ => BackSyncStep::Nothing,
-        }
-    }
-}
 
 /// The state between rounds.
 #[derive(Default)]
@@ -238,7 +186,7 @@ impl BackRound<'_> {
         for (group, offsets) in groups.positions {
             let Some(id) = settings.at_source(&group) else { continue };
             for (mirror, found) in offsets {
-                let Some(original) = read::original(link, &mirror) else { continue };
+                let Some(original) = original(link, &mirror) else { continue };
                 let author = context.author(&group, &mirror, &found);
                 if author != Author::Lockstep && (renews || author != Author::SyncedBack) {
                     let last_synced_back = context.locks.commit_ledger().last_synced_back(&group, &mirror);
@@ -290,65 +238,5 @@ impl BackRound<'_> {
             let mut mirrors = mirrors.keys().filter_map(|topic| link.mirrors.get(topic));
             mirrors.all(|mirror| may_write_source(catalog, link, mirror))
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use data_path::support::fixture;
-
-    use super::*;
-
-    /// The mirror holds the offsets 100 to 1,000, and Lockstep last synced 500 back.
-    fn step(author: Author, offset: i64, at_source: Option<i64>) -> BackSyncStep {
-        let at = TopicPartition { topic: "orders".into(), partition: 0 };
-        let (found, last_synced_back) = (GroupOffset::new(offset, ""), Some(Fingerprint::new(500, "")));
-        let position = Position { mirror: at.clone(), original: at, found, author, last_synced_back };
-        position.step(at_source.map(|offset| GroupOffset::new(offset, "")).as_ref(), (100, 1_000))
-    }
-
-    #[test]
-    fn a_clients_commit_moves_the_source_forward_and_rewinds_only_locksteps_commit() {
-        let steps = [None, Some(200), Some(300), Some(400), Some(500)].map(|at| step(Author::Other, 300, at));
-        assert_eq!(
-            steps,
-            [
-                BackSyncStep::Commit,
-                BackSyncStep::Commit,
-                BackSyncStep::Confirm,
-                BackSyncStep::Nothing,
-                BackSyncStep::Commit
-            ]
-        );
-        assert!(matches!(step(Author::Other, 1_001, None), BackSyncStep::Refuse(_)));
-    }
-
-    #[test]
-    fn a_reset_or_deletion_at_the_source_is_not_undone() {
-        for at_source in [None, Some(0)] {
-            assert_eq!(step(Author::Lockstep, 500, at_source), BackSyncStep::Nothing);
-            assert_eq!(step(Author::SyncedBack, 500, at_source), BackSyncStep::Nothing);
-            assert!(matches!(step(Author::Unknown, 500, at_source), BackSyncStep::Refuse(_)));
-            assert_eq!(
-                step(Author::Unknown, 100, at_source),
-                BackSyncStep::Nothing,
-                "raised to the mirror's start"
-            );
-        }
-        assert_eq!(step(Author::SyncedBack, 500, Some(500)), BackSyncStep::Commit, "a renewal");
-    }
-
-    #[test]
-    fn a_source_topic_that_is_a_stopped_mirror_gets_no_commit() {
-        let link = fixture::link(&[("orders", vec![])]);
-        let may_write = |status| {
-            let mut upstream =
-                Link { destination_cluster_id: link.source_cluster_id.clone(), ..link.clone() };
-            upstream.mirrors.values_mut().for_each(|mirror| Arc::make_mut(mirror).status = status);
-            let mut catalog = Catalog::default();
-            catalog.links.insert(upstream.id.clone(), Arc::new(upstream));
-            may_write_source(&catalog, &link, &link.mirrors["orders"])
-        };
-        assert_eq!([MirrorStatus::Active, MirrorStatus::Stopped].map(may_write), [true, false]);
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use kafka::Metadata;
 use kafka::api::groups::GroupOffsets;
+use offset_rules::plan::{Author, KeptOffset, Positions, Targets};
+use offset_rules::removal::Removals;
 use tokio::time::Instant;
 
 use super::obsolete::ObsoleteOffsets;
 use super::ordered::OrderedOffsets;
-use super::plan::{Author, KeptOffset, Positions, Targets};
-use super::removal::Removals;
 use super::scan::{GroupScan, Topics};
 
 /// The interval between full rounds. The other rounds read the destination only for the groups that have changed.

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::Feature;
 use data_path::config::timeouts::AMBIGUITY_WAIT;
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::join_unordered;
@@ -15,17 +14,19 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
+use offset_rules::follow::Follower;
+use offset_rules::ledger::CommitResult;
+use offset_rules::plan::{self, CommitPlan, Rules, Targets};
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
-pub use super::job::{GroupCommitError, GroupJob, GroupResult, GroupWork, StopWork};
-use super::ledger::CommitResult;
-use super::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
 use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, group_error};
 use super::requests::{Fetched, Requests};
 use crate::sync::problems::{self, Request};
 use crate::sync::{ExpectedProducers, SyncWriter};
+
+pub use super::job::{GroupCommitError, GroupJob, GroupResult, GroupWork, StopWork};
 
 /// The error codes that show that a group is in use. While a group has members, a commit by a non-member gets
 /// ILLEGAL_GENERATION (22), UNKNOWN_MEMBER_ID (25), REBALANCE_IN_PROGRESS (27) or STALE_MEMBER_EPOCH (113,
@@ -189,49 +190,11 @@ impl Coordinator<'_> {
     }
 
     fn follow(&self, group: &str, targets: &Targets, rules: &Rules, current: &GroupOffsets) -> CommitPlan {
-        for at in targets.keys().filter(|at| !current.contains_key(*at)) {
-            self.context.locks.commit_ledger().set_missing(group, at);
-        }
-        let mut taken_over = Vec::new();
-        let mut plan = plan::plan(targets, current, *rules, |at, found| {
-            let author = self.context.author(group, at, found);
-            let may_be_left = self.may_predate_reversal(group, at, found);
-            if author == Author::Other && (may_be_left || rules.policy == OffsetSyncPolicy::KeepDestination) {
-                self.context.locks.commit_ledger().set_foreign(group, at, Instant::now());
-            }
-            let is_inherited = matches!(author, Author::BeforeMirror | Author::Unknown);
-            if is_inherited && may_be_left {
-                taken_over.push(at.clone());
-                return Author::Lockstep;
-            }
-            if is_inherited && self.rewinds_inherited(at) { Author::Lockstep } else { author }
-        });
-        if matches!(self.context.writer, SyncWriter::Sync(_)) {
-            plan.take_over(taken_over, targets, current);
-        }
-        if matches!(self.context.writer, SyncWriter::Stop(_)) {
-            plan.complete_metadata(targets, current);
-        }
-        plan
-    }
-
-    /// Returns true if a group may have left this position when the topic was still the source. The catalog gets a
-    /// record once the sync has taken the position over, or has seen another client change it.
-    fn may_predate_reversal(&self, group: &str, at: &TopicPartition, found: &GroupOffset) -> bool {
         let catalog = &self.context.applied.catalog;
-        let mirror = catalog.links.get(&self.context.link).and_then(|link| link.mirrors.get(&at.topic));
-        let Some(former) = mirror.and_then(|mirror| mirror.former_source.as_ref()) else { return false };
-        former.topic.ends.get(at.partition as usize).is_some_and(|end| found.offset <= *end)
-            && catalog.supports(Feature::SavedPositions)
-            && self.context.record(group, at).is_none()
-    }
-
-    /// Returns true for a reversed topic of a transactional link. It keeps the offsets of the transactions that the failover
-    /// has lost, while the failback has removed their results from the other topics.
-    fn rewinds_inherited(&self, at: &TopicPartition) -> bool {
-        let link = self.context.applied.catalog.links.get(&self.context.link);
-        let mirror = link.filter(|link| link.is_transactional()).and_then(|link| link.mirrors.get(&at.topic));
-        mirror.is_some_and(|mirror| mirror.former_source.is_some())
+        let Some(link) = catalog.links.get(&self.context.link) else { return CommitPlan::default() };
+        let is_final = matches!(self.context.writer, SyncWriter::Stop(_));
+        let follower = Follower { catalog, link, is_final, now: Instant::now() };
+        follower.plan(&mut self.context.locks.commit_ledger(), group, targets, *rules, current)
     }
 
     /// Commits the plan. Metadata that is too large blocks only its own partition.

@@ -11,13 +11,13 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery, StableOffsets};
 use kafka::net::connection::Gate;
 use kafka::{Client, Metadata};
+use offset_rules::plan::{self, Limits, Rules};
+use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use tokio::time::{Instant, sleep};
 
 use super::commit::{self, GroupCommitError, GroupJob, GroupResult, GroupWork};
-use super::plan::{self, Limits, Rules};
 use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, Side, group_error};
-use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, coordinators, with_group};
 use crate::sync::SyncWriter;
 use crate::sync::context::LinkContext;

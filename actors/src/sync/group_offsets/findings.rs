@@ -7,11 +7,12 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorTopic};
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use offset_rules::plan::Author;
+use offset_rules::{kept, moved};
 
+use super::OffsetSyncContext;
 use super::cache::CachedGroup;
 use super::obsolete::{self, ObsoleteOffsets};
-use super::plan::Author;
-use super::{OffsetSyncContext, kept, moved};
 use crate::sync::problems;
 
 pub type GroupsByTopic = BTreeMap<Arc<str>, BTreeSet<String>>;

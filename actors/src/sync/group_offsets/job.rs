@@ -6,9 +6,8 @@ use data_path::status::problem::Problem;
 use kafka::ErrorCode;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets, OffsetQuery};
-
-use super::owed::StoredOffsets;
-use super::plan::{CommitPlan, Limits, Rules, Targets};
+use offset_rules::owed::StoredOffsets;
+use offset_rules::plan::{CommitPlan, Limits, Rules, Targets};
 
 pub struct GroupJob {
     pub group: String,

@@ -1,23 +1,23 @@
 //! `link sync-offsets --late`: copies the offsets that a group has committed at the source since its topics were
 //! promoted (ADR 9). This is an exception of CT-3, and it never replaces another client's commit.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use api_model::{LateOffsetRow, LateOffsets, LateOutcome};
-use catalog::positions::{GROUP_ID_BYTES_MAX, PositionUpdate, SavedPosition};
-use catalog::{Catalog, Link, MirrorTopic};
+use catalog::positions::{GROUP_ID_BYTES_MAX, PositionUpdate};
+use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
 use futures_util::future::BoxFuture;
-use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use kafka::api::groups::{self, GroupOffsets};
 use kafka::client::Client;
+use offset_rules::late::{decide, targets_in};
+use offset_rules::ledger::fingerprint;
+use offset_rules::plan::Targets;
 
 use super::affected::consumers_among;
-use super::ledger::{fingerprint, recorded_author};
 use super::ordered::lagging_mirror;
-use super::plan::{self, Author, Targets};
 use super::read::{self, Side, Wanted};
 use super::report::unreachable;
 use super::reset::{destination_error, fetch};
@@ -138,44 +138,4 @@ async fn read_targets(
         return Ok(Targets::new());
     }
     Ok(unchanged.into_iter().flat_map(|mirror| targets_in(mirror, &at_source)).collect())
-}
-
-/// A target never passes the mirrored records, because the two clusters have different records after them.
-fn targets_in(mirror: &MirrorTopic, at_source: &GroupOffsets) -> Targets {
-    let mut targets = Targets::new();
-    for (index, end) in (0..).zip(mirror.stop.iter().flat_map(|stop| &stop.ends)) {
-        if let Some(position) = at_source.get(&topic_partition(&mirror.source_topic, index)) {
-            let target = plan::target(position, mirror.start_offset(index as usize), end.records_end);
-            targets.insert(topic_partition(&mirror.name, index), target);
-        }
-    }
-    targets
-}
-
-fn decide(target: i64, found: Option<&GroupOffset>, record: Option<SavedPosition>) -> LateOutcome {
-    let Some(found) = found else { return LateOutcome::Moved };
-    match found.offset.cmp(&target) {
-        Ordering::Equal => LateOutcome::InStep,
-        Ordering::Greater => LateOutcome::Ahead,
-        Ordering::Less if recorded_author(found, record) == Author::Lockstep => LateOutcome::Moved,
-        Ordering::Less => LateOutcome::Kept,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_missing_offset_or_a_lower_one_of_lockstep_is_replaced() {
-        let synced = GroupOffset::new(40, "");
-        let record = Some(SavedPosition { fingerprint: fingerprint(&synced), saved_at_ms: 1 });
-        assert_eq!(decide(500, None, None), LateOutcome::Moved);
-        assert_eq!(decide(500, Some(&synced), record), LateOutcome::Moved);
-        assert_eq!(decide(30, Some(&synced), record), LateOutcome::Ahead);
-        assert_eq!(decide(500, Some(&synced), None), LateOutcome::Kept);
-        for own in [GroupOffset::new(41, ""), GroupOffset { has_leader_epoch: true, ..synced }] {
-            assert_eq!(decide(500, Some(&own), record), LateOutcome::Kept, "{own:?}");
-        }
-    }
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::api::fetch::TopicPartition;
+use offset_rules::plan::{LEGACY_MARK, is_marked};
 use runtime::backoff::ExponentialBackoff;
 use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
-use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
 use super::requests::Requests;
 use super::scan::GroupScan;

@@ -8,8 +8,8 @@
 //! The sync never joins a group. Brokers reject its commits for a group that has members, so such a group is
 //! skipped and reported.
 //!
-//! - `plan`: decides which offsets to commit, without I/O.
-//! - [`settings`]: the config keys.
+//! The crate `offset_rules` decides what to commit. The modules here read and write:
+//!
 //! - `task`: schedules the rounds.
 //! - `round`: syncs all groups once.
 //! - `ordered`: holds offsets back until the link's mirrors have passed them.
@@ -21,9 +21,6 @@
 //! - `scan`: limits what rounds read from a cluster with many groups.
 //! - `share_groups`: the remark about groups that cannot be synced.
 //! - `cache`: the state of groups between rounds.
-//! - `ledger`: tracks who committed a position.
-//! - [`kept`]: the remark about positions that are not overwritten.
-//! - [`moved`]: reports positions that were moved forward over another client's commit.
 //! - `obsolete`: finds synced positions that the source no longer has.
 //! - `removal`: removes those of a group that goes on with other topics.
 //! - `back`: copies clients' commits on a mirror to its source topic.
@@ -32,7 +29,6 @@
 //! - `findings`: the remarks and risks of a round.
 //! - [`at_stop`]: the steps of a stop.
 //! - `affected`: finds the groups that a stop affects.
-//! - `owed`: decides whether a stop may still commit a stored offset.
 //! - `maintenance`: the work between rounds.
 //! - `legacy_marks`: replaces the commit metadata of earlier versions.
 //! - [`report`]: compares the offsets of both clusters on request.
@@ -49,17 +45,12 @@ pub(crate) mod coordinators;
 pub(crate) mod cut;
 mod findings;
 mod job;
-pub mod kept;
 pub mod late;
-pub(crate) mod ledger;
 mod legacy_marks;
 mod maintenance;
-pub mod moved;
 mod obsolete;
 mod opposite;
 mod ordered;
-mod owed;
-pub(crate) mod plan;
 pub(crate) mod read;
 mod removal;
 pub mod report;
@@ -68,7 +59,6 @@ pub mod reset;
 pub(crate) mod revert;
 mod round;
 mod scan;
-pub mod settings;
 pub mod share_groups;
 pub(crate) mod task;
 mod unsynced;
@@ -83,14 +73,14 @@ use data_path::clusters::link_clusters::LinkClusters;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
+use offset_rules::plan::Author;
+use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use self::commit::MakeGate;
-use self::plan::Author;
-use self::settings::OffsetSettings;
-use crate::sync::context::LinkContext;
-use crate::sync::locks::SyncLocks;
-use crate::sync::{ExpectedProducers, SyncWriter};
+use super::context::LinkContext;
+use super::locks::SyncLocks;
+use super::{ExpectedProducers, SyncWriter};
 
 pub(super) use self::commit::IN_USE;
 

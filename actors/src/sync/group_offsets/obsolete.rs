@@ -13,14 +13,14 @@ use catalog::{Link, MirrorTopic};
 use data_path::status::problem::Problem;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
+use offset_rules::kept::list;
+use offset_rules::ledger::fingerprint;
+use offset_rules::plan::{Author, original};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
-use super::kept::list;
-use super::ledger::fingerprint;
-use super::plan::Author;
 use super::read::{self, GROUPS_PER_REQUEST, Side, Wanted};
-use super::settings::OffsetSettings;
 
 /// The shortest default of `offsets.retention.minutes` in any version of Kafka.
 const ABANDONED_AFTER_MS: i64 = 24 * 3_600_000;
@@ -96,10 +96,7 @@ impl ObsoleteOffsets {
         for (group, offsets) in &mut own {
             offsets.retain(|at, found| context.author(group, at, found) == Author::Lockstep);
             if let Some(group) = settings.at_source(group).filter(|_| !offsets.is_empty()) {
-                wanted.insert(
-                    group.to_owned(),
-                    offsets.keys().filter_map(|at| read::original(link, at)).collect(),
-                );
+                wanted.insert(group.to_owned(), offsets.keys().filter_map(|at| original(link, at)).collect());
             }
         }
         // A listing omits a group whose coordinator is moving, and one that Lockstep may no longer describe.
@@ -112,7 +109,7 @@ impl ObsoleteOffsets {
                 continue;
             };
             for (at, found) in offsets {
-                if read::original(link, &at).is_some_and(|original| !at_source.contains_key(&original)) {
+                if original(link, &at).is_some_and(|original| !at_source.contains_key(&original)) {
                     let is_old = is_abandoned(&found, context.record(&group, &at), context.clusters.now_ms());
                     let groups = if is_old { &mut self.abandoned } else { &mut self.deleted };
                     groups.entry(group.clone()).or_default().insert(at, found);

@@ -11,17 +11,19 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
+use offset_rules::back::may_write_source;
+use offset_rules::kept;
+use offset_rules::ledger::recorded_author;
+use offset_rules::plan::{Author, original};
+use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 use tokio::time::Instant;
 
+use super::OffsetSyncContext;
 use super::findings::Findings;
-use super::ledger::recorded_author;
-use super::plan::Author;
 use super::read::{self, Side, Wanted};
 use super::report::{self, OffsetState, OutOfSyncOffset};
 use super::scan::GroupScan;
-use super::settings::OffsetSettings;
-use super::{OffsetSyncContext, back, kept};
 use crate::sync::problems::{self, Request};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -77,7 +79,7 @@ pub async fn compare(
     for (group, offsets) in &groups.positions {
         for (at, position) in offsets {
             let Some((other, theirs, mirror)) = mirrors.get(&at.topic) else { continue };
-            let Some(original) = read::original(other, at) else { continue };
+            let Some(original) = original(other, at) else { continue };
             let record = catalog.saved_position(&other.key(&at.topic), group, at.partition);
             if matches!(recorded_author(position, record), Author::Lockstep | Author::SyncedBack) {
                 continue;
@@ -85,7 +87,7 @@ pub async fn compare(
             let synced_from = theirs.as_ref().and_then(|theirs| theirs.at_source(group));
             let is_synced_back = synced_from.is_some()
                 && theirs.as_ref().is_some_and(|theirs| theirs.syncs_back)
-                && back::may_write_source(catalog, other, mirror);
+                && may_write_source(catalog, other, mirror);
             let row = OutOfSyncOffset {
                 group: synced_from.map_or_else(|| settings.at_destination(group), str::to_owned),
                 mirror: at.clone(),

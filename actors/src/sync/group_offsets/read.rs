@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use catalog::{Link, MirrorTopic, TopicId};
+use catalog::{MirrorTopic, TopicId};
 use data_path::clusters::log::topic_partition;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
@@ -14,9 +14,9 @@ use kafka::api::groups::{GroupOffsets, OffsetQuery};
 use kafka::api::offsets;
 use kafka::client::coordinator;
 use kafka::{Client, Error, ErrorCode, Metadata};
+use offset_rules::plan::MirrorRange;
 
 use super::coordinators::{self, Listing};
-use super::plan::MirrorRange;
 use super::requests::{Fetched, Requests};
 use crate::sync::problems::{self, Request};
 
@@ -303,13 +303,6 @@ pub async fn named_groups(
     // After an error a group may have another coordinator.
     coordinators.retain(|group, _| found.contains_key(group));
     (found, errors)
-}
-
-/// Returns the source partition of a partition of one of the link's mirrors.
-pub fn original(link: &Link, at: &TopicPartition) -> Option<TopicPartition> {
-    let mirror =
-        link.mirrors.get(&at.topic).filter(|mirror| (at.partition as usize) < mirror.partitions.len())?;
-    Some(TopicPartition { topic: mirror.source_topic.clone(), partition: at.partition })
 }
 
 /// Returns the mirror partitions of the wanted source partitions, with their high watermarks. Failed

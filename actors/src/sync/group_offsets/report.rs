@@ -15,14 +15,15 @@ use data_path::status::problem::Problem;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
+use offset_rules::kept;
+use offset_rules::ledger::recorded_author;
+use offset_rules::plan::{self, Author, Rules, Targets};
+use offset_rules::settings::OffsetSettings;
 use settings::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_ENABLE};
 
-use super::ledger::recorded_author;
-use super::plan::{self, Author, Rules, Targets};
 use super::read::{self, Side, Wanted};
 use super::scan::GroupScan;
-use super::settings::OffsetSettings;
-use super::{kept, obsolete, opposite, share_groups};
+use super::{obsolete, opposite, share_groups};
 use crate::sync::problems;
 
 /// The maximum number of out-of-sync partitions that a report lists.
@@ -361,8 +362,8 @@ mod tests {
     use catalog::model::MirrorPartition;
     use data_path::support::fixture;
 
-    use super::super::plan::{LEGACY_MARK, OffsetSyncPolicy};
     use super::*;
+    use offset_rules::plan::{LEGACY_MARK, OffsetSyncPolicy};
 
     #[test]
     fn targets_are_not_clamped_to_the_mirrors_end() {

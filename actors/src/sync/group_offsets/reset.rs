@@ -10,21 +10,16 @@ use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
+use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
 use kafka::client::{Client, coordinator};
 use kafka::{Connection, Error, ErrorCode};
+use offset_rules::plan::{self, Targets, original};
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 
 use super::commit::IN_USE;
-use super::ledger::{fingerprint, recorded_author};
-use super::plan::{self, Author, Targets};
 use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
 use super::report::{mirrors, settings, unreachable};
 use crate::sync::problems;
-
-/// The offset that brokers return for a partition without a commit. Committing it removes a position, and needs
-/// neither the DELETE permission nor a broker with OffsetDelete.
-pub const NO_OFFSET: i64 = -1;
 
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
 /// count as Lockstep's own, and the owners of the mirrors rewind them. A position that the source does not have is
@@ -117,7 +112,7 @@ async fn absent_at_source(
     group: &str,
     positions: &GroupOffsets,
 ) -> Result<Vec<TopicPartition>, String> {
-    let originals = positions.keys().filter_map(|at| read::original(link, at)).collect();
+    let originals = positions.keys().filter_map(|at| original(link, at)).collect();
     let wanted = Wanted::from([(group.to_owned(), originals)]);
     let (mut found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
     let Some(at_source) = found.remove(group) else {
@@ -129,8 +124,7 @@ async fn absent_at_source(
         read::verify_topics(source, destination, mirrors).await.map_err(|error| error.detail)?;
     let changed = problems::by_topic(&changed);
     let is_absent = |at: &&TopicPartition| {
-        !changed.contains_key(&at.topic)
-            && read::original(link, at).is_some_and(|at| !at_source.contains_key(&at))
+        !changed.contains_key(&at.topic) && original(link, at).is_some_and(|at| !at_source.contains_key(&at))
     };
     Ok(positions.keys().filter(is_absent).cloned().collect())
 }

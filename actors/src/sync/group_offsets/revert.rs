@@ -14,14 +14,14 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
 use kafka::api::subscriptions::Subscription;
 use kafka::net::connection::Gate;
+use offset_rules::plan::{NO_OFFSET, original};
+use offset_rules::settings::OffsetSettings;
 
 use super::affected::{first_error, members};
 use super::commit::IN_USE;
 use super::findings::GroupsByTopic;
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
-use super::reset::NO_OFFSET;
 use super::scan::GroupScan;
-use super::settings::OffsetSettings;
 use crate::sync::problems::{self, Request};
 use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
@@ -118,8 +118,7 @@ async fn synced_groups(source: &Client, link: &Link, found: &Groups) -> Result<B
         if listed.contains(id) {
             known.insert(group.clone());
         } else {
-            unlisted
-                .insert(id.to_owned(), positions.keys().filter_map(|at| read::original(link, at)).collect());
+            unlisted.insert(id.to_owned(), positions.keys().filter_map(|at| original(link, at)).collect());
         }
     }
     // A listing lacks the groups whose coordinator is changing. A group that Lockstep may not describe is not synced.
@@ -160,8 +159,7 @@ impl AwaitedPositions {
         let mut originals = Wanted::new();
         for (group, partitions) in wanted.iter() {
             let Some(id) = settings.at_source(group) else { continue };
-            originals
-                .insert(id.to_owned(), partitions.iter().filter_map(|at| read::original(link, at)).collect());
+            originals.insert(id.to_owned(), partitions.iter().filter_map(|at| original(link, at)).collect());
         }
         // The source is read last, so that a position that the sync commits in between does not seem to be ahead.
         let (copied, errors) =
@@ -172,7 +170,7 @@ impl AwaitedPositions {
         first_error(errors)?;
         let at_source = settings.by_destination_group(at_source);
         let reason = |group: &str, at: &TopicPartition| -> Option<String> {
-            let original = at_source.get(group)?.get(&read::original(link, at)?)?;
+            let original = at_source.get(group)?.get(&original(link, at)?)?;
             let limit = original.offset.max(link.mirrors.get(&at.topic)?.start_offset(at.partition as usize));
             match copied.get(group).and_then(|positions| positions.get(at)) {
                 None => Some(format!(

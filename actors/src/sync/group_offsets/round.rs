@@ -9,15 +9,15 @@ use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::Metadata;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffsets;
+use offset_rules::plan::{self, Author, Limits, MirrorRange, OffsetSyncPolicy, Positions, Rules, Targets};
+use offset_rules::settings::OffsetSettings;
 use settings::{filters, link_keys};
 use tokio::time::Instant;
 
 use super::cache::GroupCache;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::findings::Findings;
-use super::plan::{self, Author, Limits, MirrorRange, OffsetSyncPolicy, Positions, Rules, Targets};
 use super::read::{self, ClusterGroups, Side};
-use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, removal, share_groups};
 use crate::sync::ExpectedProducers;
 use crate::sync::problems::{self, Request};

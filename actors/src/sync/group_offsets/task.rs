@@ -8,6 +8,7 @@ use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_SYNC_MS;
 use tokio::time::Instant;
 
@@ -18,14 +19,12 @@ use super::maintenance::{self, Maintenance, SharedMarks};
 use super::opposite::OppositeWatch;
 use super::round::{RoundOutcome, round};
 use super::scan::GroupScan;
-use super::settings::OffsetSettings;
 use super::unsynced::UnsyncedWatch;
 use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
-use crate::sync::is_synced_by;
-use crate::sync::problems;
 use crate::sync::runner::{self, LinkTask, Schedule};
+use crate::sync::{is_synced_by, problems};
 
 /// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
 /// round, so a round must fall within its quiet period. It also applies to ordered offsets, which a later round releases.

@@ -5,13 +5,14 @@
 
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::group_offsets::report::{self, OffsetReport};
-use actors::sync::group_offsets::{late, moved, reset};
+use actors::sync::group_offsets::{late, reset};
 use api_model::LateOffsets;
 use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
 use catalog::risks::RISK_CHANGES_MAX;
 use catalog::{Action, Catalog, Feature, Link};
+use offset_rules::moved;
 
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, either_cluster_of, within};
 use crate::api::{Api, find_link};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use actors::sync::group_offsets::settings::KEEP_DESTINATION;
 use catalog::Feature;
 use catalog::fillers::FIRST_COPY;
+use offset_rules::settings::KEEP_DESTINATION;
 use settings::acl_filters::AclFilters;
 use settings::filters::Filters;
 use settings::link_keys::{

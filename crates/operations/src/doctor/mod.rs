@@ -23,13 +23,13 @@ use std::time::Duration;
 use actors::lifecycle::preflight::{MirrorRequest, PreflightError};
 use actors::sync::acls::preview::preview;
 use actors::sync::acls::settings::{AclSettings, own_principals_of};
-use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::DoctorReport;
 use catalog::schemas::SchemaPhase;
 use catalog::{Catalog, Cluster, Link};
 use data_path::clusters::capabilities;
 use kafka::Client;
 use kafka::api::{groups, topics};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::facts::{ClusterFacts, LinkFacts, Scope};

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use actors::sync::acls::access::needs::included;
 use actors::sync::acls::settings::AclSettings;
-use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use catalog::capabilities::Support;
 use catalog::cuts::STAGING_PREFIX;
@@ -18,6 +17,7 @@ use kafka::api::acls::Operation::{
 };
 use kafka::api::acls::ResourceType;
 use kafka::authorizer::Resource;
+use offset_rules::settings::OffsetSettings;
 
 use self::Necessity::{Optional, Required, Unused};
 use super::facts::Scope;

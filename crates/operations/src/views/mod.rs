@@ -27,7 +27,6 @@ pub(crate) mod topics;
 use std::collections::BTreeMap;
 
 use actors::sync::acls::settings::AclSettings;
-use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use api_model::states::{
     self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,
@@ -44,9 +43,11 @@ use catalog::model::MirrorPartition;
 use catalog::{
     Capabilities, Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions,
 };
+use offset_rules::settings::OffsetSettings;
+
+use self::partitions::unobserved;
 
 pub use self::partitions::observed;
-use self::partitions::unobserved;
 
 /// The tasks that every link shows. The last one does not exist in Confluent's API.
 pub const TASKS: [&str; 5] =

@@ -8,7 +8,7 @@ const LEVEL_DEFAULT: &str = "info";
 const LEVELS: &str = "off, error, warn, info, debug and trace";
 
 /// The crates that a filter can name: those of Lockstep, and the libraries that write to the log.
-const PARTS: [&str; 17] = [
+const PARTS: [&str; 18] = [
     "actors",
     "broker",
     "catalog",
@@ -16,6 +16,7 @@ const PARTS: [&str; 17] = [
     "data_path",
     "kafka",
     "lockstep",
+    "offset_rules",
     "operations",
     "peers",
     "relay",
@@ -29,8 +30,9 @@ const PARTS: [&str; 17] = [
 ];
 
 /// The log targets of released versions, each with a place where its code is now.
-const MOVED: [(&str, &str); 7] = [
+const MOVED: [(&str, &str); 8] = [
     ("actors", "data_path"),
+    ("actors", "offset_rules"),
     ("actors::cuts::staging", "data_path::staging"),
     ("actors::fleet::lease", "data_path::lease"),
     ("lockstep", "operations"),

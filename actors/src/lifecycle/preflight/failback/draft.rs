@@ -13,6 +13,7 @@ use data_path::config::topic::{self, Values, held_keys};
 use kafka::TopicMetadata;
 use kafka::api::offsets::LogEnds;
 use kafka::api::topics::{ConfigSource, ConfigValue};
+use offset_rules::restored::ResumeRange;
 use settings::link_keys::LOG_START_SYNC_ENABLE;
 use settings::topic::ALWAYS;
 
@@ -22,7 +23,6 @@ use crate::lifecycle::preflight::deleted_offsets::OffsetsPlan;
 use crate::lifecycle::preflight::kept_configs::{FailbackTopics, earlier_offsets};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, topic_configs};
 use crate::lifecycle::start_offset::SourceLog;
-use crate::sync::restored_offsets::plan::ResumeRange;
 
 #[derive(Default)]
 pub(super) struct TopicReading {

@@ -10,12 +10,12 @@ use kafka::api::acls::Operation::{
 };
 use kafka::api::acls::ResourceType;
 use kafka::authorizer::Resource;
+use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use settings::link_keys::AUTO_CREATE_FILTERS;
 
 use super::topic;
 use crate::sync::acls::staging;
-use crate::sync::group_offsets::settings::OffsetSettings;
 
 /// Returns the operations that Lockstep needs on a resource of this type at a destination.
 pub fn operations(kind: ResourceType) -> &'static [Operation] {

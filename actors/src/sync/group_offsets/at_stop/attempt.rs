@@ -9,6 +9,9 @@ use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::net::connection::all_open;
 use kafka::{Client, Metadata};
+use offset_rules::owed::StoredOffsets;
+use offset_rules::plan::{self, MirrorRange, OffsetSyncPolicy, Positions, Rules};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::outcome::{GroupOutcome, Hold, HoldCause, Outcomes};
@@ -17,12 +20,9 @@ use crate::sync::group_offsets::commit::{
     self, GroupCommitError, GroupJob, GroupResult, GroupWork, MakeGate, StopWork,
 };
 use crate::sync::group_offsets::ordered::OrderedOffsets;
-use crate::sync::group_offsets::owed::StoredOffsets;
-use crate::sync::group_offsets::plan::{self, MirrorRange, OffsetSyncPolicy, Positions, Rules};
 use crate::sync::group_offsets::read::{self, Side};
 use crate::sync::group_offsets::requests::{CLIENT_LIMIT, Requests};
 use crate::sync::group_offsets::scan::GroupScan;
-use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::group_offsets::{OffsetSyncContext, share_groups};
 use crate::sync::problems::{self, Request};
 use crate::sync::stop_set::StopSet;

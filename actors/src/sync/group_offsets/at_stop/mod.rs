@@ -20,23 +20,24 @@ use data_path::status::problem::{Problem, ProblemKind};
 use futures_util::FutureExt;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
+use offset_rules::owed::owe;
+use offset_rules::plan::{self, MirrorRange, OffsetSyncPolicy};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use self::attempt::{Attempt, Ranges, SourceOffsets, Stored, restrict};
 use self::outcome::Outcomes;
 use super::affected;
-pub use super::affected::forecast;
-pub(crate) use super::affected::{Backlog, backlogs, consumers_among};
 use super::findings::Findings;
 use super::legacy_marks::{self, SweepResult};
 use super::obsolete::ObsoleteOffsets;
-use super::owed::owe;
-use super::plan::{self, MirrorRange, OffsetSyncPolicy};
 use super::read::{self, Side};
-use super::settings::OffsetSettings;
 use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
+
+pub use super::affected::forecast;
+pub(crate) use super::affected::{Backlog, backlogs, consumers_among};
 
 type Ends = BTreeMap<Arc<str>, Vec<StoppedPartition>>;
 

@@ -10,14 +10,15 @@ use catalog::unfinished::{Owed, OwedOffset, OwedOffsets, Unfinished};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
+use offset_rules::kept;
+use offset_rules::ledger::{Ledger, fingerprint};
+use offset_rules::owed::{UNKNOWN, identity, owe};
+use offset_rules::plan::KeptOffset;
 
 use crate::sync::group_offsets::commit::{GroupCommitError, GroupResult, StopWork};
 use crate::sync::group_offsets::findings::WITHOUT_OFFSET;
-use crate::sync::group_offsets::ledger::{Ledger, fingerprint};
-use crate::sync::group_offsets::owed::{UNKNOWN, identity, owe};
-use crate::sync::group_offsets::plan::KeptOffset;
 use crate::sync::group_offsets::scan::Topics;
-use crate::sync::group_offsets::{kept, with_group};
+use crate::sync::group_offsets::with_group;
 use crate::sync::stop_set::StepOutcome;
 use crate::sync::wait::Wait;
 

@@ -18,14 +18,14 @@ use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
 use kafka::{Client, ErrorCode, Metadata};
+use offset_rules::plan::{self, Limits, MirrorRange, Positions};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use self::readings::{Observation, Readings, are_memberships_settled};
 use super::OffsetSyncContext;
 use super::findings::Findings;
-use super::plan::{self, Limits, MirrorRange, Positions};
 use super::read::Side;
-use super::settings::OffsetSettings;
 use crate::sync::problems::{self, Request};
 
 /// Offsets that are held back for longer are reported, and delay a promotion.

@@ -9,9 +9,8 @@ use catalog::stop::StopKind;
 use catalog::{Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::high_watermarks::TopicEnds;
 use data_path::config::topic::may_be_compacted;
+use offset_rules::plan::Positions;
 use tokio::time::Instant;
-
-use crate::sync::group_offsets::plan::Positions;
 
 /// The maximum number of readings that wait. A further one replaces the newest, so that the oldest are released.
 pub const PENDING_MAX: usize = 8;

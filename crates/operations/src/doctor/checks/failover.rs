@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use actors::sync::acls::settings::AclSettings;
-use actors::sync::group_offsets::settings::OffsetSettings;
 use api_model::{FailoverForecast, Finding, Protection, Readiness};
 use codes::doctor::Diagnosis;
+use offset_rules::settings::OffsetSettings;
 
 use super::{clients, count, mirrors, named, syncs};
 use crate::doctor::facts::{LinkFacts, Scope};

@@ -6,12 +6,12 @@ use actors::sync::acls::access::findings::AccessFindings;
 use actors::sync::acls::access::needs;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
-use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::{acls, problems};
 use api_model::Finding;
 use codes::doctor::{Check, Diagnosis};
 use kafka::api::acls::{Operation, ResourceType};
 use kafka::authorizer::Resource;
+use offset_rules::settings::OffsetSettings;
 use settings::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
 use settings::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
 

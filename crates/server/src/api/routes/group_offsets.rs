@@ -2,10 +2,10 @@
 //! `/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets`.
 
 use actors::sync::group_offsets::report::{CommitsBelowStart, InSyncOffset, OffsetReport, OutOfSyncOffset};
-use actors::sync::group_offsets::reset::NO_OFFSET;
 use api_model::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsets, ResetGroup, SyncLateGroup};
 use axum::Json;
 use axum::http::StatusCode;
+use offset_rules::plan::NO_OFFSET;
 use operations::actions::group_offsets;
 use operations::api::find_link;
 use serde::Deserialize;

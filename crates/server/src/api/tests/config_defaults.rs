@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use actors::sync::acls::settings::AclSettings;
-use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use api_model::ConfigEntry;
 use catalog::{Cluster, Link};
@@ -11,6 +10,7 @@ use data_path::clusters::temporary_cleanup_policy;
 use data_path::config::link::LinkSettings;
 use data_path::support::fixture;
 use kafka::ClientConfig;
+use offset_rules::settings::OffsetSettings;
 use settings::start_offset::StartOffsetSpec;
 use settings::topic::ALWAYS;
 use settings::validate::lookup::Owner;

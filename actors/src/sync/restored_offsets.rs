@@ -3,8 +3,6 @@
 //! The node that manages a mirror commits an offset once the mirror has reached it. A stop commits the rest, capped at
 //! the topic's end. An offset leaves the catalog only after a read has shown that the group has one.
 
-pub(crate) mod plan;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,17 +17,17 @@ use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use offset_rules::plan::target;
+use offset_rules::restored::{RestoreStep, next_step};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
-use self::plan::{RestoreStep, next_step};
 use super::context::LinkContext;
 use super::group_offsets::coordinators;
-use super::group_offsets::plan::target;
 use super::group_offsets::read::{self, Side};
-use super::group_offsets::settings::OffsetSettings;
+use super::problems::{self, Request};
 use super::runner::{LinkTask, Schedule};
 use super::{SyncWriter, is_synced_by};
-use crate::sync::problems::{self, Request};
 
 /// The task name that users see while offsets are pending.
 pub const TASK: &str = "RestoreGroupOffsets";

@@ -3,10 +3,6 @@
 //! A link syncs an offset only if it selects the group and mirrors the topic. An offset is therefore lost if one link
 //! has the group and another has the topic. `coverage` decides, and this file reads the source.
 
-mod coverage;
-#[cfg(test)]
-mod tests;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,13 +11,13 @@ use catalog::{Catalog, Feature, Link};
 use consensus::Applied;
 use data_path::status::problem::Problem;
 use kafka::Client;
+use offset_rules::coverage::{Coverage, UnsyncedOffsets};
+use offset_rules::settings::OffsetSettings;
 
-use self::coverage::{Coverage, UnsyncedOffsets};
 use super::coordinators::{self, Listing};
 use super::read::{self, Side};
 use super::record_risks;
 use super::requests::GROUPS_PER_BULK_REQUEST;
-use super::settings::OffsetSettings;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};

@@ -11,8 +11,8 @@ use catalog::risks::{NAMES_MAX, ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorTopic};
 use settings::link_keys::OFFSET_SYNC_POLICY;
 
-use super::kept::list;
-use super::settings::KEEP_DESTINATION;
+use crate::kept::list;
+use crate::settings::KEEP_DESTINATION;
 
 const KIND: RiskKind = RiskKind::GroupMovedForward;
 const REPORTED_FOR_MS: i64 = 24 * 3_600_000;
@@ -84,7 +84,7 @@ fn recorded_name(group: &str) -> Arc<str> {
 }
 
 /// Returns the task list's remark about one group. `moves` has one item for each topic.
-pub(super) fn remark(moves: Vec<String>) -> String {
+pub fn remark(moves: Vec<String>) -> String {
     format!(
         "was moved forward over another client's commit at the destination: {}. A consumer there skips these \
          records. To keep such commits, set {OFFSET_SYNC_POLICY}={KEEP_DESTINATION} or exclude the group",

@@ -1,8 +1,8 @@
 use data_path::support::fixture::{self, HERE};
 
-use super::super::plan::Author::{Lockstep, Other, Unknown};
-use super::super::plan::LEGACY_MARK;
 use super::*;
+use crate::plan::Author::{Lockstep, Other, Unknown};
+use crate::plan::LEGACY_MARK;
 
 const GROUP: &str = "app";
 

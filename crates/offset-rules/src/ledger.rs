@@ -15,9 +15,8 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
 use tokio::time::Instant;
 
-use super::moved::ForwardMoves;
-use super::plan::{Author, is_marked};
-use super::scan::Topics;
+use crate::moved::ForwardMoves;
+use crate::plan::{Author, is_marked};
 
 /// A position is saved once it has not moved for this long. Consumers commit every five seconds by default, so
 /// the positions of a busy group cause no writes to the catalog.
@@ -52,7 +51,7 @@ pub struct Ledger {
     /// A rewind has made a record in the catalog wrong, so the next save must not wait.
     has_urgent_update: bool,
     /// The source topics whose positions the next round must read at the destination.
-    to_read: Topics,
+    to_read: BTreeSet<Arc<str>>,
 }
 
 struct MirrorEntries {
@@ -197,7 +196,7 @@ impl Ledger {
         self.to_read.extend(mirrors.iter().map(|mirror| mirror.source_topic.clone()));
     }
 
-    pub fn take_topics_to_read(&mut self) -> Topics {
+    pub fn take_topics_to_read(&mut self) -> BTreeSet<Arc<str>> {
         std::mem::take(&mut self.to_read)
     }
 
@@ -235,7 +234,7 @@ impl Ledger {
         self.mirrors.get(topic).is_some_and(|mirror| mirror.is_watched)
     }
 
-    pub(super) fn moves(&mut self, topic: &str) -> Option<&mut ForwardMoves> {
+    pub fn moves(&mut self, topic: &str) -> Option<&mut ForwardMoves> {
         self.mirrors.get_mut(topic).map(|mirror| &mut mirror.moves)
     }
 
@@ -431,15 +430,14 @@ impl Ledger {
     }
 
     /// Returns the positions for the next manager, including those that still move.
-    pub fn unsaved(&mut self) -> Vec<PositionUpdate> {
-        self.oldest_updates(Instant::now() + SAVE_AFTER, HANDED_OVER_MAX, |_| true)
+    pub fn unsaved(&mut self, now: Instant) -> Vec<PositionUpdate> {
+        self.oldest_updates(now + SAVE_AFTER, HANDED_OVER_MAX, |_| true)
     }
 
     /// Works like [`Self::unsaved`] for these mirrors.
-    pub fn unsaved_at_stop(&mut self, topics: &BTreeSet<&str>) -> Vec<PositionUpdate> {
+    pub fn unsaved_at_stop(&mut self, topics: &BTreeSet<&str>, now: Instant) -> Vec<PositionUpdate> {
         let was_urgent = self.has_urgent_update;
-        let updates =
-            self.oldest_updates(Instant::now() + SAVE_AFTER, HANDED_OVER_MAX, |topic| topics.contains(topic));
+        let updates = self.oldest_updates(now + SAVE_AFTER, HANDED_OVER_MAX, |topic| topics.contains(topic));
         self.has_urgent_update = was_urgent;
         updates
     }

@@ -7,7 +7,7 @@ use catalog::restored_offsets::{
 };
 use kafka::api::groups::GroupOffsets;
 
-use crate::sync::group_offsets::plan::target;
+use crate::plan::target;
 
 /// The offsets between which a group can continue in one partition of the restored topic.
 #[derive(Clone, Copy, Debug)]

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use catalog::Link;
+use catalog::{Catalog, Link};
 use settings::filters::Filters;
 use settings::link_keys;
 
-use super::plan::{OffsetSyncPolicy, Positions};
+use crate::plan::{OffsetSyncPolicy, Positions};
 
 /// The policy that leaves the destination's own commits alone.
 pub const KEEP_DESTINATION: &str = "keep-destination";
@@ -51,7 +51,7 @@ impl OffsetSettings {
     }
 
     /// Gives the source's groups their destination ids.
-    pub(super) fn by_destination_group(&self, positions: Positions) -> Positions {
+    pub fn by_destination_group(&self, positions: Positions) -> Positions {
         positions.into_iter().map(|(group, offsets)| (self.at_destination(&group), offsets)).collect()
     }
 

@@ -8,8 +8,8 @@ use catalog::{Catalog, Link, MirrorTopic};
 use settings::filters::Filters;
 use settings::link_keys::AUTO_CREATE_FILTERS;
 
-use crate::sync::group_offsets::kept::quoted;
-use crate::sync::group_offsets::settings::OffsetSettings;
+use crate::kept::quoted;
+use crate::settings::OffsetSettings;
 
 /// What one link selects, and what the other links between its clusters sync.
 pub struct Coverage<'a> {
@@ -133,3 +133,6 @@ impl Offsets {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

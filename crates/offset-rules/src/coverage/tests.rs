@@ -6,7 +6,7 @@ use catalog::{Catalog, Link, LinkId};
 use data_path::support::fixture;
 use settings::filters::EVERY_TOPIC;
 
-use super::coverage::{Coverage, UnsyncedOffsets};
+use super::{Coverage, UnsyncedOffsets};
 
 /// Returns a link with one mirror. A group that starts with `-` is excluded.
 fn link(topic: &str, groups: &[&str]) -> Link {

@@ -3,8 +3,8 @@
 
 use api_model::limits::MESSAGE_NAMES_MAX;
 
-use super::plan::{Author, KeptOffset};
-use super::settings::KEEP_DESTINATION;
+use crate::plan::{Author, KeptOffset};
+use crate::settings::KEEP_DESTINATION;
 
 /// Every remark about positions that are ahead starts with this word. Released nodes rely on that.
 pub const AHEAD: &str = "AHEAD";
@@ -55,7 +55,7 @@ fn named(kept: &[KeptOffset], author: Author) -> Option<String> {
 }
 
 /// Joins the first few items and counts the rest. Returns `None` if there are no items.
-pub(super) fn list(mut items: impl Iterator<Item = String>) -> Option<String> {
+pub fn list(mut items: impl Iterator<Item = String>) -> Option<String> {
     let named: Vec<String> = items.by_ref().take(MESSAGE_NAMES_MAX).collect();
     let more = match items.count() {
         0 => String::new(),
@@ -65,7 +65,7 @@ pub(super) fn list(mut items: impl Iterator<Item = String>) -> Option<String> {
 }
 
 /// Lists names in quotes.
-pub(super) fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
+pub fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
     list(names.into_iter().map(|name| format!("'{name}'")))
 }
 

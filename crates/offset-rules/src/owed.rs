@@ -8,9 +8,9 @@ use catalog::unfinished::OwedOffset;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
-use super::ledger::fingerprint;
-use super::plan::CommitPlan;
-use crate::sync::restored_offsets::plan::{RestoreStep, next_step};
+use crate::ledger::fingerprint;
+use crate::plan::CommitPlan;
+use crate::restored::{RestoreStep, next_step};
 
 /// The value of [`OwedOffset::replaces`] if the destination's position was not known. It equals no commit.
 pub const UNKNOWN: Fingerprint = Fingerprint::FOREIGN;
@@ -112,8 +112,8 @@ fn decide(owed: &OwedOffset, found: Option<&GroupOffset>, is_own: bool) -> Decis
 
 #[cfg(test)]
 mod tests {
-    use super::Decision::{Commit, Leave, Report};
     use super::*;
+    use crate::owed::Decision::{Commit, Leave, Report};
 
     fn at(offset: i64) -> GroupOffset {
         GroupOffset::new(offset, "")

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use catalog::Link;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
@@ -226,11 +227,22 @@ pub fn remove(obsolete: &GroupOffsets, at_destination: &GroupOffsets) -> CommitP
     let mut plan = CommitPlan::default();
     for (at, found) in at_destination {
         if obsolete.get(at) == Some(found) {
-            plan.commits.insert(at.clone(), GroupOffset::new(super::reset::NO_OFFSET, ""));
+            plan.commits.insert(at.clone(), GroupOffset::new(NO_OFFSET, ""));
             plan.unclaimed.insert(at.clone());
         }
     }
     plan
+}
+
+/// The offset that brokers return for a partition without a commit. Committing it removes a position, and needs
+/// neither the DELETE permission nor a broker with OffsetDelete.
+pub const NO_OFFSET: i64 = -1;
+
+/// Returns the source partition of a partition of one of the link's mirrors.
+pub fn original(link: &Link, at: &TopicPartition) -> Option<TopicPartition> {
+    let mirror =
+        link.mirrors.get(&at.topic).filter(|mirror| (at.partition as usize) < mirror.partitions.len())?;
+    Some(TopicPartition { topic: mirror.source_topic.clone(), partition: at.partition })
 }
 
 #[cfg(test)]

@@ -1,0 +1,77 @@
+//! Plans the commits with which one group follows the source, from its positions and their authors.
+
+use catalog::positions::SavedPosition;
+use catalog::{Catalog, Feature, Link};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::{GroupOffset, GroupOffsets};
+use tokio::time::Instant;
+
+use crate::ledger::Ledger;
+use crate::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
+
+#[derive(Clone, Copy)]
+pub struct Follower<'a> {
+    /// The catalog before any position was read.
+    pub catalog: &'a Catalog,
+    pub link: &'a Link,
+    /// True after the fence of a stop, when no rewind follows any more.
+    pub is_final: bool,
+    pub now: Instant,
+}
+
+impl Follower<'_> {
+    fn record(self, group: &str, at: &TopicPartition) -> Option<SavedPosition> {
+        self.catalog.saved_position(&self.link.key(&at.topic), group, at.partition)
+    }
+
+    /// Enters the destination's `current` positions into the ledger, and returns the commits that lead to `targets`.
+    pub fn plan(
+        self,
+        ledger: &mut Ledger,
+        group: &str,
+        targets: &Targets,
+        rules: Rules,
+        current: &GroupOffsets,
+    ) -> CommitPlan {
+        for at in targets.keys().filter(|at| !current.contains_key(*at)) {
+            ledger.set_missing(group, at);
+        }
+        let mut taken_over = Vec::new();
+        let mut plan = plan::plan(targets, current, rules, |at, found| {
+            let author = ledger.observe(group, at, found, self.record(group, at), self.now);
+            let may_be_left = self.may_predate_reversal(group, at, found);
+            if author == Author::Other && (may_be_left || rules.policy == OffsetSyncPolicy::KeepDestination) {
+                ledger.set_foreign(group, at, self.now);
+            }
+            let is_inherited = matches!(author, Author::BeforeMirror | Author::Unknown);
+            if is_inherited && may_be_left {
+                taken_over.push(at.clone());
+                return Author::Lockstep;
+            }
+            if is_inherited && self.rewinds_inherited(at) { Author::Lockstep } else { author }
+        });
+        if self.is_final {
+            plan.complete_metadata(targets, current);
+        } else {
+            plan.take_over(taken_over, targets, current);
+        }
+        plan
+    }
+
+    /// Returns true if a group may have left this position when the topic was still the source. The catalog gets a
+    /// record once the sync has taken the position over, or has seen another client change it.
+    fn may_predate_reversal(self, group: &str, at: &TopicPartition, found: &GroupOffset) -> bool {
+        let mirror = self.link.mirrors.get(&at.topic);
+        let Some(former) = mirror.and_then(|mirror| mirror.former_source.as_ref()) else { return false };
+        former.topic.ends.get(at.partition as usize).is_some_and(|end| found.offset <= *end)
+            && self.catalog.supports(Feature::SavedPositions)
+            && self.record(group, at).is_none()
+    }
+
+    /// Returns true for a reversed topic of a transactional link. It keeps the offsets of the transactions that the failover
+    /// has lost, while the failback has removed their results from the other topics.
+    fn rewinds_inherited(self, at: &TopicPartition) -> bool {
+        self.link.is_transactional()
+            && self.link.mirrors.get(&at.topic).is_some_and(|mirror| mirror.former_source.is_some())
+    }
+}

@@ -1,0 +1,33 @@
+//! The rules by which committed group offsets follow a topic (ADR 9 and ADR 32). The crate does no I/O: `actors` reads the
+//! clusters, asks it for the commits, and sends them. A *position* is a committed offset together with its metadata.
+//!
+//! Each module imports only from those below it. A test checks this.
+//!
+//! - `coverage` finds the offsets of selected groups that no link syncs.
+//! - `late` brings a group forward after a promotion.
+//! - `owed` decides whether a stop may still commit a stored offset.
+//! - `restored` decides which offsets a restore keeps.
+//! - `removal` removes the copies of offsets that the source has deleted.
+//! - `back` copies clients' commits on a mirror to its source topic.
+//! - `follow` plans the commits of one group in a round or a stop.
+//! - `ledger` tracks who committed a position.
+//! - `moved` reports positions that were moved forward over another client's commit.
+//! - `kept` words the remarks about positions that are not overwritten.
+//! - `settings` reads the config keys.
+//! - `plan` compares a position with its target.
+
+// The simulation runs this crate, so randomness and time must be injected.
+#![warn(clippy::disallowed_methods)]
+
+pub mod back;
+pub mod coverage;
+pub mod follow;
+pub mod kept;
+pub mod late;
+pub mod ledger;
+pub mod moved;
+pub mod owed;
+pub mod plan;
+pub mod removal;
+pub mod restored;
+pub mod settings;
