@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use access_rules::write_block::has_unsettled;
 use catalog::{Catalog, Link, LinkId, NodeId, NodeState};
 use data_path::config::client;
 use data_path::status::registry::LinkView;
@@ -15,12 +16,11 @@ use settings::link_keys;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use super::in_doubt::InDoubtPartitions;
+use super::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeContext, released};
+use super::managers::ManagerChanges;
+use super::plan::{self, LeavingPartitions, RunningEpochs};
 use crate::fleet::lags;
-use crate::supervisor::in_doubt::InDoubtPartitions;
-use crate::supervisor::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeContext, released};
-use crate::supervisor::managers::ManagerChanges;
-use crate::supervisor::plan::{self, LeavingPartitions, RunningEpochs};
-use crate::sync::acls::write_block;
 use crate::sync::duty::Duty;
 use crate::sync::locks::SyncLocks;
 
@@ -370,7 +370,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
         || link.manager.involves(node)
         // Until the link has a manager, the Raft leader runs these three, also while it is drained.
         || link.running_operation().is_some()
-        || write_block::has_unsettled(catalog, link)
+        || has_unsettled(catalog, link)
         || !link.cuts.staging_topics.is_empty()
         || owners().any(|a| a.node == node)
         || Duty::LinkTasks.node(catalog, link, || None) == Some(node)

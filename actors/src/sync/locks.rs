@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::acls::access::facts::LinkRules;
+use super::acls::authorizers::LinkRules;
 use super::acls::patterns::ReadyMirrors;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each

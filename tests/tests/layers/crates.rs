@@ -56,6 +56,7 @@ fn the_operations_know_no_http_server() {
 fn the_assessment_does_no_io() {
     // It takes only values and constants from the crates that can do I/O, because it never awaits.
     let allowed = [
+        "access-rules",
         "actors",
         "api-model",
         "catalog",
@@ -74,6 +75,19 @@ fn the_assessment_does_no_io() {
     }
     assert_eq!(places_with_io("crates/assessment/src"), Vec::<String>::new());
     assert!(!places_with_io("crates/operations/src").is_empty());
+}
+
+#[test]
+fn the_rules_for_access_and_offsets_do_no_io() {
+    for folder in ["crates/access-rules", "crates/offset-rules"] {
+        let found = reachable(folder, manifests::dependencies);
+        for forbidden in LAYERS {
+            assert!(!found.contains(forbidden), "{folder} depends on {forbidden}");
+        }
+        let mut places = places_with_io(&format!("{folder}/src"));
+        places.retain(|place| !place.contains("/tests.rs:"));
+        assert_eq!(places, Vec::<String>::new());
+    }
 }
 
 /// Returns the lines that await, read a clock, print or reach the operating system.

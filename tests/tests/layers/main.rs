@@ -82,6 +82,16 @@ fn imports_point_down_in_the_server_the_operations_and_the_assessment() {
 }
 
 #[test]
+fn imports_point_down_in_the_rules_for_access_and_offsets() {
+    for src in ["crates/access-rules/src", "crates/offset-rules/src"] {
+        assert_imports_point_down(src, "lib.rs", Tests::Exempt);
+    }
+    for parent in ["meaning", "stop"] {
+        assert_no_cycle("crates/access-rules/src", &[parent]);
+    }
+}
+
+#[test]
 fn imports_point_down_in_kafka() {
     assert_imports_point_down("crates/kafka/src", "lib.rs", Tests::Exempt);
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access_rules::plan::is_mass_removal;
 use catalog::deleted_topics::DeletionStep;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use data_path::config::auto_create::superseded_copies;
@@ -11,8 +12,6 @@ use settings::filters::Filters;
 use settings::link_keys::{
     AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, DELETED_TOPIC_MAX_PERCENT, DELETED_TOPIC_RETENTION_MS,
 };
-
-use crate::sync::acls::plan::is_mass_removal;
 
 /// The topics that were deleted up to this long after an expired one count as part of the same deletion.
 const SAME_DELETION_MS: i64 = 3_600_000;

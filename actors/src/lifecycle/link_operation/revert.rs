@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::mirrors::awaiting_withdrawal;
 use catalog::Link;
 use catalog::link_operation::{LinkOperation, ReverseMirror};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{TASK, set_remark};
 use crate::lifecycle::preflight::failback::whole_link::submit;
-use crate::sync::acls::mirrors::awaiting_withdrawal;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::revert::AwaitedPositions;

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::write_block::{has_due_step, has_unsettled};
 use catalog::{Catalog, Link};
 use consensus::Applied;
 use data_path::status::problem::{Problem, ProblemKind};
 
 use super::{BLOCK_TASK, WAIT_INTERVAL};
-use crate::sync::acls::write_block::{BlockWriter, has_due_step, has_unsettled};
+use crate::sync::acls::write_block::BlockWriter;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};

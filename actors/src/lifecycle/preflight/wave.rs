@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::grants::matching;
+use access_rules::settings::AclSettings;
 use api_model::SharedWithWave;
 use catalog::{Catalog, Link};
 use futures_util::future::BoxFuture;
@@ -11,8 +13,6 @@ use kafka::Client;
 use kafka::api::acls::{self, AclQuery, ResourceType};
 use tokio::time::timeout;
 
-use crate::sync::acls::mirrors::matching;
-use crate::sync::acls::settings::AclSettings;
 use crate::sync::group_offsets::at_stop::consumers_among;
 use crate::sync::group_offsets::read::{self, Side};
 use crate::sync::problems;

@@ -1,10 +1,12 @@
 //! The requests of one attempt to change the destination's ACLs outside a round. Each request has a time limit, and each
 //! failure is either a reason to wait or a refusal.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use access_rules::record;
+use access_rules::stop::destination::Refusals;
 use catalog::acls::{AclChange, AclState};
 use catalog::{Catalog, CommandError, LinkId};
 use consensus::SubmitError;
@@ -13,7 +15,8 @@ use kafka::api::acls::{self, Acl, AclError};
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error, ErrorCode};
 
-use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
+use super::writer::record_changes;
+use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::wait::Wait;
@@ -21,9 +24,6 @@ use crate::sync::wait::Wait;
 /// The error codes that a retry cannot fix: CLUSTER_AUTHORIZATION_FAILED (31), INVALID_REQUEST (42),
 /// POLICY_VIOLATION (44) and SECURITY_DISABLED (54).
 const REFUSALS: [i16; 4] = [31, 42, 44, 54];
-
-/// The reason why each ACL was refused.
-pub type Refusals = BTreeMap<Acl, String>;
 
 #[derive(Clone, Debug)]
 pub enum Failure {
@@ -159,7 +159,7 @@ impl Attempt<'_> {
 
     /// A round may have dropped an intent in the meantime. The broker's response is the newer fact, so it replaces that.
     async fn record_outcomes(&self, mut changes: Vec<AclChange>) -> Result<(), SubmitError> {
-        let result = record::record(self.catalog, self.link, changes.clone()).await;
+        let result = record_changes(self.catalog, self.link, changes.clone()).await;
         if !matches!(result, Err(SubmitError::Refused(CommandError::Stale(_)))) {
             return result;
         }
@@ -167,7 +167,7 @@ impl Attempt<'_> {
         for change in &mut changes {
             change.expected = record::state(&applied.catalog, self.link, &change.acl);
         }
-        record::record(self.catalog, self.link, changes).await
+        record_changes(self.catalog, self.link, changes).await
     }
 
     /// Records as written those of the listed ACLs whose request in an earlier attempt got no response.
@@ -185,7 +185,7 @@ impl Attempt<'_> {
             state: Some(state),
         };
         let changes = acls.iter().map(change).filter(|change| change.expected != change.state).collect();
-        Ok(record::record(self.catalog, self.link, changes).await?)
+        Ok(record_changes(self.catalog, self.link, changes).await?)
     }
 
     fn state(&self, catalog: &Catalog, acl: &Acl) -> Option<AclState> {

@@ -1,82 +1,30 @@
-//! Finds the DENY ACLs that leave a topic unwritable after its stop, and records them as a risk of the mirror.
+//! Reads the DENY ACLs that leave a topic unwritable after its stop, and records them as a risk of the mirror.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use access_rules::denied_writes::{BlanketDenies, has_risk};
+use access_rules::other_links::acls_from_destination;
+use access_rules::record;
+use access_rules::scope::{Scope, Scopes};
+use access_rules::settings::AclSettings;
+use catalog::risks::RiskChange;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind};
-use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
-use kafka::authorizer::{EVERY_PRINCIPAL, Requester, concerns};
 use kafka::{Client, Error, ErrorCode};
 
-use super::mirrors::EVERY_NAME;
-use super::read::{acls_from_destination, read, read_both};
-use super::scope::{Scope, Scopes};
-use super::settings::AclSettings;
-use super::{AclSync, record};
+use super::AclSync;
+use super::read::{read, read_both};
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 
-/// The DENY ACLs that refuse every producer except super users.
-#[derive(Default)]
-pub(super) struct BlanketDenies {
-    at_destination: BTreeSet<Acl>,
-    /// The source's ACLs that will be copied, or that keep a stop from granting write access.
-    coming: BTreeSet<Acl>,
-}
-
-/// Returns true if the ACL refuses the writes of every principal from every host.
-pub(super) fn is_blanket_deny(acl: &Acl) -> bool {
-    (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Deny)
-        && Requester::of(acl) == Requester::STRANGER
-        && (concerns(acl, Operation::Write) || concerns(acl, Operation::Describe))
-}
-
-pub(super) fn has_risk(mirror: &MirrorTopic) -> bool {
-    mirror.risks.contains_key(&RiskKind::WritesDenied)
-}
-
-impl BlanketDenies {
-    pub fn new<'a>(at_destination: &BTreeSet<Acl>, coming: impl IntoIterator<Item = &'a Acl>) -> Self {
-        Self {
-            at_destination: at_destination.iter().filter(|acl| is_blanket_deny(acl)).cloned().collect(),
-            coming: coming.into_iter().filter(|acl| is_blanket_deny(acl)).cloned().collect(),
-        }
-    }
-
-    /// Reads the destination's ACLs for a link whose sync is off, so that no further DENY is coming.
-    pub async fn read(destination: &Client) -> Result<Self, Error> {
-        match read(destination, &Scope::DeniesAnd(BTreeSet::new()), 0).await {
-            Ok(response) => Ok(Self::new(&response.described.acls, [])),
-            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(Self::default()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Returns the ACLs that an operator created at the destination. A DENY that a link has recorded came from a source.
-    fn guards(&self, catalog: &Catalog) -> BTreeSet<&Acl> {
-        let is_guard = |acl: &&Acl| {
-            let binding = record::binding(acl);
-            !catalog.acls.values().any(|record| record.acls.contains_key(&binding))
-        };
-        self.at_destination.iter().filter(is_guard).collect()
-    }
-
-    /// Returns the change that sets or clears the mirror's risk. `is_guard` accepts the ACLs with which an operator
-    /// keeps a mirror read-only on purpose.
-    pub fn risk(&self, mirror: &MirrorTopic, is_guard: impl Fn(&Acl) -> bool) -> RiskChange {
-        let at_destination = record::applying_to(&self.at_destination, &mirror.name);
-        let coming = record::applying_to(&self.coming, &mirror.name);
-        let present = at_destination.iter().map(|acl| (acl, "destination", is_guard(acl)));
-        let all = present.chain(coming.iter().map(|acl| (acl, "source", false)));
-        let worst = all.min_by_key(|(.., is_guard)| *is_guard);
-        let observed = worst.map(|(acl, side, is_chosen)| ObservedRisk {
-            is_chosen,
-            ..ObservedRisk::new(describe(acl, side))
-        });
-        RiskChange::of_mirror(mirror, RiskKind::WritesDenied, observed)
+/// Reads the destination's ACLs for a link whose sync is off, so that no further DENY is coming.
+pub(super) async fn read_blanket_denies(destination: &Client) -> Result<BlanketDenies, Error> {
+    match read(destination, &Scope::DeniesAnd(BTreeSet::new()), 0).await {
+        Ok(response) => Ok(BlanketDenies::new(&response.described.acls, [])),
+        Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(BlanketDenies::default()),
+        Err(error) => Err(error),
     }
 }
 
@@ -104,19 +52,6 @@ pub async fn forecast(
     let denies = BlanketDenies::new(at_destination, coming);
     let guards = denies.guards(catalog);
     Some(mirrors.iter().map(|mirror| denies.risk(mirror, |acl| !is_stop && guards.contains(acl))).collect())
-}
-
-fn describe(acl: &Acl, side: &str) -> String {
-    let resource = match (acl.pattern_type, &*acl.resource_name) {
-        (PatternType::Literal, EVERY_NAME) => "all topics".to_owned(),
-        (PatternType::Literal, _) => "the topic".to_owned(),
-        (PatternType::Prefixed, prefix) => format!("the prefix '{prefix}'"),
-    };
-    format!(
-        "the {side} has the ACL DENY {EVERY_PRINCIPAL} {} on {resource}, so producers are refused after a promotion \
-         or failover",
-        acl.operation.name()
-    )
 }
 
 impl AclSync {
@@ -151,7 +86,7 @@ impl AclSync {
         if !self.own_mirrors().iter().any(|mirror| has_risk(mirror)) {
             return Ok(());
         }
-        let denies = BlanketDenies::read(self.context.clusters.destination()).await;
+        let denies = read_blanket_denies(self.context.clusters.destination()).await;
         let denies =
             denies.map_err(|error| problems::of_request(Side::Destination, Request::Acls, &error))?;
         self.record_denied_writes(&denies).await

@@ -10,20 +10,15 @@
 //! - A failed or unconfirmed read never causes a deletion.
 //! - A DENY is always written before an ALLOW that it restricts.
 //!
-//! The modules are:
+//! The crate `access_rules` decides what to change. The modules here read and write:
 //!
-//! - `plan`: decides what to create, delete and record, without I/O.
-//! - [`access`]: adapts the plan to what each ACL means at the destination.
-//! - `deny_overlap`: finds the ALLOW ACLs that must wait for a DENY.
 //! - `denied_writes`: records the mirrors that a DENY leaves unwritable after their stop.
-//! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
-//! - `prefix`: translates resource names between the clusters.
-//! - `staging`: keeps readers out of the staging topics.
-//! - [`recovery_topics`]: keeps writers out of the recovery records.
+//! - [`recovery_topics`]: reads who may change a recovery record.
 //! - [`task`], `round`: schedule the rounds, and run one.
-//! - `scope`: decides which ACLs to request from the brokers.
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
-//! - `record`: reads and updates the ACL record in the catalog.
+//! - `authorizers`: asks the brokers for their rules and their local resources.
+//! - `access_checks`: plans a round with those facts, and reports its findings.
+//! - `writer`: changes the destination's ACLs, and their record in the catalog.
 //! - `upcoming`: withholds write access to the topics that auto-create is about to mirror.
 //! - [`at_stop`]: writes the withheld ACLs when mirrors stop.
 //! - [`patterns`]: creates and withdraws the prefixed and wildcard grants of stopped topics.
@@ -35,46 +30,36 @@
 //! - [`preview`]: describes what the sync would do.
 //! - [`after_move`]: predicts how a stop would change each user's access.
 
-pub mod access;
+mod access_checks;
 pub mod after_move;
 pub mod at_stop;
 mod attempt;
+pub(crate) mod authorizers;
 pub mod denied_writes;
-pub(crate) mod deny_overlap;
 #[cfg(test)]
 mod fake_kafka;
-#[cfg(test)]
-pub(crate) mod fixture;
-pub(crate) mod mirrors;
 pub mod patterns;
-pub(crate) mod plan;
-mod prefix;
 pub mod prerequisites;
 pub mod preview;
 mod read;
 mod read_back;
 pub mod read_only;
-mod record;
 pub mod recovery_topics;
 mod round;
-mod scope;
-pub mod settings;
-pub mod staging;
 mod stop_checks;
 pub mod task;
 #[cfg(test)]
 mod tests;
 mod upcoming;
 pub mod write_block;
+mod writer;
 
 use std::time::Duration;
 
 use data_path::status::problem::Subject;
-use data_path::support::metric_table::ACL_CHANGES;
-use kafka::api::acls::{Acl, AclError, AclResults};
+use kafka::api::acls::Acl;
 
-use self::mirrors::DestinationMirrors;
-use crate::sync::context::LinkContext;
+use super::context::LinkContext;
 
 /// The task name that users see.
 pub const TASK: &str = "AclSync";

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use access_rules::scope::Scope;
+use access_rules::settings::AclSettings;
 use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use futures_util::future::BoxFuture;
@@ -9,8 +11,6 @@ use kafka::{Error, ErrorCode};
 
 use super::preview::preview;
 use super::read::read;
-use super::scope::Scope;
-use super::settings::AclSettings;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 

@@ -3,6 +3,12 @@
 
 use std::sync::Arc;
 
+use access_rules::findings::AccessFindings;
+use access_rules::link::AclLists;
+use access_rules::plan::AclPlan;
+use access_rules::scope::Scopes;
+use access_rules::settings::{AclSettings, AclSyncMode};
+use access_rules::{deny_overlap, record};
 use api_model::limits::DETAILED_MAX;
 use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
@@ -11,13 +17,8 @@ use futures_util::future::BoxFuture;
 use kafka::api::acls::Permission;
 use kafka::client::Dial;
 
-use super::access::facts::{Clusters, LinkRules};
-use super::access::findings::AccessFindings;
-use super::plan::AclPlan;
-use super::read::{AclLists, own_principals, plan_with_local, principals_of_others, read_with_rules};
-use super::scope::Scopes;
-use super::settings::{AclSettings, AclSyncMode};
-use super::{deny_overlap, record};
+use super::authorizers::{Clusters, LinkRules};
+use super::read::{own_principals, plan_with_local, principals_of_others, read_with_rules};
 
 const NO_DELETION: &str = "AclSync would delete nothing now";
 
@@ -107,7 +108,7 @@ fn describe(plan: &AclPlan, mode: AclSyncMode) -> AclPreview {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::acls::fixture::{acl, acls};
+    use access_rules::fixture::{acl, acls};
 
     const READ: &str = "ALLOW User:a READ TOPIC LITERAL orders *";
 

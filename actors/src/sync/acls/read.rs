@@ -3,24 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ::settings::link_keys;
+use access_rules::link::{AclLists, dependent_on_local, plan_link};
+use access_rules::meaning::AccessFacts;
+use access_rules::mirrors::DestinationMirrors;
+use access_rules::plan::AclPlan;
+use access_rules::scope::{QUERIES_MAX, Scope, Scopes};
+use access_rules::settings::{AclSettings, AclSyncMode, own_principals_of};
 use catalog::{Catalog, Link};
 use data_path::config::client;
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::try_join_ordered;
 use kafka::api::acls::{self, Acl, AclQuery, DescribedAcls, Permission, ResourceType};
-use kafka::authorizer::Authorizer;
 use kafka::client::Dial;
 use kafka::{Client, Connection, Error};
+use settings::link_keys;
 
-use super::access::AccessInput;
-use super::access::facts::{AccessFacts, Clusters, LinkRules, dependent_on_local, is_probe};
-use super::access::holds::Holds;
-use super::plan::{AclPlan, AclPlanInput};
-use super::prefix::ResourcePrefixes;
-use super::scope::{QUERIES_MAX, Scope, Scopes};
-use super::settings::{self, AclSettings, AclSyncMode};
-use super::{DestinationMirrors, record, upcoming};
+use super::authorizers::{Clusters, LinkRules, is_probe};
+use super::upcoming;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 
@@ -98,14 +97,6 @@ async fn describe(connection: &Connection, scope: &Scope) -> Result<DescribedAcl
     Ok(found)
 }
 
-/// The ACL lists of both clusters, and Lockstep's principals in them.
-pub struct AclLists {
-    pub source: DescribedAcls,
-    pub destination: DescribedAcls,
-    pub own_principals: BTreeSet<String>,
-    pub facts: AccessFacts,
-}
-
 pub struct AclSnapshot {
     pub lists: AclLists,
     /// The connection to the destination broker that was read.
@@ -171,25 +162,6 @@ pub(super) async fn read_with_rules(
     Ok(snapshot)
 }
 
-/// Returns the plan for the whole link, before it is divided among the nodes.
-pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
-    let hidden = super::read_only::own_acls(catalog, &link.destination_cluster_id, None);
-    let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);
-    let sync = AclPlanInput {
-        at_source: &settings.prefix.at_destination(&lists.source.acls),
-        at_destination: visible.as_ref().unwrap_or(&lists.destination.acls),
-        recorded: &record::recorded(catalog, &link.id),
-        settings,
-        own_principals: &lists.own_principals,
-        from_destination: &acls_from_destination(catalog, link),
-        written_by_others: &written_by_others(catalog, link),
-        mirrors: &DestinationMirrors::of(catalog, link),
-        held: &Holds::new(),
-    };
-    let source = Authorizer::new(&lists.facts.source, &lists.source.acls);
-    AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan()
-}
-
 /// Works like [`plan_link`], after listing the local resources on which the plan depends.
 pub(super) async fn plan_with_local(
     clusters: Clusters<'_>,
@@ -229,35 +201,6 @@ pub(super) async fn plan_with_local(
     }
     upcoming::withhold(clusters, catalog, link, settings, &mut plan).await;
     Ok(plan)
-}
-
-/// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
-/// destination form. These ACLs originate from the destination. The source's write blocks count among them.
-pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
-    let known = catalog
-        .routes()
-        .opposite(link)
-        .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
-        .chain(super::write_block::own_denies(catalog, &link.source_cluster_id))
-        .collect();
-    ResourcePrefixes::of(&link.configs).at_destination(&known)
-}
-
-/// Works like [`acls_from_destination`], but may leave out the ACLs that do not apply to the topic.
-pub fn topic_acls_from_destination(catalog: &Catalog, link: &Link, topic: &str) -> BTreeSet<Acl> {
-    let prefixes = ResourcePrefixes::of(&link.configs);
-    let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
-    let known = catalog
-        .routes()
-        .opposite(link)
-        .flat_map(|other| record::recorded_for(catalog, &other.id, topic).into_keys())
-        .chain(super::write_block::own_denies_of(catalog, &link.source_cluster_id, topic));
-    prefixes.at_destination(&known.collect())
-}
-
-/// Returns the ACLs that other links wrote at the destination.
-pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
-    catalog.routes().neighbours(link).flat_map(|other| record::written(catalog, &other.id)).collect()
 }
 
 /// Returns Lockstep's principals on one link: those that Kafka derives from its credentials by default, and

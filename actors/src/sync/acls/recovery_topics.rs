@@ -1,50 +1,17 @@
-//! Decides who may change the topics of recovery records (ADR 31).
-//!
-//! A record names the grants of a failover. A synced pattern that covers these topics therefore gets a guard for each
-//! operation that can change or remove a record, like the guards in [`super::staging`].
+//! Reads who may change the topic of a recovery record (ADR 31).
 
 use std::collections::BTreeSet;
 
-use catalog::ownership::RECORD_PREFIX;
+use access_rules::record::from_binding;
+use access_rules::scope::Scope;
 use catalog::recovery::LinkRecord;
-use kafka::api::acls::Operation::{self, Alter, AlterConfigs, Delete, Write};
-use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
+use kafka::api::acls::Operation::Write;
+use kafka::api::acls::{Acl, ResourceType};
 use kafka::authorizer::inquiry::{self, OPEN_KEY, Usage};
-use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, overlap};
+use kafka::authorizer::{Authorizer, Requester, Resource};
 use kafka::{Client, Error, ErrorCode};
 
 use super::read::read;
-use super::record::from_binding;
-use super::scope::Scope;
-
-const CHANGES: [Operation; 4] = [Write, Delete, Alter, AlterConfigs];
-
-fn deny_for(acl: &Acl, operation: Operation) -> Acl {
-    Acl {
-        resource_type: ResourceType::Topic,
-        pattern_type: PatternType::Prefixed,
-        resource_name: RECORD_PREFIX.into(),
-        operation,
-        permission: Permission::Deny,
-        ..acl.clone()
-    }
-}
-
-/// Returns the guards that this ACL needs. A guard for every user would lock out Lockstep too.
-pub(super) fn guards(acl: &Acl) -> Vec<Acl> {
-    let reaches_records = acl.covers(RECORD_PREFIX) || acl.resource_name.starts_with(RECORD_PREFIX);
-    if !reaches_records || acl.permission == Permission::Deny || &*acl.principal == EVERY_PRINCIPAL {
-        return Vec::new();
-    }
-    CHANGES.into_iter().map(|operation| deny_for(acl, operation)).filter(|deny| overlap(acl, deny)).collect()
-}
-
-pub(super) fn is_guard(acl: &Acl) -> bool {
-    &*acl.resource_name == RECORD_PREFIX
-        && &*acl.principal != EVERY_PRINCIPAL
-        && CHANGES.contains(&acl.operation)
-        && *acl == deny_for(acl, acl.operation)
-}
 
 /// What the destination's ACLs say about one record.
 pub struct RecordAccess {

@@ -4,28 +4,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use access_rules::denied_writes::BlanketDenies;
+use access_rules::deny_overlap;
+use access_rules::link::{AclLists, plan_link};
+use access_rules::mirrors::DestinationMirrors;
+use access_rules::other_links::written_by_others;
+use access_rules::plan::AclPlan;
+use access_rules::record::{self, RecordedAcls};
+use access_rules::scope::Scopes;
+use access_rules::settings::{AclSettings, WriteOnMirrors};
 use catalog::acls::AclState;
-use catalog::{Action, CommandError};
+use catalog::{Action, CommandError, Link};
 use consensus::SubmitError;
 use data_path::lease::LeaseGeneration;
 use data_path::status::problem::{Problem, ProblemKind};
-use kafka::api::acls::{Acl, AclError, Permission};
+use kafka::api::acls::{Acl, AclError, PatternType, Permission, ResourceType};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error};
 use settings::{acl_filters, link_keys};
 use tokio::time::Instant;
 
-use super::denied_writes::BlanketDenies;
-use super::mirrors::{self, DestinationMirrors};
 use super::patterns::PatternUpkeep;
-use super::plan::{AclPlan, RecordedAcls};
-use super::read::{
-    AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, read_with_rules,
-    written_by_others,
-};
-use super::scope::Scopes;
-use super::settings::{AclSettings, WriteOnMirrors};
-use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, log_outcomes, record, subject};
+use super::read::{AclSnapshot, own_principals, principals_of_others, read_both, read_with_rules};
+use super::writer::record_changes;
+use super::{ACLS_PER_REQUEST, AclSync, AclWrite, log_outcomes, subject};
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
@@ -148,7 +150,7 @@ impl AclSync {
     fn may_write(&self) -> Result<bool, Problem> {
         let applied = self.context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return Ok(false) };
-        if !mirrors::all_duties(link).any(|duty| self.context.has_duty(duty, &applied.catalog, link)) {
+        if !all_duties(link).any(|duty| self.context.has_duty(duty, &applied.catalog, link)) {
             return Ok(false);
         }
         let unnamed = DestinationMirrors::of(&applied.catalog, link).stopped_unnamed;
@@ -236,7 +238,7 @@ impl AclSync {
         let applied = self.context.catalog.applied();
         let link = applied.catalog.links.get(&self.context.link);
         plan.retain(|acl| {
-            link.is_some_and(|link| self.context.has_duty(mirrors::duty_of(acl), &applied.catalog, link))
+            link.is_some_and(|link| self.context.has_duty(duty_of(acl), &applied.catalog, link))
         });
     }
 
@@ -264,7 +266,7 @@ impl AclSync {
         acls: &[Acl],
         settings: &AclSettings,
     ) -> Gate {
-        let duties = Vec::from_iter(acls.iter().map(mirrors::duty_of));
+        let duties = Vec::from_iter(acls.iter().map(duty_of));
         let (acls, settings) = (acls.to_vec(), settings.clone());
         self.context.permit_under(lease_generation, duties, move |catalog, link| {
             let mirrors = DestinationMirrors::of(catalog, link);
@@ -408,7 +410,7 @@ impl RoundWrites<'_> {
 
     async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), Problem> {
         let changes = record::changes(&self.recorded, states.iter().cloned());
-        let recorded = record::record(&*self.sync.context.catalog, &self.sync.context.link, changes).await;
+        let recorded = record_changes(&*self.sync.context.catalog, &self.sync.context.link, changes).await;
         recorded.map_err(|error| match error {
             SubmitError::Refused(CommandError::Stale(_)) => Problem::of_link(
                 ProblemKind::Failed,
@@ -436,4 +438,48 @@ impl RoundWrites<'_> {
 fn refusal(acl: &Acl, error: &AclError) -> Result<Problem, Problem> {
     let problem = problems::of_request(Side::Destination, Request::WriteAcl, error);
     if problem.kind == ProblemKind::NotAuthorized { Err(problem) } else { Ok(problem.about(subject(acl))) }
+}
+
+/// Returns the duty that includes the sync of this ACL.
+fn duty_of(acl: &Acl) -> Duty {
+    if acl.resource_type == ResourceType::Topic && acl.pattern_type == PatternType::Literal {
+        Duty::TopicAcls(acl.resource_name.clone())
+    } else {
+        Duty::LinkTasks
+    }
+}
+
+/// Returns the duties whose nodes sync the link's ACLs.
+fn all_duties(link: &Link) -> impl Iterator<Item = Duty> {
+    std::iter::once(Duty::LinkTasks).chain(link.mirrors.keys().cloned().map(Duty::Mirror))
+}
+
+#[cfg(test)]
+mod tests {
+    use access_rules::fixture::acl;
+    use catalog::{Catalog, NodeId};
+    use data_path::support::fixture;
+
+    use super::*;
+
+    #[test]
+    fn a_mirrors_owner_syncs_its_literal_acls_and_one_node_syncs_the_rest() {
+        let mut catalog = Catalog::default();
+        for id in [1, 2, 3] {
+            catalog.nodes.insert(NodeId(id), catalog::Node::of_level_1("n".into(), 1));
+        }
+        let owned = |id| vec![fixture::owned_by(NodeId(id), false), fixture::owned_by(NodeId(1), false)];
+        let link = fixture::link(&[("a", owned(2)), ("b", owned(3))]);
+        let by = |link: &Link, what: &str| {
+            duty_of(&acl(&format!("ALLOW User:a {what} *"))).node(&catalog, link, || None).expect("one").0
+        };
+        assert_eq!(by(&link, "READ TOPIC LITERAL b"), 3);
+        for rest in ["READ TOPIC PREFIXED b", "READ TOPIC LITERAL c", "READ GROUP LITERAL b"] {
+            assert_eq!(by(&link, rest), 2, "{rest}");
+        }
+        let nodes: BTreeSet<_> =
+            all_duties(&link).filter_map(|duty| duty.node(&catalog, &link, || None)).collect();
+        assert_eq!(nodes, [NodeId(2), NodeId(3)].into());
+        assert_eq!(by(&fixture::link(&[]), "READ TOPIC LITERAL b"), 1);
+    }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use access_rules::grants::grants_write;
+use access_rules::record::{self, RecordedAcls};
 use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::acls::AclState;
 use catalog::{Catalog, Link};
@@ -11,9 +13,7 @@ use kafka::api::acls::Operation;
 use kafka::api::authorized;
 use tokio::time::Instant;
 
-use super::mirrors::grants_write;
-use super::plan::RecordedAcls;
-use super::{patterns, record};
+use super::patterns;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::findings::AccessFindings;
+use access_rules::mirrors;
+use access_rules::settings::AclSettings;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::problem::Problem;
 use settings::link_keys::ACL_SYNC_MS;
 
-use super::access::findings::AccessFindings;
 use super::round::AclSyncState;
-use super::settings::AclSettings;
 use super::stop_checks::StopChecks;
-use super::{AclSync, TASK, mirrors};
+use super::{AclSync, TASK};
 use crate::sync::context::LinkContext;
 use crate::sync::problems;
 use crate::sync::runner::{LinkTask, Schedule};

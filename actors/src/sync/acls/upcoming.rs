@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access_rules::grants::{grants_write, grants_write_by_pattern, matching};
+use access_rules::plan::AclPlan;
+use access_rules::settings::{AclSettings, WriteOnMirrors};
 use catalog::acls::AclState;
 use catalog::{Catalog, Link};
 use data_path::config::auto_create::{filters_of, select_topics};
@@ -10,10 +13,7 @@ use kafka::Error;
 use kafka::api::acls::Acl;
 use settings::filters::Filters;
 
-use super::access::facts::Clusters;
-use super::mirrors::{grants_write, grants_write_by_pattern, matching};
-use super::plan::AclPlan;
-use super::settings::{AclSettings, WriteOnMirrors};
+use super::authorizers::Clusters;
 
 /// This many names make a request of at most 250 KB. A longer list is replaced by a request for all topics.
 const NAMES_MAX: usize = 1_000;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::acls::AclState;
-use catalog::write_blocks::{BlockChange, BlockState, blocking_acl};
-use catalog::{Action, Catalog, Link, LinkId};
+use access_rules::other_links::block_of;
+use access_rules::write_block::{BlockStep, copied_write_grants, future_mirrors, next_step, unsettled};
+use catalog::write_blocks::{BlockChange, BlockState};
+use catalog::{Action, LinkId};
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::api::acls::{self, Acl, AclQuery, Operation, Permission, ResourceType};
@@ -17,40 +18,15 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
-use super::access::facts::KnownRules;
 use super::attempt::Attempt;
-use super::mirrors::{DestinationMirrors, grants_write, matching};
+use super::authorizers::KnownRules;
 use super::patterns::withdraw_for_all_links;
-use super::record::{from_binding, recorded};
-use super::settings::AclSettings;
 use super::{AclWrite, log_outcomes, read_only};
 
 /// The number of ACLs in one request. A controller accepts 10,000 records for one request.
 const ACLS_PER_REQUEST: usize = 1_000;
 /// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(20);
-
-fn deny(topic: &Arc<str>) -> Option<Acl> {
-    from_binding(&blocking_acl(topic))
-}
-
-/// Returns the DENY ACLs that Lockstep has or may have created at a cluster.
-pub(super) fn own_denies<'a>(catalog: &'a Catalog, cluster_id: &'a str) -> impl Iterator<Item = Acl> + 'a {
-    catalog
-        .blocks_at(cluster_id)
-        .filter(|(_, block)| block.state != BlockState::Requested)
-        .filter_map(|(topic, _)| deny(topic))
-        .chain(read_only::own_acls(catalog, cluster_id, None))
-}
-
-/// Works like [`own_denies`] for one topic.
-pub(super) fn own_denies_of(catalog: &Catalog, cluster_id: &str, topic: &str) -> BTreeSet<Acl> {
-    let mut denies = read_only::own_acls(catalog, cluster_id, Some(topic));
-    if catalog.block_state(cluster_id, topic).is_some_and(|state| state != BlockState::Requested) {
-        denies.extend(deny(&topic.into()));
-    }
-    denies
-}
 
 /// Checks that Lockstep can block writes at the source. Returns the topics that may be open to everybody, because
 /// their first ACL would lock out their readers and Lockstep.
@@ -101,95 +77,6 @@ fn explain(error: &Error) -> String {
     }
 }
 
-/// Returns the link's blocks at a cluster that need a request or a change of state.
-fn unsettled<'a>(
-    catalog: &'a Catalog,
-    link: &'a LinkId,
-    cluster_id: &'a str,
-) -> impl Iterator<Item = (&'a Arc<str>, BlockState)> {
-    let own = catalog.blocks_at(cluster_id).filter(move |(_, block)| block.link == *link);
-    own.map(|(topic, block)| (topic, block.state)).filter(|(_, state)| *state != BlockState::Placed)
-}
-
-pub(crate) fn has_unsettled(catalog: &Catalog, link: &Link) -> bool {
-    [&link.source_cluster_id, &link.destination_cluster_id]
-        .iter()
-        .any(|id| unsettled(catalog, &link.id, id).next().is_some())
-}
-
-/// Returns true if a block needs more than the watch for a late request.
-pub(crate) fn has_due_step(catalog: &Catalog, link: &Link) -> bool {
-    [&link.source_cluster_id, &link.destination_cluster_id]
-        .iter()
-        .any(|id| unsettled(catalog, &link.id, id).any(|(_, state)| state != BlockState::Lifted))
-}
-
-/// Returns the topics of the ending blocks that become mirrors.
-fn future_mirrors(
-    catalog: &Catalog,
-    link: &LinkId,
-    cluster_id: &Arc<str>,
-    blocks: &[Acl],
-) -> BTreeSet<Arc<str>> {
-    let link = catalog.links.get(link).filter(|link| link.destination_cluster_id == *cluster_id);
-    let mirrors = blocks.iter().filter_map(|block| link?.mirrors.get(&block.resource_name));
-    mirrors.filter(|mirror| mirror.stop.is_none()).map(|mirror| mirror.name.clone()).collect()
-}
-
-/// Returns the write grants that Lockstep created for these future mirrors. A pattern
-/// stays if it also covers a topic that still takes writes.
-fn copied_write_grants(
-    catalog: &Catalog,
-    link: &LinkId,
-    cluster_id: &Arc<str>,
-    topics: &BTreeSet<Arc<str>>,
-) -> Vec<Acl> {
-    let is_to_cluster = |link: &&Arc<Link>| link.destination_cluster_id == *cluster_id;
-    let Some(link) = catalog.links.get(link).filter(is_to_cluster) else { return Vec::new() };
-    if topics.is_empty() {
-        return Vec::new();
-    }
-    let mut writable = DestinationMirrors::of(catalog, link).stopped;
-    writable.retain(|topic| catalog.block_state(cluster_id, topic).is_none());
-    // A link that withholds no write grants would not create them again at the next stop.
-    let withholds = |link: &&Arc<Link>| {
-        AclSettings::of(&link.configs).is_some_and(|settings| settings.withdraws_writes())
-    };
-    let records = catalog
-        .links
-        .values()
-        .filter(is_to_cluster)
-        .filter(withholds)
-        .flat_map(|link| recorded(catalog, &link.id));
-    let grants =
-        records.filter(|(acl, state)| *state == AclState::Written && grants_write(acl)).map(|(acl, _)| acl);
-    grants
-        .filter(|acl| matching(topics, acl).next().is_some() && matching(&writable, acl).next().is_none())
-        .collect()
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum BlockStep {
-    Create,
-    Delete,
-    Record(Option<BlockState>),
-    Wait,
-}
-
-/// Decides the next step of a block. `is_settled` is true once no earlier request can still create the ACL.
-fn next_step(state: BlockState, exists: bool, is_settled: bool) -> BlockStep {
-    match (state, exists) {
-        (BlockState::Requested, true) => BlockStep::Record(None),
-        (BlockState::Requested, false) => BlockStep::Record(Some(BlockState::Intended)),
-        (BlockState::Intended, false) => BlockStep::Create,
-        (BlockState::Intended, true) => BlockStep::Record(Some(BlockState::Placed)),
-        (BlockState::Lifting | BlockState::Lifted, true) => BlockStep::Delete,
-        (BlockState::Lifting, false) => BlockStep::Record(Some(BlockState::Lifted)),
-        (BlockState::Lifted, false) if is_settled => BlockStep::Record(None),
-        (BlockState::Lifted, false) | (BlockState::Placed, _) => BlockStep::Wait,
-    }
-}
-
 /// Brings the ACLs of one cluster into the state that the catalog asks for.
 #[derive(Default)]
 pub(crate) struct BlockWriter {
@@ -227,7 +114,7 @@ impl BlockWriter {
         let (connection, denies) = denies.map_err(|error| explain(&error))?;
         let (mut create, mut delete, mut changes) = (Vec::new(), Vec::new(), Vec::new());
         for (topic, from) in blocks {
-            let Some(acl) = deny(topic) else { continue };
+            let Some(acl) = block_of(topic) else { continue };
             match next_step(from, denies.contains(&acl), is_settled) {
                 BlockStep::Create => create.push(acl),
                 BlockStep::Delete => delete.push(acl),
@@ -276,26 +163,5 @@ impl BlockWriter {
         }
         let refusal = results.into_iter().find_map(|(acl, result)| Some(format!("{acl}: {}", result.err()?)));
         refusal.map_or(Ok(self.pause), Err)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_block_denies_every_writer_of_one_topic() {
-        assert_eq!(
-            deny(&"orders".into()).unwrap().to_string(),
-            "DENY User:* WRITE on TOPIC LITERAL 'orders' from *"
-        );
-    }
-
-    #[test]
-    fn an_acl_that_existed_before_is_forgotten_and_a_late_one_is_deleted() {
-        assert_eq!(next_step(BlockState::Requested, true, false), BlockStep::Record(None));
-        assert_eq!(next_step(BlockState::Lifted, false, false), BlockStep::Wait);
-        assert_eq!(next_step(BlockState::Lifted, true, true), BlockStep::Delete);
-        assert_eq!(next_step(BlockState::Lifted, false, true), BlockStep::Record(None));
     }
 }

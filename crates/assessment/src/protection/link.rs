@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::acls::at_stop::withheld_grants;
+use access_rules::stop::topic::withheld_grants;
 use api_model::ProblemKind::*;
 use api_model::states::LinkState;
 use catalog::link_operation::LinkOperation;

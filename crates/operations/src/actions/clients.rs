@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use actors::sync::acls::after_move::{self, CHANGES_MAX};
-use actors::sync::acls::settings::{AclSettings, own_principals_of};
+use access_rules::after_move::CHANGES_MAX;
+use access_rules::settings::{AclSettings, own_principals_of};
+use actors::sync::acls::after_move;
 use api_model::{ClientComparison, ClientDifference};
 use assessment::protection::{Facts, is_stop_final};
 use catalog::stop::StopKind;
@@ -17,7 +18,8 @@ use tokio::time::timeout;
 use super::stop_forecast;
 use crate::api::Api;
 use crate::shell::KafkaTools;
-use crate::views::clients::{self as view, differences};
+use crate::views::clients as view;
+use crate::views::clients::differences;
 use crate::views::link_operation::OperationPlan;
 
 const USERS: &str = "SCRAM users";
@@ -93,7 +95,7 @@ fn unchecked_return(link: &Link, mirrors: &[&MirrorTopic], comparison: &ClientCo
     })
 }
 
-/// Also returns [`after_move::Prediction::failover_warning`].
+/// Also returns [`Prediction::failover_warning`].
 pub fn compare<'a>(
     api: &'a Api,
     catalog: &'a Catalog,

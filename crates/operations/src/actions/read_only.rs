@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use actors::sync::acls::read_only::{self, Topics};
+use access_rules::grants::Topics;
+use access_rules::read_only::placed;
+use actors::sync::acls::read_only;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::text;
 use catalog::{Catalog, Link};
@@ -23,7 +25,7 @@ pub(super) async fn warnings(api: &Api, catalog: &Catalog, link: &Link, topics: 
 
 /// Waits for the removal of the ACLs that only this link knows of, and names those that stay.
 pub(super) async fn before_link_deletion(api: &Api, link: &Link) -> Option<String> {
-    let left = |catalog: &Catalog| read_only::placed(catalog, link, |topic| !link.keeps_closed(topic));
+    let left = |catalog: &Catalog| placed(catalog, link, |topic| !link.keeps_closed(topic));
     let mut watch = api.consensus.watch();
     // The warning reports a timeout.
     let _ =

@@ -20,9 +20,9 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::settings::{AclSettings, own_principals_of};
 use actors::lifecycle::preflight::{MirrorRequest, PreflightError};
 use actors::sync::acls::preview::preview;
-use actors::sync::acls::settings::{AclSettings, own_principals_of};
 use api_model::DoctorReport;
 use catalog::schemas::SchemaPhase;
 use catalog::{Catalog, Cluster, Link};

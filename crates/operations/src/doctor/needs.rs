@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use actors::sync::acls::access::needs::included;
-use actors::sync::acls::settings::AclSettings;
+use access_rules::meaning::needs::included;
+use access_rules::settings::AclSettings;
 use actors::sync::log_starts;
 use catalog::capabilities::Support;
 use catalog::cuts::STAGING_PREFIX;

@@ -26,7 +26,7 @@ pub(crate) mod topics;
 
 use std::collections::BTreeMap;
 
-use actors::sync::acls::settings::AclSettings;
+use access_rules::settings::AclSettings;
 use actors::sync::log_starts;
 use api_model::states::{
     self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::settings::AclSettings;
 use api_model::DivergentPartition;
 use catalog::failback::FailbackMode;
 use catalog::link_operation::{OperationStep, ReverseMirror, TopicFailback, TopicState};
@@ -25,7 +26,6 @@ use super::{FailbackClients, FailbackOptions, FailbackPlan, FailbackSet, writers
 use crate::lifecycle::auto_create::forecast::{NewTopic, new_topics};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::acls::patterns::kept_grants_warning;
-use crate::sync::acls::settings::AclSettings;
 
 const PLAN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a failback waits for the next plans of the node that has requested it.

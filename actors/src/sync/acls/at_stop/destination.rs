@@ -1,26 +1,22 @@
-//! The destination's ACLs as one attempt has read and changed them.
+//! Reads and creates the destination's ACLs for a set of stops.
 
 use std::collections::BTreeSet;
 
+use access_rules::stop::destination::KnownAcls;
 use catalog::Link;
 use kafka::Connection;
 use kafka::api::acls::Acl;
-use kafka::authorizer::{host, inquiry};
+use kafka::authorizer::inquiry;
 
-use crate::sync::acls::access::facts::probe_acl;
-use crate::sync::acls::attempt::{Attempt, Failure, Refusals, refuse_all};
+use crate::sync::acls::attempt::{Attempt, Failure, refuse_all};
+use crate::sync::acls::authorizers::probe_acl;
 use crate::sync::acls::read::read_topics;
-use crate::sync::acls::record;
 use crate::sync::context::LinkContext;
 
 pub struct Destination {
     /// The broker that listed the ACLs, or the reason why nothing can be written.
     pub connection: Result<Connection, String>,
-    pub acls: BTreeSet<Acl>,
-    pub refusals: Refusals,
-    pub ignores_ranges: bool,
-    /// True if the destination admits Lockstep to a topic only for as long as the topic has no ACL.
-    relies_on_open_default: bool,
+    pub known: KnownAcls,
 }
 
 impl Destination {
@@ -29,13 +25,8 @@ impl Destination {
     }
 
     fn new(connection: Result<Connection, String>, acls: BTreeSet<Acl>) -> Self {
-        Self {
-            connection,
-            acls,
-            refusals: Refusals::new(),
-            ignores_ranges: false,
-            relies_on_open_default: false,
-        }
+        let known = KnownAcls { is_listed: connection.is_ok(), acls, ..KnownAcls::default() };
+        Self { connection, known }
     }
 
     /// Reads the ACLs of the topics. It asks for the authorizer's rules only if they matter for the topics that are
@@ -52,8 +43,9 @@ impl Destination {
             let response = attempt.ask(read_topics(attempt.destination, topics, attempt.broker)).await?;
             let connection = response.connection;
             let mut found = Self::new(Ok(connection.clone()), response.described.acls);
-            found.ignores_ranges = has_ranges && !attempt.ask(inquiry::knows_ranges(&connection)).await?;
-            if getting_acls.iter().any(|topic| found.has_no_acl(topic)) {
+            found.known.ignores_ranges =
+                has_ranges && !attempt.ask(inquiry::knows_ranges(&connection)).await?;
+            if getting_acls.iter().any(|topic| found.known.has_no_acl(topic)) {
                 let known = &context.locks.authorizers.destination;
                 let mut rules = attempt.ask(known.last_or_current(attempt.destination)).await?;
                 if rules.may_be_open() {
@@ -61,7 +53,7 @@ impl Destination {
                         .ask(known.probe(&connection, &probe_acl(link, context.node), attempt.gate))
                         .await?;
                 }
-                found.relies_on_open_default =
+                found.known.relies_on_open_default =
                     rules.is_open() == Some(true) && rules.is_super_user == Some(false);
             }
             Ok(found)
@@ -72,19 +64,6 @@ impl Destination {
         }
     }
 
-    fn has_no_acl(&self, topic: &str) -> bool {
-        record::applying_to(&self.acls, topic).is_empty()
-    }
-
-    /// Returns true if the topic's first ACL would lock Lockstep out.
-    pub fn must_stay_open(&self, topic: &str) -> bool {
-        self.relies_on_open_default && self.has_no_acl(topic)
-    }
-
-    pub fn ignores(&self, acl: &Acl) -> bool {
-        self.ignores_ranges && host::is_range(&acl.host)
-    }
-
     /// Creates the ACLs, and adds each to `acls` or to `refusals`.
     pub async fn create(&mut self, attempt: Attempt<'_>, mut acls: BTreeSet<Acl>) -> Result<(), Failure> {
         let refusals = match &self.connection {
@@ -92,8 +71,8 @@ impl Destination {
             Err(why) => refuse_all(&acls, why),
         };
         acls.retain(|acl| !refusals.contains_key(acl));
-        self.acls.extend(acls);
-        self.refusals.extend(refusals);
+        self.known.acls.extend(acls);
+        self.known.refusals.extend(refusals);
         Ok(())
     }
 }

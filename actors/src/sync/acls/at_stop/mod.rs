@@ -1,25 +1,27 @@
 //! The ACL step of the stop of a set of mirrors. It writes the withheld ACLs after the fence and before STOPPED.
 //!
 //! - `source`: reads the source's ACLs for promotions, and records them before the fence.
-//! - `plan`, `topic`: decide what one topic needs, and describe its result.
 //! - `destination`: reads and writes the destination's ACLs for the whole set.
 //! - `owed`: writes refused ACLs when the command is repeated.
 
 mod destination;
 mod owed;
-mod plan;
 mod source;
-mod topic;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use catalog::acls::AclState;
+use access_rules::denied_writes::{has_risk, is_blanket_deny};
+use access_rules::patterns::risk;
+use access_rules::settings::AclSettings;
+use access_rules::stop::topic::{
+    SetInput, TopicAcls, TopicOutcome, listed, remark, stays_open, withheld_grants,
+};
 use catalog::stop::StopKind;
+use catalog::unfinished::Unfinished;
 use catalog::{Catalog, Link, LinkId, MirrorTopic};
 use data_path::config::link_size::LinkSize;
-use data_path::status::problem::ProblemKind;
-use data_path::status::problem::stored;
+use data_path::status::problem::{ProblemKind, stored};
 use kafka::Client;
 use kafka::api::acls::{Acl, Permission};
 use kafka::authorizer::{host, inquiry};
@@ -27,20 +29,18 @@ use settings::link_keys::ACL_SYNC_ENABLE;
 use tokio::time::timeout;
 
 use self::destination::Destination;
-pub use self::owed::finish;
-pub use self::source::read_before_fence;
-use self::topic::{SetInput, TopicAcls, listed, remark, stays_open};
 use super::attempt::{Attempt, Failure};
-use super::denied_writes::{BlanketDenies, has_risk, is_blanket_deny};
-use super::mirrors::narrowed;
+use super::denied_writes::read_blanket_denies;
 use super::patterns::{self, Arrival};
 use super::read::{connect, own_principals};
-use super::settings::AclSettings;
-use super::{AclWrite, OPTIONAL_READ_LIMIT, read_back, record};
+use super::{AclWrite, OPTIONAL_READ_LIMIT, read_back};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
+
+pub use self::owed::finish;
+pub use self::source::read_before_fence;
 
 /// Returns the link and its ACL settings, or `None` if the link does not sync ACLs.
 fn link_and_settings(context: &LinkContext) -> Option<(Arc<Link>, AclSettings)> {
@@ -146,8 +146,8 @@ async fn write_topics(
         Some(Failure::Refused(why)) => Destination::refusing(why.clone()),
         Some(failure) => return Err(failure.clone()),
     };
-    for topic in
-        topics.extract_if(.., |topic| destination.must_stay_open(&topic.mirror.name) && gets_acls(topic))
+    for topic in topics
+        .extract_if(.., |topic| destination.known.must_stay_open(&topic.mirror.name) && gets_acls(topic))
     {
         let named = listed(&topic.plan().wanted(&BTreeSet::new()));
         let problems =
@@ -159,12 +159,12 @@ async fn write_topics(
     let mut denies = BTreeSet::new();
     let mut wanted_patterns = BTreeSet::new();
     for topic in &topics {
-        let in_effect = topic.in_effect(&destination);
+        let in_effect = topic.in_effect(&destination.known);
         wanted_patterns.extend(topic.plan().write_patterns());
         for acl in topic.plan().wanted(&in_effect) {
             if in_effect.contains(&acl) {
                 present.push(acl);
-            } else if acl.permission == Permission::Deny && !destination.ignores(&acl) {
+            } else if acl.permission == Permission::Deny && !destination.known.ignores(&acl) {
                 denies.insert(acl);
             }
         }
@@ -176,7 +176,7 @@ async fn write_topics(
     if destination.connection.is_ok() && !wanted_patterns.is_empty() {
         let mirrors: Vec<&MirrorTopic> = topics.iter().map(|topic| topic.mirror).collect();
         let mut denies = input.denies_limiting(&wanted_patterns);
-        denies.retain(|acl| !destination.acls.contains(acl) || host::is_range(&acl.host));
+        denies.retain(|acl| !destination.known.acls.contains(acl) || host::is_range(&acl.host));
         let wanted = patterns::Wanted {
             denies,
             patterns: wanted_patterns,
@@ -193,16 +193,18 @@ async fn write_topics(
         results.insert(topic.mirror.name.clone(), Err(Wait::SharedAclPatterns));
     }
     let allows: BTreeSet<Acl> =
-        topics.iter().flat_map(|topic| topic.allows(&destination, &arrival.arrived)).collect();
+        topics.iter().flat_map(|topic| topic.allows(&destination.known, &arrival.arrived)).collect();
     destination.create(attempt, allows.clone()).await?;
-    let last_literal = allows.iter().rfind(|acl| destination.acls.contains(*acl));
-    let last_pattern = arrival.arrived.difference(&destination.acls).last();
+    let last_literal = allows.iter().rfind(|acl| destination.known.acls.contains(*acl));
+    let last_pattern = arrival.arrived.difference(&destination.known.acls).last();
     if let Some(last) = last_literal.or(last_pattern) {
         read_back::wait(attempt.destination, last, AclWrite::Create).await;
     }
     for topic in &topics {
-        let mut outcome = topic.outcome(&destination, &arrival.arrived);
-        outcome.risks.extend(patterns::risk(&arrival.obstacles, topic.mirror));
+        let TopicOutcome { problems, risks, owed } = topic.outcome(&destination.known, &arrival.arrived);
+        let mut outcome =
+            StepOutcome { problems, risks, unfinished: Unfinished { acls: owed, ..Unfinished::default() } };
+        outcome.risks.extend(risk(&arrival.obstacles, topic.mirror));
         results.insert(topic.mirror.name.clone(), Ok(outcome));
     }
     Ok(results)
@@ -258,7 +260,7 @@ async fn principals(
 async fn without_sync(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     let mut denies = None;
     if set.mirrors.iter().any(|mirror| has_risk(mirror)) {
-        match attempt_of(set).ask(BlanketDenies::read(set.context.clusters.destination())).await {
+        match attempt_of(set).ask(read_blanket_denies(set.context.clusters.destination())).await {
             Ok(found) => denies = Some(found),
             Err(error) => {
                 tracing::warn!(%error, "cannot check whether a DENY still refuses writes; the mirrors keep that risk")
@@ -286,13 +288,6 @@ async fn without_sync(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
         outcome
     };
     set.mirrors.iter().map(|mirror| (mirror.name.clone(), Ok(outcome(mirror)))).collect()
-}
-
-/// Returns the write grants on a topic that a link has recorded, and is not known to have written.
-pub fn withheld_grants(catalog: &Catalog, link: &LinkId, topic: &Arc<str>) -> BTreeSet<Acl> {
-    let recorded = record::recorded_for(catalog, link, topic);
-    let withheld = recorded.iter().filter(|(_, state)| **state != AclState::Written);
-    withheld.filter_map(|(acl, _)| narrowed(acl, topic)).collect()
 }
 
 /// Returns a clause that describes the age of the recorded ACLs.

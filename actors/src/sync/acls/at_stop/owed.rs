@@ -3,6 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use access_rules::deny_overlap::MissingDenies;
+use access_rules::mirrors::is_mirrored;
+use access_rules::record;
+use access_rules::stop::topic::{IGNORED_RANGE, listed, owed, stays_open};
 use catalog::unfinished::{Owed, Unfinished};
 use kafka::api::acls::{Acl, Permission};
 use kafka::authorizer::inquiry;
@@ -11,11 +15,8 @@ use settings::link_keys::ACL_SYNC_ENABLE;
 
 use super::destination::Destination;
 use super::link_and_settings;
-use super::topic::{IGNORED_RANGE, listed, owed, stays_open};
 use crate::sync::acls::attempt::{Attempt, Failure};
-use crate::sync::acls::deny_overlap::MissingDenies;
-use crate::sync::acls::mirrors::is_mirrored;
-use crate::sync::acls::{patterns, read_only, record};
+use crate::sync::acls::{patterns, read_only};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::permit;
 use crate::sync::stop_set::FinishSet;
@@ -50,7 +51,7 @@ pub(super) fn add_refusal(steps: &mut Unfinished, refusal: String) {
 }
 
 async fn open(set: &FinishSet<'_>) -> Result<BTreeMap<Arc<str>, String>, Failure> {
-    let mut topics = read_only::Topics::new();
+    let mut topics = BTreeSet::new();
     for (topic, steps) in &set.topics {
         if steps.acls.as_ref().is_some_and(|step| step.is_pending()) {
             topics.insert(topic.clone());
@@ -106,7 +107,7 @@ async fn write(set: &mut FinishSet<'_>, link: Arc<catalog::Link>, pending: &Pend
     let mut destination = Destination::read(context, attempt, &link, &topics, &topics, has_ranges).await?;
     let mut result = create_missing(attempt, &mut destination, pending).await;
     if result.is_ok() && destination.connection.is_ok() {
-        let repaired = pending.values().flat_map(|acls| acls & &destination.acls).collect();
+        let repaired = pending.values().flat_map(|acls| acls & &destination.known.acls).collect();
         result = match Box::pin(patterns::create_after_repair(context, attempt, &link, &repaired)).await {
             // The mirrors keep the risk that names the pattern.
             Err(Failure::Refused(_)) => Ok(()),
@@ -116,9 +117,9 @@ async fn write(set: &mut FinishSet<'_>, link: Arc<catalog::Link>, pending: &Pend
     // An ACL that exists is no longer owed, even if others must be retried.
     for (topic, steps) in &mut set.topics {
         let Some(acls) = pending.get(topic) else { continue };
-        let missing = acls - &destination.acls;
+        let missing = acls - &destination.known.acls;
         if result.is_ok() {
-            steps.acls = owed(&missing, &destination.refusals);
+            steps.acls = owed(&missing, &destination.known.refusals);
         } else if let Some(step) = &mut steps.acls {
             step.value = missing.iter().map(record::binding).collect();
         }
@@ -134,12 +135,12 @@ async fn create_missing(
     let mut present = Vec::new();
     let mut denies = BTreeSet::new();
     for acl in pending.values().flatten().cloned() {
-        if destination.acls.contains(&acl) {
+        if destination.known.acls.contains(&acl) {
             present.push(acl);
-        } else if destination.must_stay_open(&acl.resource_name) {
-            destination.refusals.insert(acl, stays_open());
-        } else if destination.ignores(&acl) {
-            destination.refusals.insert(acl, IGNORED_RANGE.into());
+        } else if destination.known.must_stay_open(&acl.resource_name) {
+            destination.known.refusals.insert(acl, stays_open());
+        } else if destination.known.ignores(&acl) {
+            destination.known.refusals.insert(acl, IGNORED_RANGE.into());
         } else if acl.permission == Permission::Deny {
             denies.insert(acl);
         }
@@ -148,10 +149,10 @@ async fn create_missing(
     destination.create(attempt, denies).await?;
     let mut allows = BTreeSet::new();
     for acls in pending.values() {
-        let missing = acls - &destination.acls;
+        let missing = acls - &destination.known.acls;
         let denies: MissingDenies<'_> =
             missing.iter().filter(|acl| acl.permission == Permission::Deny).collect();
-        let untried = missing.iter().filter(|acl| !destination.refusals.contains_key(*acl));
+        let untried = missing.iter().filter(|acl| !destination.known.refusals.contains_key(*acl));
         allows.extend(untried.filter(|acl| denies.limiting(acl).next().is_none()).cloned());
     }
     destination.create(attempt, allows).await

@@ -2,22 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use access_rules::plan::{is_bounded, is_mass_removal};
+use access_rules::record;
+use access_rules::scope::Scope;
+use access_rules::settings::AclSettings;
+use access_rules::stop::topic::SetInput;
 use catalog::Link;
 use catalog::acls::AclState;
-use kafka::api::acls::{Acl, Permission};
+use kafka::api::acls::Acl;
 use kafka::authorizer::{host, inquiry};
 
-use super::topic::SetInput;
 use super::{link_and_settings, principals};
-use crate::sync::acls::access::facts::knows_ranges;
 use crate::sync::acls::attempt::{Failure, within};
-use crate::sync::acls::deny_overlap::MissingDenies;
-use crate::sync::acls::mirrors::grants_write_by_pattern;
-use crate::sync::acls::plan::{is_bounded, is_mass_removal};
-use crate::sync::acls::read::{acls_from_destination, read, read_topics};
-use crate::sync::acls::record;
-use crate::sync::acls::scope::Scope;
-use crate::sync::acls::settings::AclSettings;
+use crate::sync::acls::authorizers::knows_ranges;
+use crate::sync::acls::read::{read, read_topics};
+use crate::sync::acls::writer::record_changes;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StopSet};
 
@@ -55,26 +54,7 @@ async fn update_record(set: &StopSet<'_>, link: &Link, settings: &AclSettings) -
     let before: BTreeMap<_, _> = gone.iter().map(|acl| (acl.clone(), AclState::Withheld)).collect();
     let added = needed.into_iter().map(|acl| (acl, Some(AclState::Withheld)));
     let changes = record::changes(&before, gone.into_iter().map(|acl| (acl, None)).chain(added));
-    Ok(record::record(&*set.context.catalog, &link.id, changes).await?)
-}
-
-impl SetInput<'_> {
-    /// Returns the source's known DENY ACLs that limit a write pattern among `acls`, on any topic.
-    pub(super) fn denies_limiting(&self, acls: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        let patterns = Vec::from_iter(acls.iter().filter(|acl| grants_write_by_pattern(acl)));
-        if patterns.is_empty() {
-            return BTreeSet::new();
-        }
-        let mut denies = match self.at_source {
-            Some(all) => all - &acls_from_destination(self.catalog, self.link),
-            None => record::denies(self.catalog, &self.link.id),
-        };
-        denies.retain(|acl| {
-            acl.permission == Permission::Deny && !self.own_principals.contains(&*acl.principal)
-        });
-        let denies: MissingDenies<'_> = denies.iter().collect();
-        patterns.into_iter().flat_map(|pattern| denies.limiting(pattern)).cloned().collect()
-    }
+    Ok(record_changes(&*set.context.catalog, &link.id, changes).await?)
 }
 
 /// Returns the source's ACLs for the topics and its DENY ACLs for all topics, in their destination form.

@@ -1,21 +1,21 @@
 //! Creates and withdraws the prefixed and wildcard ACLs that allow writes to stopped topics (ADR 10). Neither step
 //! changes who may write to a topic that has stopped, and neither needs the source.
 //!
-//! - `plan`: finds the obstacles of a pattern, without I/O.
 //! - `arrival`: creates the patterns, and forecasts their obstacles for a dry run.
 //! - `withdrawal`: replaces them with literal grants.
 
 mod arrival;
-mod plan;
 mod withdrawal;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::acls::AclState;
+use access_rules::grants::Topics;
+use access_rules::patterns::{Obstacle, Obstacles, of_stopped_topics, risk};
+use access_rules::record;
+use access_rules::settings::AclSettings;
 use catalog::risks::{RiskChange, RiskKind};
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 use kafka::api::acls::Acl;
@@ -23,66 +23,23 @@ use kafka::api::topics;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
-pub(crate) use self::arrival::ReadyMirrors;
-pub use self::arrival::forecast;
-pub(super) use self::arrival::{Arrival, Wanted, create_at_stop, failover_remarks};
-pub(super) use self::plan::risk;
-use self::plan::{Obstacle, Obstacles, closed_mirrors};
-pub(super) use self::withdrawal::withdraw_for_all_links;
-pub use self::withdrawal::{kept_grants_warning, withdraw_before_mirroring};
 use super::attempt::{Attempt, Failure, within};
-use super::mirrors::{DestinationMirrors, matching};
-use super::record;
-use super::settings::{AclSettings, WriteOnMirrors};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 
-type Topics = BTreeSet<Arc<str>>;
+pub(crate) use self::arrival::ReadyMirrors;
+pub use self::arrival::forecast;
+pub(super) use self::arrival::{Arrival, Wanted, create_at_stop, failover_remarks};
+pub(super) use self::withdrawal::withdraw_for_all_links;
+pub use self::withdrawal::{kept_grants_warning, withdraw_before_mirroring};
 
 /// The interval at which obstacles are checked again. A check lists the topics of both clusters.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-fn covers_any(pattern: &Acl, topics: &Topics) -> bool {
-    matching(topics, pattern).next().is_some()
-}
-
-fn is_lockstep_topic(topic: &str) -> bool {
-    topic.starts_with("__lockstep")
-}
-
 async fn topic_names(destination: &Client, limit: Duration) -> Result<Topics, Failure> {
     let names = within(Side::Destination, limit, topics::all_names(destination)).await?;
     Ok(names.into_iter().map(Into::into).collect())
-}
-
-/// Returns the link's recorded write patterns that it has not created, and that cover no mirror but the `ready` ones.
-fn unwritten(catalog: &Catalog, link: &Link, ready: &Topics) -> BTreeSet<Acl> {
-    let Some(settings) = AclSettings::of(&link.configs) else { return BTreeSet::new() };
-    let mut patterns = record::write_patterns(catalog, &link.id);
-    patterns.retain(|acl, state| {
-        *state != AclState::Written
-            && settings.selects(acl)
-            && !settings.own_principals.contains(&*acl.principal)
-    });
-    if patterns.is_empty()
-        || settings.write_on_mirrors != WriteOnMirrors::AtStop
-        || !catalog.supports(Feature::AclPatterns)
-    {
-        return BTreeSet::new();
-    }
-    let closed = closed_mirrors(catalog, link, ready);
-    patterns.into_keys().filter(|acl| !covers_any(acl, &closed)).collect()
-}
-
-/// Returns the unwritten patterns that cover a stopped topic and no mirror.
-fn of_stopped_topics(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
-    let mut patterns = unwritten(catalog, link, &Topics::new());
-    if !patterns.is_empty() {
-        let stopped = DestinationMirrors::of(catalog, link).stopped;
-        patterns.retain(|acl| covers_any(acl, &stopped));
-    }
-    patterns
 }
 
 /// Creates those of the patterns that have no obstacle, and updates the risks of their stopped mirrors.

@@ -4,6 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::grants::{Topics, covers_any, grants_write, is_lockstep_topic, matching, narrowed};
+use access_rules::mirrors::DestinationMirrors;
+use access_rules::patterns::{created, is_blocked_for_good};
+use access_rules::scope::Scope;
+use access_rules::settings::AclSettings;
 use api_model::limits::EXAMPLES_MAX;
 use catalog::acls::AclState;
 use catalog::{Catalog, Link, LinkId};
@@ -12,13 +17,10 @@ use kafka::Client;
 use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 
-use super::{Topics, covers_any, is_lockstep_topic, topic_names};
+use super::topic_names;
 use crate::sync::acls::attempt::{Attempt, Failure};
-use crate::sync::acls::mirrors::{DestinationMirrors, grants_write, matching, narrowed};
 use crate::sync::acls::read::{own_principals, read, read_topics};
-use crate::sync::acls::scope::Scope;
-use crate::sync::acls::settings::AclSettings;
-use crate::sync::acls::{ACLS_PER_REQUEST, AclWrite, TASK, log_outcomes, record};
+use crate::sync::acls::{ACLS_PER_REQUEST, AclWrite, TASK, log_outcomes};
 use crate::sync::permit;
 
 /// A broker lists an ACL shortly after the controller has accepted it. An attempt waits for about two seconds.
@@ -70,17 +72,6 @@ pub async fn withdraw_for_all_links(attempt: Attempt<'_>, closing: &Topics) -> R
     Ok(())
 }
 
-/// Returns the write patterns that the link has created and may delete. They would open new mirrors even after its
-/// sync is turned off.
-fn created(catalog: &Catalog, link: &Link) -> Vec<Acl> {
-    let mut patterns = record::write_patterns(catalog, &link.id);
-    patterns.retain(|_, state| *state != AclState::Withheld);
-    if patterns.is_empty() || !AclSettings::configured(&link.configs).withdraws_writes() {
-        return Vec::new();
-    }
-    patterns.into_keys().collect()
-}
-
 /// Withdraws the patterns of one link. A round deletes those that no stopped topic has depended on.
 pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(), Failure> {
     let applied = attempt.catalog.applied();
@@ -128,20 +119,6 @@ pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(
         attempt.record(chunk, AclState::Withheld).await?;
     }
     Ok(())
-}
-
-/// Returns true if the topic has a write block whose promotion can no longer be cancelled.
-fn is_blocked_for_good(
-    catalog: &Catalog,
-    link: &Link,
-    mirrors: &DestinationMirrors,
-    topic: &Arc<str>,
-) -> bool {
-    let block = catalog.write_blocks.get(&link.destination_cluster_id).and_then(|blocks| blocks.get(topic));
-    block.is_some_and(|block| {
-        let mut promoted = block.mirrors.iter().filter_map(|key| catalog.mirror(key));
-        mirrors.pending_failbacks.contains(topic) || promoted.any(|mirror| mirror.is_fenced())
-    })
 }
 
 pub(super) async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> Result<(), Failure> {

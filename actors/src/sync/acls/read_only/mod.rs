@@ -1,15 +1,17 @@
 //! Closes the mirrors of a link with `mirror.read.only` to other writers, and opens them again (ADR 23).
 //!
 //! A mirror is first closed during its set-up, or before its write block ends. `task` follows later grants, and
-//! deletes the ACLs that are no longer needed. `plan` decides whom to deny.
+//! deletes the ACLs that are no longer needed.
 
-mod plan;
 pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::grants::Topics;
+use access_rules::other_links::own_denies;
+use access_rules::read_only::{DenyPlan, Facts, declared_principals, deny, placed};
 use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Action, Catalog, Link};
@@ -20,12 +22,9 @@ use kafka::authorizer::inquiry::Usage;
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error};
 
-use self::plan::{DenyPlan, Facts, deny};
-use super::access::facts::KnownRules;
 use super::attempt::{Attempt, Failure, within};
+use super::authorizers::KnownRules;
 use super::read::{connect, read_topics};
-use super::record::from_binding;
-use super::settings::own_principals_of;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
@@ -33,13 +32,6 @@ use crate::sync::permit;
 
 /// A plan is shown without this check if the destination is slower.
 const PREVIEW_LIMIT: Duration = Duration::from_secs(10);
-
-pub type Topics = BTreeSet<Arc<str>>;
-
-/// Returns the ACLs that close the read-only mirrors of a cluster, for one topic or for all. No sync may see them.
-pub(super) fn own_acls(catalog: &Catalog, cluster_id: &str, topic: Option<&str>) -> BTreeSet<Acl> {
-    catalog.read_only_acls(cluster_id, topic).iter().filter_map(from_binding).collect()
-}
 
 async fn read_facts(
     destination: &Client,
@@ -55,13 +47,6 @@ async fn read_facts(
     Ok((found.connection, Facts { acls, rules, login: destination.principal().await?, declared }))
 }
 
-/// A reverse link inherits the key only with the ACL sync, so both links count.
-fn declared_principals(catalog: &Catalog, link: &Link) -> BTreeSet<String> {
-    let mut declared = own_principals_of(&link.configs);
-    declared.extend(catalog.routes().opposite(link).flat_map(|other| own_principals_of(&other.configs)));
-    declared
-}
-
 /// Returns the warnings for a plan that makes these topics read-only mirrors of the link.
 pub fn preview<'a>(
     destination: &'a Client,
@@ -74,7 +59,7 @@ pub fn preview<'a>(
             let declared = declared_principals(catalog, link);
             let (connection, mut facts) =
                 read_facts(destination, declared, &KnownRules::default(), topics, 0).await?;
-            for block in super::write_block::own_denies(catalog, &link.destination_cluster_id) {
+            for block in own_denies(catalog, &link.destination_cluster_id) {
                 facts.acls.remove(&block);
             }
             let mut warnings = facts.plan(topics, |_| false).warnings();
@@ -174,15 +159,6 @@ pub(super) async fn open_at_stop(
         (writers[0].topic.clone(), refusal)
     };
     Ok(remaining().chunk_by(|one, other| one.topic == other.topic).map(describe).collect())
-}
-
-/// Returns the link's placed ACLs on the selected topics.
-pub fn placed(catalog: &Catalog, link: &Link, selects: impl Fn(&str) -> bool) -> Vec<DeniedWriter> {
-    catalog
-        .denied_writers(link)
-        .filter(|(writer, state)| *state == DenyState::Placed && selects(&writer.topic))
-        .map(|(writer, _)| writer.clone())
-        .collect()
 }
 
 /// Deletes the ACLs, except those that an ACL sync has copied too, and records that.

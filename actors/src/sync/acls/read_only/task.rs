@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access_rules::grants::Topics;
+use access_rules::read_only::{deny, placed};
 use catalog::read_only::{DeniedWriter, DenyState};
 use catalog::{Catalog, Link};
 use consensus::Applied;
@@ -12,8 +14,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use settings::link_keys::ACL_SYNC_MS;
 use tokio::time::Instant;
 
-use super::plan::deny;
-use super::{Topics, attempt_of, close, lift, list_denies, placed, record, stay_open, while_link};
+use super::{attempt_of, close, lift, list_denies, record, stay_open, while_link};
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;

@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ::settings::link_keys;
-use catalog::acls::{ACL_CHANGES_MAX, ACLS_MAX, AclChange, AclRecord, AclState};
+use access_rules::fixture::{acl, acls};
+use access_rules::record;
+use access_rules::settings::{AclSettings, AclSyncMode};
+use catalog::acls::AclState::{self, Intended, Withheld, Written};
+use catalog::acls::{ACL_CHANGES_MAX, ACLS_MAX, AclChange, AclRecord};
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
@@ -12,6 +15,7 @@ use data_path::clusters::link_clusters::LinkClusters;
 use data_path::config::link::LinkSettings;
 use data_path::lease::NodeLease;
 use data_path::status::link_metrics::LinkMetrics;
+use data_path::status::problem::{Problem, Subject};
 use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::clock::Uptime;
@@ -20,20 +24,17 @@ use kafka::client::Dial;
 use kafka::net::connection::Gate;
 use kafka_protocol::messages::ApiKey;
 use runtime::clock::WallClock;
+use settings::link_keys;
 use tokio::sync::watch;
 
 use super::fake_kafka::{FakeDial, FakeKafka, Fault};
-use super::fixture::{acl, acls};
 use super::read::principals_of_others;
 use super::round::AclSyncState;
-use super::settings::{AclSettings, AclSyncMode};
 use super::*;
 use crate::sync::locks::SyncLocks;
 use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
-use AclState::{Intended, Withheld, Written};
-use data_path::status::problem::{Problem, Subject};
 
 mod denied_writes;
 mod failbacks;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use access_rules::settings::AclSettings;
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
-use actors::sync::acls::settings::AclSettings;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{LinkOperationRow, RevertLink, TopicOutcome, text};
 use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};

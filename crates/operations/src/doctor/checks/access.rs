@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::acls::access::needs::covered;
-use actors::sync::acls::staging;
+use access_rules::meaning::needs::covered;
+use access_rules::staging;
 use api_model::Finding;
 use codes::doctor::{Check, Diagnosis, MissingPermission};
 use kafka::ErrorCode;

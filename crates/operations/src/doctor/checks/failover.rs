@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use actors::sync::acls::settings::AclSettings;
+use access_rules::settings::AclSettings;
 use api_model::{FailoverForecast, Finding, Protection, Readiness};
 use codes::doctor::Diagnosis;
 use offset_rules::settings::OffsetSettings;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::acls::access::findings::AccessFindings;
-use actors::sync::acls::access::needs;
-use actors::sync::acls::settings::AclSettings;
+use access_rules::findings::{AccessFindings, operations};
+use access_rules::meaning::needs;
+use access_rules::settings::AclSettings;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::{acls, problems};
 use api_model::Finding;
@@ -185,7 +185,7 @@ fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<
     let mut commands = Vec::from_iter(closes_cluster.then(|| destination.grant_administrator()));
     let resources = Vec::from_iter(&access.needed_grants);
     for alike in resources.chunk_by(|one, other| one.kind == other.kind && one.pattern == other.pattern) {
-        commands.extend(destination.grant(alike, needs::operations(alike[0].kind)));
+        commands.extend(destination.grant(alike, operations(alike[0].kind)));
     }
     let patterns = &wider_patterns(destination, access);
     Some(Diagnosis::GrantsNeeded { patterns }.finding(message).with_commands(commands))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::acls::after_move::AccessChange;
+use access_rules::after_move::AccessChange;
 use api_model::text::quote;
 use api_model::{AclResource, ClientDifference, ClientDifferenceKind as Kind};
 use kafka::api::acls::Acl;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use actors::sync::acls::settings::AclSettings;
+use access_rules::settings::AclSettings;
 use actors::sync::log_starts;
 use api_model::ConfigEntry;
 use catalog::{Cluster, Link};

@@ -1,0 +1,82 @@
+//! The steps of a round that concern access: it plans with all facts, and reports the differences that remain.
+
+use access_rules::after_move::outdated_acls;
+use access_rules::findings::AccessFindings;
+use access_rules::plan::AclPlan;
+use access_rules::record::{self, RecordedAcls};
+use access_rules::settings::AclSettings;
+use catalog::Feature;
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use data_path::status::problem::{Problem, ProblemKind};
+use kafka::Error;
+use kafka::api::acls;
+use kafka::net::connection::Gate;
+
+use super::AclSync;
+use super::authorizers::{Clusters, probe_acl};
+use super::read::{AclSnapshot, plan_with_local};
+use crate::sync::duty::Duty;
+use crate::sync::group_offsets::read::Side;
+use crate::sync::problems::{self, Request};
+
+impl AclSync {
+    pub(super) fn both(&self) -> Clusters<'_> {
+        Clusters { source: self.context.clusters.source(), destination: self.context.clusters.destination() }
+    }
+
+    /// Returns the plan for the whole link and the record that it is based on, or `None` if the link was deleted.
+    pub(super) async fn plan_safely(
+        &self,
+        settings: &AclSettings,
+        snapshot: &mut AclSnapshot,
+        gate: &Gate,
+    ) -> Result<Option<(AclPlan, RecordedAcls)>, Problem> {
+        let applied = self.context.catalog.applied();
+        let catalog = &applied.catalog;
+        let Some(link) = catalog.links.get(&self.context.link) else { return Ok(None) };
+        let AclSnapshot { lists, connection, probes, .. } = snapshot;
+        let failed = |error: Error| problems::of_request(Side::Destination, Request::Acls, &error);
+        let probe = probe_acl(link, self.context.node);
+        let mut plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
+        if plan.depends_on_super_user && lists.facts.destination.is_super_user.is_none() {
+            let rules = self.context.locks.authorizers.destination.probe(connection, &probe, gate).await;
+            lists.facts.destination.is_super_user = rules.map_err(failed)?.is_super_user;
+            plan = plan_with_local(self.both(), catalog, link, settings, lists).await?;
+        } else if probes.contains(&probe) {
+            acls::delete(connection, &[probe], gate.clone()).await.map_err(failed)?;
+        }
+        plan.findings.outdated = outdated_acls(catalog, link, settings, lists);
+        Ok(Some((plan, record::recorded(catalog, &self.context.link))))
+    }
+
+    /// Reports the findings, if this node runs the link-wide tasks. Every node finds the same ones.
+    pub(super) async fn report_access(&self, findings: &AccessFindings, found: &mut Vec<Problem>) {
+        let applied = self.context.catalog.applied();
+        let link = applied.catalog.links.get(&self.context.link);
+        if !link.is_some_and(|link| self.context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
+            return;
+        }
+        found.extend(findings.errors());
+        let mut not_copied = findings.not_copied.clone();
+        if !findings.is_open {
+            not_copied.extend(findings.grants_message());
+        }
+        found.extend(findings.unchecked.iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
+        if !applied.catalog.supports(Feature::AccessChecks) {
+            found.extend(not_copied.into_iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
+            return;
+        }
+        let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
+        let mut changes = vec![RiskChange::of_link(RiskKind::AccessNotCopied, risk)];
+        if applied.catalog.supports(Feature::OutdatedAcls) {
+            let risk = findings.outdated.as_ref().map(ObservedRisk::new);
+            changes.push(RiskChange::of_link(RiskKind::OutdatedAcls, risk));
+        }
+        if let Err(error) = self.context.catalog.record_risks(&self.context.link, changes).await {
+            found.push(Problem::of_link(
+                ProblemKind::Failed,
+                format!("cannot record which ACLs are held back: {error}"),
+            ));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Says which topics an ACL applies to, and whether it allows writes to them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::authorizer::{Requester, Resource, concerns};
+
+/// The resource name that matches every resource in a LITERAL ACL.
+pub const EVERY_NAME: &str = "*";
+
+/// Returns true if the ACL is a literal ACL for exactly this topic.
+pub fn is_literal_for(acl: &Acl, topic: &str) -> bool {
+    let is_literal = (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal);
+    is_literal && &*acl.resource_name == topic && topic != EVERY_NAME
+}
+
+/// Returns a literal copy of the ACL for this topic, if the ACL allows writes to it. A prefixed or wildcard
+/// ACL would also allow writes to every current and future mirror that it matches.
+pub fn narrowed(acl: &Acl, topic: &Arc<str>) -> Option<Acl> {
+    let is_about_it = grants_write(acl) && acl.covers(topic);
+    is_about_it.then(|| Acl {
+        pattern_type: PatternType::Literal,
+        resource_name: topic.clone(),
+        ..acl.clone()
+    })
+}
+
+/// Returns true for a prefixed or wildcard ACL that allows writes, which can also match future mirrors.
+pub fn grants_write_by_pattern(acl: &Acl) -> bool {
+    grants_write(acl) && !is_literal_for(acl, &acl.resource_name)
+}
+
+pub fn grants_write(acl: &Acl) -> bool {
+    acl.resource_type == ResourceType::Topic
+        && acl.permission == Permission::Allow
+        && matches!(acl.operation, Operation::Write | Operation::All)
+}
+
+pub fn first_matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> Option<&'a Arc<str>> {
+    matching(topics, acl).next()
+}
+
+/// Returns the topics that the ACL applies to.
+pub fn matching<'a>(
+    topics: &'a BTreeSet<Arc<str>>,
+    acl: &Acl,
+) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+    let name = &acl.resource_name;
+    let is_topic = acl.resource_type == ResourceType::Topic;
+    let is_every = acl.pattern_type == PatternType::Literal && &**name == EVERY_NAME;
+    let exactly = acl.pattern_type == PatternType::Literal && !is_every;
+    let from = if is_every { "".into() } else { name.clone() };
+    let topics = topics.range(from..).take_while({
+        let name = name.clone();
+        move |topic| is_every || if exactly { **topic == name } else { topic.starts_with(&*name) }
+    });
+    topics.filter(move |_| is_topic)
+}
+
+/// Returns true if `wider` grants or denies the same user everything that `part` does.
+pub fn is_part_of(part: &Acl, wider: &Acl) -> bool {
+    part.permission == wider.permission
+        && Requester::of(part) == Requester::of(wider)
+        && concerns(wider, part.operation)
+        && Resource::of(wider).covers(&Resource::of(part))
+}
+
+pub type Topics = BTreeSet<Arc<str>>;
+
+pub fn covers_any(pattern: &Acl, topics: &Topics) -> bool {
+    matching(topics, pattern).next().is_some()
+}
+
+pub fn is_lockstep_topic(topic: &str) -> bool {
+    topic.starts_with("__lockstep")
+}
+
+/// Returns the ACLs of a list that apply to one topic.
+pub fn applying_to(acls: &BTreeSet<Acl>, topic: &str) -> BTreeSet<Acl> {
+    if acls.is_empty() {
+        return BTreeSet::new();
+    }
+    let of_resource =
+        |first: Acl| acls.range(first.clone()..).take_while(move |acl| has_same_resource(acl, &first));
+    range_starts(topic).flat_map(of_resource).cloned().collect()
+}
+
+/// Returns the lowest possible ACL of each resource pattern that matches the topic.
+pub fn range_starts(topic: &str) -> impl Iterator<Item = Acl> {
+    let prefixes = (0..=topic.len()).filter_map(|length| Some((PatternType::Prefixed, topic.get(..length)?)));
+    prefixes.chain([(PatternType::Literal, topic), (PatternType::Literal, "*")]).map(
+        |(pattern_type, name)| Acl {
+            resource_type: ResourceType::Topic,
+            pattern_type,
+            resource_name: name.into(),
+            principal: Default::default(),
+            host: Default::default(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        },
+    )
+}
+
+pub fn has_same_resource(one: &Acl, other: &Acl) -> bool {
+    (one.resource_type, one.pattern_type, &one.resource_name)
+        == (other.resource_type, other.pattern_type, &other.resource_name)
+}

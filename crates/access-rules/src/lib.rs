@@ -1,0 +1,54 @@
+//! The rules by which ACLs follow a topic (ADR 10 and ADR 32). The crate does no I/O: `actors` reads the clusters, asks
+//! it for the changes, and makes them.
+//!
+//! Each module imports only from those below it. A test checks this.
+//!
+//! - `after_move` predicts how a stop changes each user's access.
+//! - `stop` decides which ACLs a stop writes.
+//! - `patterns` decides when a prefixed or wildcard write grant arrives or is withdrawn.
+//! - `read_only` decides whom a read-only mirror denies.
+//! - `write_block` decides the steps of a write block.
+//! - `denied_writes` finds the mirrors that a DENY leaves unwritable after their stop.
+//! - `scope` decides which ACLs to request from the brokers.
+//! - `link` plans one round of a whole link.
+//! - `meaning` adapts a plan to what each ACL means at the destination.
+//! - `plan` decides what to create, delete and record.
+//! - `findings` describes the differences in access that remain.
+//! - `other_links` finds the ACLs that the fleet's other links have written.
+//! - `mirrors` relates ACLs to the destination's mirror topics.
+//! - `record` reads the ACL record in the catalog.
+//! - `recovery_topics` keeps writers out of the recovery records.
+//! - `staging` keeps readers out of the staging topics.
+//! - `placeholder` closes a resource that has no other ACL.
+//! - `deny_overlap` finds the ALLOW ACLs that must wait for a DENY.
+//! - `settings` reads the config keys.
+//! - `prefix` translates resource names between the clusters.
+//! - `grants` says which topics an ACL applies to.
+//! - `fixture` parses the ACL notation of the tests.
+
+// The simulation runs this crate, so randomness and time must be injected.
+#![warn(clippy::disallowed_methods)]
+
+pub mod after_move;
+pub mod denied_writes;
+pub mod deny_overlap;
+pub mod findings;
+#[doc(hidden)]
+pub mod fixture;
+pub mod grants;
+pub mod link;
+pub mod meaning;
+pub mod mirrors;
+pub mod other_links;
+pub mod patterns;
+pub mod placeholder;
+pub mod plan;
+pub mod prefix;
+pub mod read_only;
+pub mod record;
+pub mod recovery_topics;
+pub mod scope;
+pub mod settings;
+pub mod staging;
+pub mod stop;
+pub mod write_block;

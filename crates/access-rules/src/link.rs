@@ -1,0 +1,64 @@
+//! Plans a whole link from the catalog and the ACLs of its two clusters.
+
+use std::collections::BTreeSet;
+
+use catalog::{Catalog, Link};
+use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
+use kafka::authorizer::Authorizer;
+
+use crate::findings::Holds;
+use crate::grants::is_literal_for;
+use crate::meaning::holds::overrides;
+use crate::meaning::{AccessFacts, AccessInput};
+use crate::mirrors::DestinationMirrors;
+use crate::other_links::{acls_from_destination, read_only_denies, written_by_others};
+use crate::placeholder::is_placeholder;
+use crate::plan::{AclPlan, AclPlanInput};
+use crate::record;
+use crate::settings::{self, AclSettings};
+
+/// The ACL lists of both clusters, and Lockstep's principals in them.
+pub struct AclLists {
+    pub source: DescribedAcls,
+    pub destination: DescribedAcls,
+    pub own_principals: BTreeSet<String>,
+    pub facts: AccessFacts,
+}
+
+/// Returns the plan for the whole link, before it is divided among the nodes.
+pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
+    let hidden = read_only_denies(catalog, &link.destination_cluster_id, None);
+    let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);
+    let sync = AclPlanInput {
+        at_source: &settings.prefix.at_destination(&lists.source.acls),
+        at_destination: visible.as_ref().unwrap_or(&lists.destination.acls),
+        recorded: &record::recorded(catalog, &link.id),
+        settings,
+        own_principals: &lists.own_principals,
+        from_destination: &acls_from_destination(catalog, link),
+        written_by_others: &written_by_others(catalog, link),
+        mirrors: &DestinationMirrors::of(catalog, link),
+        held: &Holds::new(),
+    };
+    let source = Authorizer::new(&lists.facts.source, &lists.source.acls);
+    AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan()
+}
+
+/// Returns the planned ACLs of one type whose effect depends on the destination's local resources.
+pub fn dependent_on_local(
+    kind: ResourceType,
+    lists: &AclLists,
+    mirrors: &DestinationMirrors,
+    plan: &AclPlan,
+) -> BTreeSet<Acl> {
+    let own = Vec::from_iter(lists.destination.acls.difference(&lists.source.acls));
+    let names_a_mirror =
+        |acl: &Acl| is_literal_for(acl, &acl.resource_name) && mirrors.contains(&acl.resource_name);
+    let may_override =
+        |acl: &Acl| acl.permission == Permission::Deny && own.iter().any(|grant| overrides(acl, grant));
+    let planned = plan
+        .create
+        .iter()
+        .filter(|acl| acl.resource_type == kind && !names_a_mirror(acl) && !is_placeholder(acl));
+    planned.filter(|acl| lists.facts.destination.may_be_open() || may_override(acl)).cloned().collect()
+}

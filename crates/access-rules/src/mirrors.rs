@@ -1,0 +1,303 @@
+//! Relates ACLs to the mirror topics of a destination. The module finds the ACLs that allow writes to a
+//! running mirror or apply to a stopped one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::acls::AclState;
+use catalog::stop::StopKind;
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use kafka::api::acls::Acl;
+
+use crate::grants::{first_matching, grants_write, grants_write_by_pattern, is_literal_for, matching};
+use crate::record;
+use crate::settings::AclSettings;
+
+/// The names of a destination's mirror topics, across all of its links.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DestinationMirrors {
+    /// The mirrors that are not STOPPED.
+    pub mirrored: BTreeSet<Arc<str>>,
+    /// The mirrors that are fenced or STOPPED, including those that were deleted afterwards. Only a stop
+    /// writes ACLs for these topics.
+    pub stopped: BTreeSet<Arc<str>>,
+    /// The former source topics that a failback has not taken over yet. They count as stopped.
+    pub pending_failbacks: BTreeSet<Arc<str>>,
+    /// The mirrors that were source topics before a failback.
+    pub former_sources: BTreeSet<Arc<str>>,
+    /// The number of stopped mirrors whose names did not fit into the catalog.
+    pub stopped_unnamed: u64,
+    /// True if a mirror of this link was failed over, and none still runs. Clients may now depend on the
+    /// destination's ACLs, and an ACL that is missing at the source may have been lost instead of revoked.
+    pub has_failed_over: bool,
+    /// True if all mirrors of this link have stopped, so that operators now manage access at the destination.
+    pub have_clients_moved: bool,
+    /// True if the destination has staging topics, or a link that creates them.
+    pub has_staging: bool,
+    /// True if a link keeps a recovery record at the destination.
+    pub has_records: bool,
+}
+
+impl DestinationMirrors {
+    pub fn of(catalog: &Catalog, link: &Link) -> Self {
+        let mut all = Self::default();
+        let links = || catalog.routes().arriving_at(&link.destination_cluster_id);
+        all.has_staging = link.is_transactional()
+            || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
+        all.has_records = link.keeps_record() || links().any(|link| link.keeps_record());
+        let records = links().filter_map(|link| catalog.acls.get(&link.id));
+        for record in records {
+            all.stopped.extend(record.stopped.keys().cloned());
+            all.stopped_unnamed += record.stopped_unnamed;
+        }
+        for mirror in
+            links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unverified_adoption())
+        {
+            if mirror.former_source.is_some() {
+                all.former_sources.insert(mirror.name.clone());
+            }
+            // The failback may still fail, so the topic's clients keep their permissions.
+            if mirror.is_pending_failback() {
+                all.stopped.insert(mirror.name.clone());
+                all.pending_failbacks.insert(mirror.name.clone());
+                continue;
+            }
+            if mirror.status != MirrorStatus::Stopped {
+                all.mirrored.insert(mirror.name.clone());
+            }
+            match mirror.status == MirrorStatus::Stopped || mirror.is_fenced() {
+                true => drop(all.stopped.insert(mirror.name.clone())),
+                // The topic is a mirror again on another link, while the old link still records it as
+                // stopped.
+                false => drop(all.stopped.remove(&mirror.name)),
+            }
+        }
+        let failed_over =
+            |m: &Arc<MirrorTopic>| m.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::FailOver);
+        let kinds = catalog.acls.get(&link.id).into_iter().flat_map(|record| record.stopped.values());
+        all.has_failed_over = link.mirrors.values().any(failed_over)
+            || kinds.into_iter().any(|kind| *kind == StopKind::FailOver);
+        all.has_failed_over &=
+            !link.mirrors.values().any(|mirror| mirror.producer.is_some() && mirror.stop.is_none());
+        let had_mirrors = !link.mirrors.is_empty()
+            || catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty());
+        all.have_clients_moved =
+            had_mirrors && link.mirrors.values().all(|mirror| mirror.status == MirrorStatus::Stopped);
+        all
+    }
+
+    pub fn contains(&self, topic: &str) -> bool {
+        self.mirrored.contains(topic) || self.stopped.contains(topic)
+    }
+
+    /// Returns a mirror that is not STOPPED and to which the ACL allows writes.
+    pub fn writable_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
+        grants_write(acl).then(|| first_matching(&self.mirrored, acl)).flatten()
+    }
+
+    /// Returns a fenced or stopped mirror that the ACL applies to. The sync leaves such an ACL alone, because
+    /// the topic now belongs to the destination.
+    pub fn stopped_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
+        first_matching(&self.stopped, acl)
+    }
+
+    /// Returns a stopped topic that keeps the sync from changing a pattern which applies to a running mirror too.
+    pub fn stopped_beside_running(&self, acl: &Acl) -> Option<&Arc<str>> {
+        let stopped = self.stopped_mirror(acl)?;
+        matching(&self.mirrored, acl).any(|topic| !self.stopped.contains(topic)).then_some(stopped)
+    }
+
+    /// Returns true for a write pattern that covers a topic which clients have used in this cluster. They may also use
+    /// the pattern's other topics.
+    pub fn has_served_clients(&self, acl: &Acl) -> bool {
+        grants_write_by_pattern(acl)
+            && (self.stopped_mirror(acl).is_some() || first_matching(&self.former_sources, acl).is_some())
+    }
+
+    /// Returns true if the ACL is a literal ACL for a fenced or stopped mirror.
+    pub fn is_for_stopped_mirror(&self, acl: &Acl) -> bool {
+        is_literal_for(acl, &acl.resource_name) && self.stopped.contains(&acl.resource_name)
+    }
+
+    /// Returns true if the ACL allows writes to one running mirror and applies to no other topic.
+    pub fn opens_one_mirror(&self, acl: &Acl) -> bool {
+        is_literal_for(acl, &acl.resource_name) && self.writable_mirror(acl).is_some()
+    }
+
+    /// Returns true if the ACL allows writes to a topic that is about to become a mirror again.
+    pub fn opens_pending_failback(&self, acl: &Acl) -> bool {
+        grants_write(acl) && first_matching(&self.pending_failbacks, acl).is_some()
+    }
+
+    /// Returns true if the ACL is a literal ACL for a mirror that is fenced but not STOPPED yet.
+    pub fn is_for_stopping_mirror(&self, acl: &Acl) -> bool {
+        self.is_for_stopped_mirror(acl) && self.mirrored.contains(&acl.resource_name)
+    }
+}
+
+/// Returns true if any link to the destination has a mirror of this name that is not STOPPED.
+pub fn is_mirrored(catalog: &Catalog, link: &Link, topic: &str) -> bool {
+    catalog.routes().mirrors_at(&link.destination_cluster_id, topic).any(|hop| hop.is_copy())
+}
+
+/// Returns true if a running mirror of the link was a source before.
+pub fn has_returning_clients(catalog: &Catalog, link: &Link) -> bool {
+    link.mirrors.values().any(|mirror| !mirror.is_fenced() && catalog.routes().leads_home(link, mirror))
+}
+
+/// Returns those of `topics` with a write grant that the link's sync has yet to delete, or to find deleted.
+pub fn awaiting_withdrawal(
+    catalog: &Catalog,
+    link: &Link,
+    topics: &BTreeSet<Arc<str>>,
+) -> BTreeSet<Arc<str>> {
+    let mut open = BTreeSet::new();
+    if AclSettings::of(&link.configs).is_some_and(|settings| settings.withdraws_writes()) {
+        for (acl, state) in record::recorded(catalog, &link.id) {
+            if state != AclState::Withheld && grants_write(&acl) {
+                open.extend(matching(topics, &acl).cloned());
+            }
+        }
+    }
+    open
+}
+
+/// Returns true if the link has a mirror whose name it did not have before, or that a revert has set up.
+pub fn has_new_mirror(now: &Link, before: &Link) -> bool {
+    now.mirrors.changes_since(&before.mirrors).any(|change| change.before.is_none_or(|old| old.is_reverting))
+}
+
+#[cfg(test)]
+mod tests {
+    use data_path::support::fixture;
+
+    use super::*;
+    use crate::fixture::acl;
+    use crate::grants::narrowed;
+
+    fn mirrors(mirrored: &[&str], stopped: &[&str]) -> DestinationMirrors {
+        let set = |names: &[&str]| names.iter().map(|name| Arc::from(*name)).collect();
+        DestinationMirrors { mirrored: set(mirrored), stopped: set(stopped), ..DestinationMirrors::default() }
+    }
+
+    #[test]
+    fn a_topic_keeps_its_writers_until_its_adoption_is_verified() {
+        let mut link = fixture::link(&[("adopted", vec![]), ("unproven", vec![])]);
+        for mirror in link.mirrors.values_mut().map(Arc::make_mut) {
+            let found = catalog::adoption::ExistingTopicState {
+                topic_id: mirror.destination_topic_id,
+                ends: vec![],
+                round: 0,
+            };
+            mirror.adopted = Some(Arc::new(found));
+            mirror.producer.take_if(|_| &*mirror.name == "unproven");
+        }
+        let catalog =
+            Catalog { links: [(link.id.clone(), Arc::new(link.clone()))].into(), ..Catalog::default() };
+        assert_eq!(DestinationMirrors::of(&catalog, &link), mirrors(&["adopted"], &[]));
+    }
+
+    fn allow(what: &str) -> Acl {
+        acl(&format!("ALLOW User:a {what} *"))
+    }
+
+    #[test]
+    fn literal_prefixed_and_wildcard_acls_can_allow_writes_to_a_mirror() {
+        let mirrors = mirrors(&["orders", "team-a"], &[]);
+        for (text, expected) in [
+            ("WRITE TOPIC LITERAL orders", Some("orders")),
+            ("ALL TOPIC LITERAL orders", Some("orders")),
+            ("WRITE TOPIC LITERAL *", Some("orders")),
+            ("WRITE TOPIC PREFIXED team-", Some("team-a")),
+            ("WRITE TOPIC PREFIXED team-a", Some("team-a")),
+            ("WRITE TOPIC LITERAL team-", None),
+            ("WRITE TOPIC PREFIXED team-ab", None),
+            ("WRITE TOPIC PREFIXED *", None),
+            ("READ TOPIC LITERAL orders", None),
+            ("CREATE TOPIC LITERAL orders", None),
+            ("WRITE GROUP LITERAL orders", None),
+            ("ALL TRANSACTIONAL_ID LITERAL *", None),
+            ("WRITE TOPIC LITERAL other", None),
+        ] {
+            assert_eq!(mirrors.writable_mirror(&allow(text)).map(|topic| &**topic), expected, "{text}");
+        }
+        assert_eq!(mirrors.writable_mirror(&acl("DENY User:a WRITE TOPIC LITERAL orders *")), None);
+    }
+
+    #[test]
+    fn every_acl_that_applies_to_a_stopped_mirror_is_detected() {
+        let mirrors = mirrors(&["team-b"], &["team-a"]);
+        for text in ["READ TOPIC LITERAL team-a", "WRITE TOPIC PREFIXED team-", "DESCRIBE TOPIC LITERAL *"] {
+            assert_eq!(mirrors.stopped_mirror(&allow(text)).map(|topic| &**topic), Some("team-a"), "{text}");
+        }
+        for text in ["READ TOPIC LITERAL team-b", "READ GROUP LITERAL team-a", "READ GROUP LITERAL *"] {
+            assert_eq!(mirrors.stopped_mirror(&allow(text)), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn write_acls_are_narrowed_to_one_topic() {
+        for (text, expected) in [
+            ("WRITE TOPIC LITERAL team-a", true),
+            ("WRITE TOPIC PREFIXED team-", true),
+            ("WRITE TOPIC LITERAL *", true),
+            ("WRITE TOPIC PREFIXED team-a", true),
+            ("WRITE TOPIC LITERAL team-b", false),
+            ("WRITE TOPIC PREFIXED *", false),
+            ("READ TOPIC LITERAL team-a", false),
+            ("WRITE GROUP LITERAL team-a", false),
+        ] {
+            let found = narrowed(&allow(text), &"team-a".into());
+            assert_eq!(found, expected.then(|| allow("WRITE TOPIC LITERAL team-a")), "{text}");
+        }
+    }
+
+    /// Returns a link with the `mirrored` topics, and a catalog in which another link to the same destination
+    /// records the `stopped` topics.
+    fn with_stopped_records(stopped: &[(&str, StopKind)], mirrored: &[&str]) -> (Catalog, Link) {
+        let mut catalog = Catalog::default();
+        let of: Vec<_> = mirrored.iter().map(|name| (*name, Vec::new())).collect();
+        let link = fixture::link(&of);
+        let other = Link { id: catalog::LinkId("other".into()), ..fixture::link(&[]) };
+        let stopped = stopped.iter().map(|(name, kind)| ((*name).into(), *kind)).collect();
+        let record = catalog::acls::AclRecord { stopped, stopped_unnamed: 3, ..Default::default() };
+        catalog.acls.insert(other.id.clone(), record.into());
+        for link in [&link, &other] {
+            catalog.links.insert(link.id.clone(), link.clone().into());
+        }
+        (catalog, link)
+    }
+
+    #[test]
+    fn a_deleted_mirror_still_counts_as_stopped() {
+        let (catalog, link) = with_stopped_records(&[("gone", StopKind::Promote)], &["here"]);
+        let mirrors = DestinationMirrors::of(&catalog, &link);
+        assert!(mirrors.stopped_mirror(&allow("READ TOPIC LITERAL gone")).is_some());
+        assert_eq!((mirrors.stopped_unnamed, mirrors.has_failed_over), (3, false));
+        let (catalog, link) = with_stopped_records(&[("here", StopKind::Promote)], &["here"]);
+        assert!(DestinationMirrors::of(&catalog, &link).stopped.is_empty(), "it is a mirror again");
+    }
+
+    #[test]
+    fn the_failover_of_a_deleted_mirror_counts_only_for_its_own_link() {
+        let (mut catalog, link) = with_stopped_records(&[("gone", StopKind::FailOver)], &[]);
+        assert!(!DestinationMirrors::of(&catalog, &link).has_failed_over);
+        let record = catalog.acls.values().next().cloned().expect("one");
+        catalog.acls.insert(link.id.clone(), record);
+        assert!(DestinationMirrors::of(&catalog, &link).has_failed_over);
+    }
+
+    #[test]
+    fn a_deleted_mirror_does_not_hide_a_new_one() {
+        let link = |names: &[&str]| Link {
+            mirrors: names
+                .iter()
+                .map(|name| (Arc::<str>::from(*name), Arc::<catalog::MirrorTopic>::default()))
+                .collect(),
+            ..Link::default()
+        };
+        let before = link(&["orders", "refunds"]);
+        assert!(has_new_mirror(&link(&["orders", "payments"]), &before));
+        assert!(!has_new_mirror(&link(&["orders"]), &before));
+    }
+}

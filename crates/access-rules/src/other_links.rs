@@ -1,0 +1,67 @@
+//! Finds the ACLs that other links, write blocks and read-only mirrors have put into a link's clusters.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::write_blocks::{BlockState, blocking_acl};
+use catalog::{Catalog, Link};
+use kafka::api::acls::Acl;
+
+use crate::prefix::ResourcePrefixes;
+use crate::record::{self, from_binding};
+
+/// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
+/// destination form. These ACLs originate from the destination. The source's write blocks count among them.
+pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
+    let known = catalog
+        .routes()
+        .opposite(link)
+        .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
+        .chain(own_denies(catalog, &link.source_cluster_id))
+        .collect();
+    ResourcePrefixes::of(&link.configs).at_destination(&known)
+}
+
+/// Works like [`acls_from_destination`], but may leave out the ACLs that do not apply to the topic.
+pub fn topic_acls_from_destination(catalog: &Catalog, link: &Link, topic: &str) -> BTreeSet<Acl> {
+    let prefixes = ResourcePrefixes::of(&link.configs);
+    let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
+    let known = catalog
+        .routes()
+        .opposite(link)
+        .flat_map(|other| record::recorded_for(catalog, &other.id, topic).into_keys())
+        .chain(own_denies_of(catalog, &link.source_cluster_id, topic));
+    prefixes.at_destination(&known.collect())
+}
+
+/// Returns the ACLs that other links wrote at the destination.
+pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
+    catalog.routes().neighbours(link).flat_map(|other| record::written(catalog, &other.id)).collect()
+}
+
+pub fn block_of(topic: &Arc<str>) -> Option<Acl> {
+    from_binding(&blocking_acl(topic))
+}
+
+/// Returns the DENY ACLs that Lockstep has or may have created at a cluster.
+pub fn own_denies<'a>(catalog: &'a Catalog, cluster_id: &'a str) -> impl Iterator<Item = Acl> + 'a {
+    catalog
+        .blocks_at(cluster_id)
+        .filter(|(_, block)| block.state != BlockState::Requested)
+        .filter_map(|(topic, _)| block_of(topic))
+        .chain(read_only_denies(catalog, cluster_id, None))
+}
+
+/// Works like [`own_denies`] for one topic.
+pub fn own_denies_of(catalog: &Catalog, cluster_id: &str, topic: &str) -> BTreeSet<Acl> {
+    let mut denies = read_only_denies(catalog, cluster_id, Some(topic));
+    if catalog.block_state(cluster_id, topic).is_some_and(|state| state != BlockState::Requested) {
+        denies.extend(block_of(&topic.into()));
+    }
+    denies
+}
+
+/// Returns the ACLs that close the read-only mirrors of a cluster, for one topic or for all. No sync may see them.
+pub fn read_only_denies(catalog: &Catalog, cluster_id: &str, topic: Option<&str>) -> BTreeSet<Acl> {
+    catalog.read_only_acls(cluster_id, topic).iter().filter_map(from_binding).collect()
+}

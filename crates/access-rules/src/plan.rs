@@ -1,0 +1,501 @@
+//! Decides which ACLs of a link to create, delete and record (CT-7). The planner does no I/O.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
+use kafka::api::acls::{Acl, Permission};
+use settings::link_keys;
+
+use crate::deny_overlap::MissingDenies;
+use crate::findings::{AccessFindings, Holds};
+use crate::grants::{applying_to, grants_write_by_pattern, narrowed};
+use crate::mirrors::DestinationMirrors;
+use crate::placeholder::is_placeholder;
+use crate::record::RecordedAcls;
+use crate::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
+use crate::{recovery_topics, staging};
+
+/// Up to this many ACLs may be removed in one round, whatever share of the link's ACLs they are.
+const UNGUARDED_DELETES_MAX: usize = 9;
+
+/// The inputs of one round, with all ACLs in their destination form. Both ACL lists are complete within their
+/// scope, because a failed read produces no plan.
+#[derive(Clone, Copy)]
+pub struct AclPlanInput<'a> {
+    pub at_source: &'a BTreeSet<Acl>,
+    pub at_destination: &'a BTreeSet<Acl>,
+    pub recorded: &'a RecordedAcls,
+    pub settings: &'a AclSettings,
+    /// Lockstep's own principals in both clusters, including those of the destination's other links.
+    pub own_principals: &'a BTreeSet<String>,
+    /// The ACLs that a link in the opposite direction copied to the source. They originate from this
+    /// destination.
+    pub from_destination: &'a BTreeSet<Acl>,
+    /// The ACLs that other links wrote at the destination.
+    pub written_by_others: &'a BTreeSet<Acl>,
+    pub mirrors: &'a DestinationMirrors,
+    /// The ACLs that would do harm at the destination.
+    pub held: &'a Holds,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AclPlan {
+    /// The state changes to record in the catalog. The ACLs in `create` are recorded separately, before and
+    /// after they are written.
+    pub record: BTreeMap<Acl, Option<AclState>>,
+    pub create: BTreeSet<Acl>,
+    pub delete: BTreeSet<Acl>,
+    /// The ACLs that are deleted or dropped from the record because the source no longer has them.
+    pub gone: BTreeSet<Acl>,
+    /// The total number of the link's ACLs, including those in `gone`.
+    pub total: usize,
+    /// The DENY ACLs that the source has and the destination lacks, whichever node is responsible for them.
+    pub missing_denies: BTreeSet<Acl>,
+    /// The wanted DENY ACLs that are in effect at the destination.
+    pub present_denies: BTreeSet<Acl>,
+    /// The ACLs that are dropped from the record but not deleted, because another link had also recorded
+    /// them. They are deleted if no link records them any more.
+    pub left_to_others: BTreeSet<Acl>,
+    /// The ACLs that are not written or not deleted, each with the reason.
+    pub remarks: BTreeMap<Acl, String>,
+    /// The problems that require an operator.
+    pub errors: BTreeMap<Acl, String>,
+    /// The differences in access that remain after the plan.
+    pub findings: AccessFindings,
+    /// True if the plan would differ between a super user and an ordinary one.
+    pub depends_on_super_user: bool,
+}
+
+/// The desired state of one ACL at the destination.
+enum DesiredState {
+    Wanted,
+    /// The ACL is withheld until its mirror stops, or for as long as it would do harm.
+    Withheld(String),
+    /// The source has the ACL, but the sync does not act on it.
+    Skipped(String),
+    /// The source does not have the ACL, or the sync does not select it.
+    Absent,
+}
+
+pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
+    let guarded = (input.mirrors.has_staging || input.mirrors.has_records).then(|| input.with_guards());
+    let input = AclPlanInput { at_source: guarded.as_ref().unwrap_or(input.at_source), ..input };
+    let AclPlanInput { at_source, at_destination, recorded, .. } = input;
+    let (mut plan, missing) = (AclPlan::default(), input.missing_denies());
+    let restricting = input.denies_of_withheld(&missing);
+    let known = at_source.iter().chain(recorded.keys());
+    let by_others = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
+    // A stop in progress is responsible for the literal ACLs of its mirror.
+    let all = known.chain(by_others).filter(|acl| !input.mirrors.is_for_stopping_mirror(acl));
+    for acl in all.collect::<BTreeSet<_>>() {
+        match input.desired_state(acl) {
+            DesiredState::Absent if restricting.contains(acl) => plan.skip(input, acl, NOT_SELECTED.into()),
+            DesiredState::Absent => plan.remove(input, acl),
+            DesiredState::Skipped(_) | DesiredState::Withheld(_) if input.is_created_pattern(acl) => {}
+            DesiredState::Skipped(why) => plan.skip(input, acl, why),
+            DesiredState::Withheld(why) => plan.withhold(input, acl, why),
+            DesiredState::Wanted if input.mirrors.has_staging && staging::opens_to_everyone(acl) => {
+                plan.errors.insert(acl.clone(), staging::OPEN_TO_EVERYONE.into());
+            }
+            DesiredState::Wanted => plan.write(input, acl),
+        }
+    }
+    // The end of a write block deletes these grants, and a failover needs their record to create them again.
+    plan.record.retain(|acl, state| state.is_some() || !input.mirrors.opens_pending_failback(acl));
+    let deletable = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
+    let synced = recorded.keys().filter(|acl| !input.is_left_from_stop(acl));
+    plan.total = synced.count() + deletable.filter(|acl| !recorded.contains_key(*acl)).count();
+    let present = at_source.intersection(at_destination).filter(|acl| acl.permission == Permission::Deny);
+    plan.present_denies = present.filter(|acl| !missing.contains(*acl)).cloned().collect();
+    plan.missing_denies = missing;
+    plan
+}
+
+const GONE: &str = "the source does not have it";
+const REVOKED_AFTER_MOVE: &str =
+    "was revoked at the destination after the link's mirrors stopped: revoke it at the source too";
+const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not match acl.filters";
+
+impl AclPlanInput<'_> {
+    pub fn is_selected(&self, acl: &Acl) -> bool {
+        let is_guard = (staging::is_guard(acl) || recovery_topics::is_guard(acl) || is_placeholder(acl))
+            && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
+        (is_guard || self.settings.selects(acl)) && self.is_syncable(acl)
+    }
+
+    /// Returns the source's ACLs, and a guard for each ALLOW that the sync may write or has written, or that
+    /// an opposite link has taken from this destination.
+    fn with_guards(&self) -> BTreeSet<Acl> {
+        let selected = self.at_source.iter().filter(|acl| self.is_selected(acl));
+        let written = self.recorded.keys().filter(|acl| self.at_destination.contains(*acl));
+        let exported = self.from_destination.intersection(self.at_destination);
+        // Two opposite links must not keep each other's guards alive.
+        let originals =
+            self.at_source.iter().filter(|acl| !self.is_guard(acl) || !self.from_destination.contains(*acl));
+        selected
+            .chain(written)
+            .chain(exported)
+            .flat_map(|acl| self.guards(acl))
+            .chain(originals.cloned())
+            .collect()
+    }
+
+    /// Returns the DENY ACLs that keep this ACL away from Lockstep's own topics at the destination.
+    fn guards(&self, acl: &Acl) -> Vec<Acl> {
+        let mut guards = if self.mirrors.has_records { recovery_topics::guards(acl) } else { Vec::new() };
+        if self.mirrors.has_staging {
+            guards.extend(staging::guard(acl));
+        }
+        guards
+    }
+
+    fn is_guard(&self, acl: &Acl) -> bool {
+        (self.mirrors.has_staging && staging::is_guard(acl))
+            || (self.mirrors.has_records && recovery_topics::is_guard(acl))
+    }
+
+    /// Returns true unless the ACL is for one of Lockstep's principals or originates from this destination.
+    pub fn is_syncable(&self, acl: &Acl) -> bool {
+        // Each cluster with staging topics or records needs its own guards.
+        let is_own_guard =
+            self.is_guard(acl) && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
+        !self.own_principals.contains(&*acl.principal)
+            && (is_own_guard || !self.from_destination.contains(acl))
+    }
+
+    /// Returns true if mode `mirror` deletes this destination ACL when the source does not have it.
+    fn is_deletable_in_mirror_mode(&self, acl: &Acl) -> bool {
+        self.settings.mode == AclSyncMode::Mirror
+            && self.is_selected(acl)
+            && !self.written_by_others.contains(acl)
+    }
+
+    /// Returns true if the ACL must be withheld from the one mirror that it names, whatever the source has.
+    fn opens_one_mirror(&self, acl: &Acl) -> bool {
+        self.exposed_mirror(acl).is_some() && self.mirrors.opens_one_mirror(acl)
+    }
+
+    /// Returns true if Lockstep wrote the ACL for a topic that has stopped, or for the writers of a topic that is a
+    /// mirror again. A stop derives such ACLs from patterns, so their absence at the source is no sign of a wrong list.
+    fn is_left_from_stop(&self, acl: &Acl) -> bool {
+        self.recorded.get(acl) == Some(&AclState::Written)
+            && (self.mirrors.is_for_stopped_mirror(acl) || self.opens_one_mirror(acl))
+    }
+
+    /// Returns true for a pattern that only a withdrawal may change. Its record stays if an operator deletes it, so
+    /// that it does not arrive again.
+    fn is_created_pattern(&self, acl: &Acl) -> bool {
+        self.settings.withdraws_writes()
+            && self.mirrors.has_served_clients(acl)
+            && self.recorded.get(acl).is_some_and(|state| *state != AclState::Withheld)
+    }
+
+    /// Returns true if the ACL takes the place of one of the source's patterns, on a topic that is no mirror.
+    fn replaces_pattern(&self, acl: &Acl) -> bool {
+        let topic = &acl.resource_name;
+        let is_origin = |pattern: &Acl| {
+            narrowed(pattern, topic).as_ref() == Some(acl)
+                && (self.recorded.get(pattern) == Some(&AclState::Withheld)
+                    || self.is_created_pattern(pattern))
+        };
+        !self.mirrors.mirrored.contains(topic) && applying_to(self.at_source, topic).iter().any(is_origin)
+    }
+
+    fn is_gone(&self, acl: &Acl) -> bool {
+        !self.at_source.contains(acl) && !self.is_left_from_stop(acl)
+    }
+
+    fn missing_denies(&self) -> BTreeSet<Acl> {
+        let denies = self.at_source.iter().filter(|acl| acl.permission == Permission::Deny);
+        let is_missing = |acl: &Acl| !self.at_destination.contains(acl) || self.held.contains_key(acl);
+        denies.filter(|acl| self.is_syncable(acl) && is_missing(acl)).cloned().collect()
+    }
+
+    /// Returns the missing DENY ACLs that do not match the filters but restrict a withheld ACL. They are
+    /// recorded because a failover cannot query the source.
+    fn denies_of_withheld<'a>(&self, missing: &'a BTreeSet<Acl>) -> BTreeSet<&'a Acl> {
+        let unselected = missing.iter().filter(|acl| !self.settings.selects(acl));
+        let unmeant: MissingDenies<'_> = unselected.collect();
+        let withheld = self.at_source.iter().filter(|acl| match self.desired_state(acl) {
+            DesiredState::Withheld(_) => true,
+            // The pattern may still arrive.
+            DesiredState::Skipped(_) => grants_write_by_pattern(acl),
+            DesiredState::Wanted | DesiredState::Absent => false,
+        });
+        withheld.flat_map(|acl| unmeant.limiting(acl)).collect()
+    }
+
+    fn desired_state(&self, acl: &Acl) -> DesiredState {
+        if !self.at_source.contains(acl) || !self.is_selected(acl) {
+            return DesiredState::Absent;
+        }
+        if !is_bounded(acl) {
+            return DesiredState::Skipped(format!("has a name of more than {ACL_NAME_BYTES_MAX} bytes"));
+        }
+        if let Some(topic) = self.exposed_mirror(acl) {
+            return DesiredState::Withheld(format!(
+                "allows writes to mirror topic '{topic}': it is withheld until the promotion or failover"
+            ));
+        }
+        match self.mirrors.stopped_mirror(acl) {
+            Some(topic) => DesiredState::Skipped(format!(
+                "applies to mirror topic '{topic}', which has stopped: create it manually if it is needed \
+                 at the destination"
+            )),
+            None => match self.held.get(acl) {
+                Some(hold) => DesiredState::Withheld(format!("is held back, because {hold}")),
+                None => DesiredState::Wanted,
+            },
+        }
+    }
+
+    /// Returns a mirror to which the ACL would allow writes, if such ACLs are withheld on this link.
+    fn exposed_mirror(&self, acl: &Acl) -> Option<&str> {
+        let withholds = self.settings.write_on_mirrors == WriteOnMirrors::AtStop;
+        self.mirrors.writable_mirror(acl).filter(|_| withholds).map(|topic| &**topic)
+    }
+}
+
+/// Returns true if so many of the link's ACLs are missing at the source that its list may be wrong.
+pub fn is_mass_removal(gone: usize, total: usize, percent_max: usize) -> bool {
+    gone > UNGUARDED_DELETES_MAX && gone * 100 > percent_max * total
+}
+
+pub fn is_bounded(acl: &Acl) -> bool {
+    let names = [&acl.resource_name, &acl.principal, &acl.host];
+    names.into_iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
+}
+
+/// These methods plan one ACL, based on its recorded state and on whether the destination has it.
+impl AclPlan {
+    fn write(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
+        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
+            (Some(AclState::Written), false)
+                if input.mirrors.have_clients_moved && acl.permission == Permission::Allow =>
+            {
+                self.remarks.insert(acl.clone(), REVOKED_AFTER_MOVE.into());
+            }
+            (_, false) => drop(self.create.insert(acl.clone())),
+            // The ACL was absent when it was recorded as intended and no broker rejected it, so Lockstep
+            // created it.
+            (Some(AclState::Intended), true) => self.record(acl, Some(AclState::Written)),
+            (Some(AclState::Withheld), true) => self.record(acl, None),
+            // Record it for this link too. The other link's source may revoke it while this link's source
+            // still has it.
+            (None, true) if input.written_by_others.contains(acl) => {
+                self.record(acl, Some(AclState::Written))
+            }
+            (Some(AclState::Written) | None, true) => {}
+        }
+    }
+
+    fn withhold(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
+        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
+            (Some(AclState::Written), true) => self.delete(input, acl, &why),
+            (state, is_present) => {
+                if state != Some(&AclState::Withheld) {
+                    self.record(acl, Some(AclState::Withheld));
+                }
+                let why = if is_present {
+                    format!(
+                        "exists at the destination and is kept, because it is not recorded as written by \
+                         Lockstep; {why}"
+                    )
+                } else {
+                    why
+                };
+                self.remarks.insert(acl.clone(), why);
+            }
+        }
+    }
+
+    fn skip(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
+        let (state, is_present) = (input.recorded.get(acl), input.at_destination.contains(acl));
+        let withholds = input.settings.write_on_mirrors == WriteOnMirrors::AtStop;
+        // A failover cannot query the source, so record DENY ACLs and the write ACLs that a new mirror may
+        // need.
+        let is_needed = acl.permission == Permission::Deny || (withholds && grants_write_by_pattern(acl));
+        let is_kept = is_needed && !is_present && is_bounded(acl);
+        match state {
+            Some(AclState::Withheld) if is_kept => {}
+            _ if is_kept => self.record(acl, Some(AclState::Withheld)),
+            Some(AclState::Withheld) => self.record(acl, None),
+            // Another client may create the ACL from now on. An intent that a stop has recorded is left to
+            // that stop.
+            Some(AclState::Intended) if !is_present && !input.mirrors.is_for_stopping_mirror(acl) => {
+                self.record(acl, None)
+            }
+            // The destination has revoked the ACL. If the ACL appears again, it is not Lockstep's.
+            Some(AclState::Written) if !is_present && input.mirrors.is_for_stopped_mirror(acl) => {
+                self.record(acl, None)
+            }
+            _ => {}
+        }
+        if !is_present {
+            self.remarks.insert(acl.clone(), why);
+        }
+    }
+
+    fn remove(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
+        let state = input.recorded.get(acl);
+        match (state, input.at_destination.contains(acl)) {
+            // A withdrawal may still wait for the broker to list this copy.
+            (Some(AclState::Written), false)
+                if !input.mirrors.contains(&acl.resource_name) && input.replaces_pattern(acl) => {}
+            (Some(AclState::Withheld), _) | (Some(_), false) => {
+                self.record(acl, None);
+                if input.is_gone(acl) {
+                    self.gone.insert(acl.clone());
+                }
+            }
+            (Some(AclState::Written), true) if input.settings.is_outside_prefix(acl) => {
+                self.delete(input, acl, "it applies to no topic of the link");
+            }
+            // A stop derived the ACL from a pattern, and the filters may select only that pattern.
+            (Some(AclState::Written), true)
+                if input.opens_one_mirror(acl)
+                    && input.is_syncable(acl)
+                    && !input.at_source.contains(acl) =>
+            {
+                self.delete(input, acl, "its topic is a mirror");
+            }
+            (Some(_), true) if input.replaces_pattern(acl) => {}
+            // An ACL that no longer matches the filters is left unchanged.
+            (_, true) if !input.is_selected(acl) => {}
+            (Some(AclState::Intended), true) if input.settings.mode != AclSyncMode::Mirror => {
+                let why = "is not known to have been written by Lockstep, whose request had no confirmed result: \
+                     delete it manually";
+                self.remarks.insert(acl.clone(), format!("{GONE}, but it is kept: it {why}"));
+            }
+            (_, true) => self.delete(input, acl, GONE),
+            (None, false) => {}
+        }
+    }
+
+    fn record(&mut self, acl: &Acl, state: Option<AclState>) {
+        self.record.insert(acl.clone(), state);
+    }
+
+    fn delete(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &str) {
+        let stopped_topic = input.mirrors.stopped_mirror(acl);
+        // No client of a topic that was failed over depends on an ACL that opens another mirror.
+        let failed_over = input.mirrors.has_failed_over && !input.is_left_from_stop(acl);
+        let kept = match (stopped_topic, input.settings.mode, failed_over) {
+            (Some(topic), ..) => format!("it applies to mirror topic '{topic}', which has stopped"),
+            (_, AclSyncMode::Additive, _) => "acl.sync.mode is additive".to_owned(),
+            (_, _, true) => {
+                "nothing is deleted while a mirror of the link was failed over and has not been restored"
+                    .to_owned()
+            }
+            (None, AclSyncMode::Owned | AclSyncMode::Mirror, false) => {
+                if input.written_by_others.contains(acl) && input.exposed_mirror(acl).is_none() {
+                    self.record(acl, None);
+                    self.left_to_others.insert(acl.clone());
+                } else {
+                    self.delete.insert(acl.clone());
+                }
+                if input.is_gone(acl) {
+                    self.gone.insert(acl.clone());
+                }
+                return;
+            }
+        };
+        let message = format!("{why}, but it is kept: {kept}");
+        // In additive mode the operator chose to keep ACLs, so that is not an error.
+        match input
+            .exposed_mirror(acl)
+            .filter(|_| stopped_topic.is_some() || input.settings.mode != AclSyncMode::Additive)
+        {
+            Some(topic) => {
+                let error_text =
+                    format!("it allows writes to mirror topic '{topic}': delete it manually; {message}");
+                self.errors.insert(acl.clone(), error_text);
+            }
+            None => drop(self.remarks.insert(acl.clone(), message)),
+        }
+    }
+}
+
+/// These methods narrow and query a finished plan.
+impl AclPlan {
+    /// Keeps only the work for the ACLs that `is_responsible` accepts.
+    pub fn retain(&mut self, is_responsible: impl Fn(&Acl) -> bool) {
+        self.record.retain(|acl, _| is_responsible(acl));
+        self.create.retain(|acl| is_responsible(acl));
+        self.delete.retain(|acl| is_responsible(acl));
+        self.remarks.retain(|acl, _| is_responsible(acl));
+        self.errors.retain(|acl, _| is_responsible(acl));
+    }
+
+    /// Returns the ACLs that the plan deletes or drops from the record.
+    pub fn removals(&self) -> BTreeSet<Acl> {
+        let dropped = self.record.iter().filter(|(_, state)| state.is_none()).map(|(acl, _)| acl);
+        dropped.chain(&self.delete).cloned().collect()
+    }
+
+    /// Keeps only the removals that a second read, `other`, also produced. One broker's view of the ACLs may
+    /// be stale.
+    pub fn confirm(&mut self, other: &BTreeSet<Acl>) {
+        self.record.retain(|acl, state| state.is_some() || other.contains(acl));
+        self.delete.retain(|acl| other.contains(acl));
+        self.gone.retain(|acl| other.contains(acl));
+    }
+
+    /// Cancels the removal of all ACLs that the source lacks, if they exceed `percent_max` of the link's
+    /// ACLs. Such a list may be wrong, and only an operator can judge that. Returns an error message if the
+    /// guard applied.
+    pub fn guard_mass_deletion(&mut self, percent_max: usize) -> Option<String> {
+        let (gone, total) = (self.gone.len(), self.total);
+        if !is_mass_removal(gone, total, percent_max) {
+            return None;
+        }
+        self.record.retain(|acl, state| state.is_some() || !self.gone.contains(acl));
+        self.delete.retain(|acl| !self.gone.contains(acl));
+        self.gone.clear();
+        Some(format!(
+            "the source no longer has {gone} of the link's {total} ACLs, which is more than {percent_max} \
+             percent, so none of them is deleted or dropped from the record. If this is intended, raise {} \
+             until they are deleted",
+            link_keys::ACL_DELETE_MAX_PERCENT
+        ))
+    }
+
+    /// Returns the ALLOW ACLs to create that must wait, each with a missing DENY that blocks it. The DENY
+    /// ACLs in `written` count as present.
+    pub fn blocked<'a>(&'a self, written: &'a BTreeSet<Acl>) -> BTreeMap<Acl, &'a Acl> {
+        let missing: MissingDenies<'_> = self.missing_denies.difference(written).collect();
+        missing
+            .split_blocked(&self.creations(Permission::Allow), |deny| {
+                written.contains(deny) || self.present_denies.contains(deny)
+            })
+            .1
+    }
+
+    /// Returns the ACLs to create that have this permission type.
+    pub fn creations(&self, permission: Permission) -> BTreeSet<Acl> {
+        self.create.iter().filter(|acl| acl.permission == permission).cloned().collect()
+    }
+
+    /// Returns true if the plan drops an ACL from the record because another link also has it.
+    pub fn leaves_to_others(&self) -> bool {
+        !self.orphans(&BTreeSet::new()).is_empty()
+    }
+
+    /// Returns the ACLs that were left to other links but are not in `written_by_others`, because those links
+    /// dropped them at the same time.
+    pub fn orphans(&self, written_by_others: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+        let dropped = self.left_to_others.iter().filter(|acl| self.record.get(*acl) == Some(&None));
+        dropped.filter(|acl| !written_by_others.contains(*acl)).cloned().collect()
+    }
+
+    /// Returns the deletions in a safe order, with DENY ACLs last.
+    pub fn deletions(&self) -> Vec<Acl> {
+        let (mut ordered, denies): (Vec<Acl>, Vec<Acl>) =
+            self.delete.iter().cloned().partition(|acl| acl.permission == Permission::Allow);
+        ordered.extend(denies);
+        ordered
+    }
+}

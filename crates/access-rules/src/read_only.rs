@@ -1,0 +1,193 @@
+//! Decides, without I/O, which principals the read-only mirrors deny.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::text;
+use catalog::read_only::{DeniedWriter, DenyState};
+use catalog::{Catalog, Link};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Resource, Rules, concerns, host};
+
+use crate::grants::{Topics, grants_write};
+use crate::settings::own_principals_of;
+
+const OPEN_BY_GRANT: &str = "an ACL lets User:* write, and a DENY for User:* would stop Lockstep too; replace that \
+    ACL with grants to named principals";
+const OPEN_BY_DEFAULT: &str = "no ACL applies, and allow.everyone.if.no.acl.found may admit everybody; grant \
+    Lockstep and the readers their access by name";
+const UNKNOWN_PRINCIPAL: &str =
+    "Lockstep cannot tell which principal is its own; set acl.sync.own.principals";
+
+pub fn deny(writer: &DeniedWriter) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern_type: PatternType::Literal,
+        resource_name: writer.topic.clone(),
+        principal: writer.principal.clone(),
+        host: host::EVERY_HOST.into(),
+        operation: Operation::Write,
+        permission: Permission::Deny,
+    }
+}
+
+/// What is known of the destination.
+pub struct Facts {
+    pub acls: BTreeSet<Acl>,
+    pub rules: Rules,
+    /// The principal that Kafka derives from Lockstep's login by default.
+    pub login: Option<String>,
+    /// The principals that an operator has declared to be Lockstep's.
+    pub declared: BTreeSet<String>,
+}
+
+#[derive(Debug, Default)]
+pub struct DenyPlan {
+    /// The writers that need a DENY of Lockstep's. It may exist already.
+    pub denied: BTreeSet<DeniedWriter>,
+    /// The topics that stay open, by the reason.
+    open: BTreeMap<&'static str, Topics>,
+}
+
+impl DenyPlan {
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (why, topics) in &self.open {
+            let topics = text::named("topic", topics.iter(), MESSAGE_NAMES_MAX);
+            warnings.push(format!("Lockstep cannot close {topics} to other writers: {why}"));
+        }
+        warnings
+    }
+}
+
+impl Facts {
+    fn is_own(&self, principal: &str) -> bool {
+        self.login.as_deref() == Some(principal) || self.declared.contains(principal)
+    }
+
+    /// Returns false if the brokers may know Lockstep by another name, for example under a mapping rule.
+    fn knows_own_principal(&self) -> bool {
+        !self.declared.is_empty()
+            || self.rules.is_super_user == Some(true)
+            || self.acls.iter().any(|acl| self.is_own(&acl.principal))
+    }
+
+    /// Returns true if the principal may be that other name. If the brokers have refused Lockstep nothing, it is a
+    /// super user or has wide grants, so it is no ordinary producer.
+    fn may_be_own(&self, principal: &str, applying: &[&Acl]) -> bool {
+        let allows_configs = |acl: &&Acl| {
+            acl.permission == Permission::Allow
+                && concerns(acl, Operation::AlterConfigs)
+                && (&*acl.principal == principal || &*acl.principal == EVERY_PRINCIPAL)
+        };
+        self.rules.is_super_user == Some(false) || applying.iter().any(allows_configs)
+    }
+
+    /// `is_recorded` accepts the writers whose DENY is Lockstep's. Such a DENY outlasts its grant, so that a stale list
+    /// opens no topic.
+    pub fn plan(&self, topics: &Topics, is_recorded: impl Fn(&DeniedWriter) -> bool) -> DenyPlan {
+        let authorizer = Authorizer::new(&self.rules, &self.acls);
+        let knows_own_principal = self.knows_own_principal();
+        let mut plan = DenyPlan::default();
+        for topic in topics {
+            let writer =
+                |acl: &Acl| DeniedWriter { topic: Arc::clone(topic), principal: acl.principal.clone() };
+            let is_own_deny = |acl: &Acl| *acl == deny(&writer(acl)) && is_recorded(&writer(acl));
+            let resource = Resource::literal(ResourceType::Topic, topic);
+            let applying: Vec<&Acl> = authorizer.applying(&resource).collect();
+            let mut leave_open = |why: &'static str| plan.open.entry(why).or_default().insert(topic.clone());
+            // Without another ACL, a DENY would lock everybody out of an open cluster's topic.
+            if self.rules.may_be_open() && applying.iter().all(|acl| is_own_deny(acl)) {
+                leave_open(OPEN_BY_DEFAULT);
+                continue;
+            }
+            for &acl in &applying {
+                if self.is_own(&acl.principal) || !(grants_write(acl) || is_own_deny(acl)) {
+                    continue;
+                }
+                let writer = writer(acl);
+                if &*acl.principal == EVERY_PRINCIPAL {
+                    leave_open(OPEN_BY_GRANT);
+                } else if !knows_own_principal && self.may_be_own(&acl.principal, &applying) {
+                    leave_open(UNKNOWN_PRINCIPAL);
+                } else if is_recorded(&writer) || !self.acls.contains(&deny(&writer)) {
+                    plan.denied.insert(writer);
+                }
+            }
+        }
+        plan
+    }
+}
+
+/// A reverse link inherits the key only with the ACL sync, so both links count.
+pub fn declared_principals(catalog: &Catalog, link: &Link) -> BTreeSet<String> {
+    let mut declared = own_principals_of(&link.configs);
+    declared.extend(catalog.routes().opposite(link).flat_map(|other| own_principals_of(&other.configs)));
+    declared
+}
+
+/// Returns the link's placed ACLs on the selected topics.
+pub fn placed(catalog: &Catalog, link: &Link, selects: impl Fn(&str) -> bool) -> Vec<DeniedWriter> {
+    catalog
+        .denied_writers(link)
+        .filter(|(writer, state)| *state == DenyState::Placed && selects(&writer.topic))
+        .map(|(writer, _)| writer.clone())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::acls;
+
+    const OWN: &str = "ALLOW User:lockstep ALL TOPIC LITERAL * *";
+    const GRANT: &str = "ALLOW User:a WRITE TOPIC PREFIXED ord 10.0.0.1";
+    const DENY: &str = "DENY User:a WRITE TOPIC LITERAL orders *";
+
+    #[track_caller]
+    fn check(listed: &[&str], is_recorded: bool, denied: &[&str], open: &[&str]) {
+        let facts = Facts {
+            acls: acls(listed),
+            rules: Rules { is_super_user: Some(false), ..Rules::default() },
+            login: Some("User:lockstep".into()),
+            declared: BTreeSet::new(),
+        };
+        let plan = facts.plan(&Topics::from(["orders".into()]), |_| is_recorded);
+        assert_eq!(BTreeSet::from_iter(plan.denied.iter().map(deny)), acls(denied));
+        assert_eq!(Vec::from_iter(plan.open.into_keys()), open);
+    }
+
+    #[test]
+    fn only_the_other_writers_of_the_topic_are_denied() {
+        let reader = "ALLOW User:b READ TOPIC LITERAL orders *";
+        check(&[OWN, GRANT, reader, "ALLOW User:c ALL TOPIC LITERAL other *"], false, &[DENY], &[]);
+    }
+
+    #[test]
+    fn an_operators_deny_is_not_claimed_and_an_own_one_outlasts_its_grant() {
+        check(&[OWN, GRANT, DENY], false, &[], &[]);
+        check(&[OWN, DENY], true, &[DENY], &[]);
+    }
+
+    #[test]
+    fn a_mapped_principal_that_looks_like_a_super_user_is_not_denied() {
+        let facts = Facts {
+            acls: acls(&["ALLOW User:mapped ALL TOPIC LITERAL * *", GRANT]),
+            rules: Rules::default(),
+            login: Some("User:lockstep".into()),
+            declared: BTreeSet::new(),
+        };
+        let plan = facts.plan(&Topics::from(["orders".into()]), |_| false);
+        assert_eq!(BTreeSet::from_iter(plan.denied.iter().map(deny)), acls(&[DENY]));
+        assert_eq!(Vec::from_iter(plan.open.into_keys()), [UNKNOWN_PRINCIPAL]);
+    }
+
+    #[test]
+    fn no_deny_can_lock_lockstep_out() {
+        check(&[OWN, GRANT, "ALLOW User:* WRITE TOPIC LITERAL * *"], false, &[DENY], &[OPEN_BY_GRANT]);
+        check(&[DENY], true, &[], &[OPEN_BY_DEFAULT]);
+        check(&["ALLOW User:mapped ALL TOPIC LITERAL * *", GRANT], false, &[], &[UNKNOWN_PRINCIPAL]);
+        check(&[OWN, "DENY User:lockstep WRITE TOPIC LITERAL orders *"], true, &[], &[]);
+    }
+}

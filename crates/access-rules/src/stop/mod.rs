@@ -1,0 +1,9 @@
+//! Decides which ACLs the stop of a set of mirrors writes.
+//!
+//! - `topic` selects one topic's part of what the stop has read, and describes its result.
+//! - `plan` decides which ACLs that topic needs.
+//! - `destination` holds what is known of the destination.
+
+pub mod destination;
+pub mod plan;
+pub mod topic;
