@@ -21,10 +21,9 @@
 //!
 //! # Adding a field
 //!
-//! 1. Add the field to [`Catalog`], `Fleet`, `Node`, `Cluster`, `Link`, `MirrorTopic` or `MirrorPartition`,
-//!    without a serde attribute. The encoding needs no other edit. An older snapshot yields the field's
-//!    default value. For `Stop` and `FormerSource`, the compiler asks for that value in `released::records`.
-//!    For the types of a link's operation, it asks in `released::format_17`.
+//! 1. Add the field to [`Catalog`], `Link` or `MirrorTopic`, without a serde attribute. The encoding needs no other
+//!    edit. An older snapshot yields the field's default value. For the types of a link's operation, the compiler
+//!    asks for that value in `released::format_17` and `released::format_18`.
 //! 2. Let `apply` set the field only at a command level that is not released yet ([`crate::fleet::LEVEL`]).
 //!    The field then keeps its default value while the fleet has a released node, and [`encode_catalog`]
 //!    keeps writing snapshots that this node reads.
@@ -50,7 +49,7 @@ use crate::model::Catalog;
 /// The format version of every value except a whole catalog.
 pub const VERSION: u8 = 1;
 
-/// The newest format version of a whole catalog. Version 0.3.0 writes it, so its layout must not change.
+/// The newest format version of a whole catalog. No release writes it yet.
 pub const CATALOG_VERSION: u8 = released::VERSION + 1;
 
 /// The maximum decoded size. It bounds the allocation that a corrupt length can cause.
@@ -98,6 +97,11 @@ pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
     released::encode(catalog).unwrap_or_else(|| encode_as(CATALOG_VERSION, catalog))
 }
 
+/// Encodes the fields that format 18 has, and leaves out all others.
+pub(crate) fn encode_catalog_18(catalog: &Catalog) -> Vec<u8> {
+    encode_as(18, &released::format_18::Catalog::from(catalog))
+}
+
 /// Decodes a catalog of any supported format version.
 ///
 /// # Errors
@@ -123,7 +127,7 @@ pub fn check_catalog_version(first_bytes: &[u8]) -> Result<(), CodecError> {
     }
 }
 
-pub(crate) fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     let mut bytes = vec![version];
     write(value, &mut bytes);
     bytes

@@ -37,10 +37,10 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 ///   OAUTHBEARER, hosted services and key stores, cleaner fillers, capabilities, and relays
 /// - 19: recorded risks, operations on a whole link, batches of commands, ordered offsets, consistent cuts, schema
 ///   sync, and the other features to which `feature.rs` gives this level
-/// - 20: the features to which `feature.rs` gives this level
+/// - 20 and 21: the features to which `feature.rs` gives these levels
 ///
-/// Version 0.2.0 has level 19, and version 0.3.0 has level 20. The next new command needs level 21.
-pub const LEVEL: u32 = 20;
+/// Version 0.2.0 has level 19, and version 0.3.0 has level 20. No release has level 21 yet.
+pub const LEVEL: u32 = 21;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

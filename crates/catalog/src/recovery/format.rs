@@ -1,5 +1,5 @@
-//! Encodes a record as [`MAGIC`], [`VERSION`] and one zstd frame with a checksum. The frame holds a catalog snapshot,
-//! which has a version of its own.
+//! Encodes a record as [`MAGIC`], [`VERSION`] and one zstd frame with a checksum. The frame holds a catalog snapshot
+//! in format 18, so that version 0.3.0 can recover the link too.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -39,7 +39,7 @@ impl LinkRecord {
         check::record(self).map_err(RecordError::Damaged)?;
         let mut catalog = self.rest.clone();
         catalog.links.insert(self.link.id.clone(), Arc::new(self.link.clone()));
-        let snapshot = codec::encode_as(codec::CATALOG_VERSION, &catalog);
+        let snapshot = codec::encode_catalog_18(&catalog);
         check_snapshot(&snapshot)?;
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);

@@ -1,7 +1,7 @@
 //! The record from which a new fleet rebuilds a link (ADR 31).
 //!
-//! A record is a catalog that has one link. A new field of a link or mirror is therefore recorded without further code.
-//! Reset it in `contents` if it names a node, changes while the link is idle, or orders a deletion.
+//! A record is a catalog that has one link. It keeps no field that names a node, changes while the link is idle, or
+//! orders a deletion. `contents` must reset each field that is newer than the record's format.
 //!
 //! - `contents`: selects what a record holds.
 //! - `format`: encodes and decodes it.

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::PersistentMap;
 use crate::acls::{AclBinding, AclChange, AclRecord, AclState};
 use crate::adoption::ExistingTopicState;
 use crate::audit::{AuditTrail, ConfigNames, RefusedAttempts, RefusedRequest};
@@ -18,31 +19,42 @@ use crate::command::{
     Action, Command, LagSamples, Move, NewLink, NewMirror, NodeDescription, ObservedEnd, ReleasedPartition,
 };
 use crate::cuts::{
-    Hold, LinkCuts, MirrorCut, Seal, SealedOffset, SealedPartition, SealedTopic, Uncovered, Verdict,
+    AbortedPart, Hold, LinkCuts, MirrorCut, Outcomes, Seal, SealedOffset, SealedPartition, SealedTopic,
+    Uncovered, Verdict,
 };
+use crate::deleted_topics::SourceDeletion;
 use crate::events::{
     Event, EventKind, Events, Initiator, LinkName, LinkReport, LinkState, StatusChange, Transition,
     TransitionCause,
 };
-use crate::failback::{Failback, FailbackMode};
+use crate::failback::{Failback, FailbackMode, FormerSource};
 use crate::fill::{Fill, FillIdentity};
-use crate::fillers::Fillers;
-use crate::fleet::{Authority, FleetId, JoinToken, PartitionKey};
+use crate::fillers::{Fillers, FirstCopy};
+use crate::fleet::{Authority, Fleet, FleetId, JoinToken, Node, NodeState, PartitionKey};
+use crate::link_operation::BlockTimeout;
+use crate::manager::{LinkManager, ManagerHandOver, MirrorManager};
 use crate::model::{
-    Assignment, Divergence, EarlyDeletion, Failure, KeylessRecords, LinkId, LostOffsets, MirrorError,
-    MirrorKey, MirrorStatus, MissedDeletions, NodeId, Prefix, ProducerIdentity, SourceObservation, TopicId,
-    WatermarkSample,
+    Assignment, Cluster, Divergence, EarlyDeletion, Failure, KeylessRecords, LinkId, LostOffsets,
+    MirrorError, MirrorKey, MirrorPartition, MirrorStatus, MissedDeletions, NodeId, Prefix, ProducerIdentity,
+    SourceObservation, TopicId, WatermarkSample,
 };
 use crate::ordering::{Membership, MembershipUpdate, MirrorOrdering};
+use crate::ownership::{LinkOwnership, Takeover};
 use crate::positions::{Fingerprint, PositionUpdate, SavedPosition};
+use crate::preparation::{Preparation, PreparationPhase, UnpreparedPartition};
+use crate::read_only::{DeniedWriter, Deny, DenyState};
 use crate::relays::{Relay, RelayKeys, Relays};
 use crate::replaced_configs::ReplacedConfig;
 use crate::restored_offsets::RestoredOffset;
 use crate::risks::{Names, ObservedRisk, RecordedRisk, RiskChange, RiskKind};
+use crate::schema_scope::{ContextIds, SchemaScope};
 use crate::schemas::{ConflictKind, SchemaConflict, SchemaPhase, SchemaReport, SchemaSync};
 use crate::secret_keys::SecretKey;
-use crate::stop::{StopKind, StoppedPartition};
+use crate::stop::{Stop, StopKind, StoppedPartition};
 use crate::topic_checks::{TopicCheck, TopicFacts, TopicLayout};
+use crate::unfinished::{
+    Owed, OwedConfig, OwedConfigs, OwedOffset, OwedOffsets, Unfinished, UnfinishedStop, UnfinishedStops,
+};
 use crate::write_blocks::{BlockChange, BlockState, WriteBlock};
 use crate::writers::{FenceDecision, StopAcknowledgement, Writer, Writers};
 
@@ -191,4 +203,60 @@ pin! {
     WriteBlock { state: BlockState, link: LinkId, mirrors: BTreeSet<MirrorKey> }
     Writer { was_replaced: bool }
     Writers { nodes: BTreeMap<NodeId, Writer>, acknowledged: BTreeSet<NodeId>, fence: FenceDecision }
+}
+
+// Format 18 shares these types with the model.
+pin! {
+    AbortedPart { producer_id: i64, offsets: Range<i64> }
+    BlockTimeout { ms: u32, has_expired: bool }
+    Cluster { name: Arc<str>, cluster_id: Arc<str>, configs: BTreeMap<String, String> }
+    ContextIds { found_id_max: i32, reserved_id: Option<i32> }
+    DeniedWriter { topic: Arc<str>, principal: Arc<str> }
+    Deny { link: LinkId, state: DenyState }
+    Fleet {
+        id: Option<FleetId>, authorities: Vec<Authority>, join_tokens: BTreeMap<Arc<str>, JoinToken>,
+        removed: BTreeMap<NodeId, i64>, hand_overs: BTreeMap<PartitionKey, NodeId>, deleted_epoch_max: u64
+    }
+    FormerSource {
+        mode: FailbackMode, stopped_mirror: MirrorKey, topic: ExistingTopicState, remarks: Vec<Arc<str>>
+    }
+    LinkManager { assignment: Option<Assignment>, hand_over: Option<ManagerHandOver> }
+    LinkOwnership { generation: u64, taken: Option<Takeover> }
+    ManagerHandOver { to: NodeId, awaited: BTreeSet<NodeId>, in_doubt: bool }
+    MirrorManager { assignment: Option<Assignment>, is_changing: bool }
+    MirrorPartition {
+        assignment: Option<Assignment>, failure: Option<Failure>, prefix: Option<Prefix>, fill: Option<Fill>,
+        missed_deletions: Option<MissedDeletions>, lost: Option<LostOffsets>, divergence: Option<Divergence>,
+        lag_history: Option<Arc<[WatermarkSample]>>, last_seen: Option<SourceObservation>,
+        keyless: Option<KeylessRecords>, deleted_early: Option<EarlyDeletion>, fillers: Option<Fillers>,
+        fillers_revision: u64, first_copy: Option<FirstCopy>, source_start: i64
+    }
+    Node {
+        name: Arc<str>, starts: u64, address: Option<Arc<str>>, state: NodeState, level: u32,
+        version: Arc<str>
+    }
+    Outcomes { is_open_at_limit: bool, aborted: Vec<AbortedPart>, known_from: i64 }
+    OwedConfig { wanted: Option<String>, replaces: Option<String> }
+    OwedOffset { offset: i64, metadata: String, replaces: Option<Fingerprint>, is_restored: bool }
+    Preparation { revision: u64, phase: PreparationPhase, start_offsets: Vec<i64> }
+    SchemaScope {
+        contexts: BTreeMap<String, ContextIds>, stopped_topics: PersistentMap<Arc<str>, u64>, last_stop: u64,
+        last_released_stop: u64, has_returned: bool
+    }
+    SourceDeletion {
+        at_ms: i64, is_routine: bool, has_successor: bool, has_foreign_records: bool,
+        is_replacement_requested: bool, is_deleting: bool, is_former_source: bool
+    }
+    Stop {
+        kind: StopKind, requested_at_ms: i64, before: MirrorStatus, fenced_at_ms: Option<i64>,
+        ends: Vec<StoppedPartition>, remarks: Vec<Arc<str>>, reversal: Option<Arc<Failback>>, is_wave: bool
+    }
+    Takeover { generation: u64, at_ms: i64 }
+    Unfinished {
+        acls: Option<Owed<BTreeSet<AclBinding>>>, configs: Option<Owed<OwedConfigs>>,
+        groups: BTreeMap<String, Owed<OwedOffsets>>
+    }
+    UnfinishedStop { topic_id: TopicId, has_stopped: bool, revision: u64, steps: Unfinished }
+    UnfinishedStops { topics: PersistentMap<Arc<str>, Arc<UnfinishedStop>>, bytes: usize, last_revision: u64 }
+    UnpreparedPartition { partition: u32, broker: i32, offset: i64 }
 }

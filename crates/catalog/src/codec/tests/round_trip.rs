@@ -27,9 +27,13 @@ proptest! {
         let mut catalog = decode_catalog(&match version {
             16 => encode_as(16, &arbitrary::<released::format_16::Catalog>(seed, len_max)),
             17 => encode_as(17, &arbitrary::<released::format_17::Catalog>(seed, len_max)),
+            18 => encode_as(18, &arbitrary::<released::format_18::Catalog>(seed, len_max)),
             _ => arbitrary::<Snapshot>(seed, len_max).encode(version),
         })?;
-        let level = if version == 17 { released::LEVEL } else { released::LEVEL_OF_FORMAT_16 };
+        let level = match version {
+ 18 => released::LEVEL,
+ 17 => released::LEVEL_OF_FORMAT_17,
+ _ => released::LEVEL_OF_FORMAT_16 };
         catalog.nodes.insert(NodeId(0), Node { level, ..Node::default() });
         let bytes = encode_catalog(&catalog);
         prop_assert!(bytes[0] <= version, "format {} was rewritten as format {}", version, bytes[0]);
@@ -77,7 +81,7 @@ fn the_current_layout_changes_only_on_purpose() {
     let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
     assert_eq!(
         (CATALOG_VERSION, fingerprint),
-        (18, 15_786_582_883_334_855_389),
+        (19, 15_786_582_883_334_855_389),
         "The layout of the catalog has changed. If no release writes this format, record the new \
          fingerprint. Otherwise start a new format, as the documentation of `codec` describes."
     );

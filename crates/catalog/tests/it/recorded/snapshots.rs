@@ -93,7 +93,7 @@ fn a_single_field_of_format_17_selects_that_format() {
 /// An upgraded fleet may store new enum variants, which a released build would take for damage.
 #[test]
 fn the_upgrade_of_the_last_member_selects_the_current_format() {
-    for format in [15, 16, 17] {
+    for format in [15, 16, 17, 18] {
         let mut catalog = value_of(format);
         for id in catalog.nodes.clone().keys() {
             assert_eq!(encode_catalog(&catalog)[0], format);
