@@ -25,6 +25,16 @@ impl Hop<'_> {
     }
 }
 
+/// What a link does for the clients of its two clusters.
+#[derive(Clone, Copy, Debug)]
+pub enum Role<'a> {
+    Active,
+    /// The link has handed all its topics to an opposite link, and waits for their return.
+    Standby,
+    /// Another fleet has taken this opposite link, so this fleet no longer knows what it copies.
+    Orphaned(&'a Link),
+}
+
 impl Catalog {
     pub fn routes(&self) -> Routes<'_> {
         Routes { catalog: self }
@@ -60,6 +70,23 @@ impl<'a> Routes<'a> {
     /// Returns the links that lead from a third cluster to the link's source.
     pub fn upstream(self, link: &Link) -> impl Iterator<Item = &'a Link> {
         self.arriving_at(&link.source_cluster_id).filter(move |other| !other.is_reverse_of(link))
+    }
+
+    pub fn role(self, link: &Link) -> Role<'a> {
+        if let Some(taken) = self.opposite(link).find(|other| other.is_taken()) {
+            return Role::Orphaned(taken);
+        }
+        if !link.mirrors.is_empty() {
+            return Role::Active;
+        }
+        // The opposite link may have stopped for a drill, or may have been deleted after a recovery.
+        let was_reversed = link.operations.latest.as_ref().is_some_and(|latest| latest.back.is_some());
+        let mut theirs = self.opposite(link).flat_map(|other| other.mirrors.values());
+        if was_reversed || theirs.any(|mirror| self.has_left(link, &mirror.source_topic)) {
+            Role::Standby
+        } else {
+            Role::Active
+        }
     }
 
     /// Returns the opposite link if a failback or a reversal has handed it all topics of this link, and it still mirrors.

@@ -161,6 +161,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         status_since_ms: 0,
         producer: None,
         stop: None,
+        offsets_at_stop: None,
         partitions: vec![Default::default(); plan.partitions as usize],
         history: Default::default(),
         former_source: None,

@@ -64,6 +64,9 @@ impl Catalog {
             OperationRequest::CancelPromotion => self.cancel_link_promotion(link, cause),
             OperationRequest::Failback { back, topics } => self.failback_link(link, back, topics, cause),
             OperationRequest::Wave { topics, request } => self.promote_wave(link, &topics, *request, cause),
+            OperationRequest::Carrying { groups, request } => {
+                self.carry_groups(link, groups, *request, cause)
+            }
             OperationRequest::Skipping { topics, request } => {
                 let outcome = self.apply_request(&link.skipping(&topics)?, *request, cause)?;
                 if outcome == Outcome::Done {
@@ -317,6 +320,10 @@ impl Catalog {
                 &back,
                 "is the reverse link, and has a running operation: wait until it ends",
             ));
+        }
+        // The groups of an earlier migration have long moved.
+        if back.mirrors.is_empty() {
+            self.link_mut(&id)?.carried_groups = Default::default();
         }
         Ok(id)
     }

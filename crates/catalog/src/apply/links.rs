@@ -68,6 +68,7 @@ impl Catalog {
             is_preparing: false,
             ownership: Default::default(),
             risks: Default::default(),
+            carried_groups: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
         Ok(Outcome::Done)

@@ -55,6 +55,7 @@ impl Catalog {
             history: Default::default(),
             former_source: None,
             is_reverting: false,
+            offsets_at_stop: None,
             adopted: None,
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),

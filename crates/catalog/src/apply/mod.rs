@@ -29,6 +29,7 @@ mod recovery;
 mod revert;
 mod risks;
 mod schemas;
+mod stop_offsets;
 mod takeover;
 mod unfinished;
 mod wave;
@@ -244,6 +245,7 @@ impl Catalog {
             Action::RecoverLink { link, record, ownership } => {
                 self.recover_link(link, &record, ownership, cause)
             }
+            Action::RecordStopOffsets { link, topics } => self.record_stop_offsets(&link, topics),
             Action::RecordTakeover { link, takeover } => self.record_takeover(&link, takeover),
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),

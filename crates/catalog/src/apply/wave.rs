@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::ApplyResult;
 use super::events::Cause;
 use crate::command::{CommandError, Outcome};
-use crate::link_operation::{OperationKind, OperationRequest};
+use crate::link_operation::{CARRIED_GROUPS_MAX, OperationKind, OperationRequest};
 use crate::model::{Catalog, Link};
 
 impl Catalog {
@@ -50,5 +50,29 @@ impl Catalog {
         continuing.is_preparing = link.is_preparing;
         continuing.operations.has_ended_auto_create = link.operations.has_ended_auto_create;
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn carry_groups(
+        &mut self,
+        link: &Link,
+        groups: BTreeSet<Arc<str>>,
+        request: OperationRequest,
+        cause: &Cause,
+    ) -> ApplyResult {
+        let outcome = self.apply_request(link, request, cause)?;
+        if outcome == Outcome::Done
+            && let Some(back) = self.operation_mut(link)?.back.clone()
+        {
+            let carried = &mut self.link_mut(&back)?.carried_groups;
+            for group in groups {
+                carried.insert(group);
+            }
+            if carried.len() > CARRIED_GROUPS_MAX {
+                return Err(CommandError::Illegal(format!(
+                    "a reverse link carries the offsets of at most {CARRIED_GROUPS_MAX} shared groups"
+                )));
+            }
+        }
+        Ok(outcome)
     }
 }

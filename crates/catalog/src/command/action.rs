@@ -586,6 +586,11 @@ pub enum Action {
         expected_id: Arc<str>,
         cluster_id: Arc<str>,
     },
+    /// Stores the committed offsets that fenced mirrors have.
+    RecordStopOffsets {
+        link: LinkId,
+        topics: Vec<crate::stop_offsets::TopicOffsets>,
+    },
 }
 
 impl Action {

@@ -135,6 +135,8 @@ pub enum Feature {
     Reverts,
     /// A registered cluster can take the id of the cluster that was built in its place.
     RebuiltClusters,
+    /// ACLs, offsets and the protection follow the routes of their topics (ADR 32).
+    Routes,
 }
 
 impl Feature {
@@ -202,6 +204,7 @@ impl Feature {
             | Self::RebuiltClusters
             | Self::SkippedTopics
             | Self::UnfinishedStops => 20,
+            Self::Routes => 21,
         }
     }
 }

@@ -121,6 +121,10 @@ impl Action {
             Self::RequestOperation { request: OperationRequest::Revert { .. }, .. } => {
                 Feature::Reverts.level()
             }
+            Self::RecordStopOffsets { .. }
+            | Self::RequestOperation { request: OperationRequest::Carrying { .. }, .. } => {
+                Feature::Routes.level()
+            }
             Self::ReplaceCluster { .. } => Feature::RebuiltClusters.level(),
             Self::AdvanceDeletion { .. } | Self::ForgetTopics { .. } => Feature::DeletedTopics.level(),
             Self::RequestOperation { request: OperationRequest::Skipping { .. }, .. } => {
@@ -150,6 +154,11 @@ impl Action {
                 Feature::UnfinishedStops.level()
             }
             Self::ClearOverrides { .. } => Feature::OverridesCleared.level(),
+            Self::RecordRisks { changes, .. }
+                if changes.iter().any(|change| change.kind >= RiskKind::GroupOffsetNotReverted) =>
+            {
+                Feature::Routes.level()
+            }
             Self::RecordRisks { changes, .. }
                 if changes.iter().any(|change| change.kind == RiskKind::ShareGroupsNotSynced) =>
             {

@@ -38,6 +38,9 @@ pub struct Link {
     /// True while new mirrors with a long prefix wait for prepared directories.
     pub is_preparing: bool,
     pub ownership: crate::ownership::LinkOwnership,
+    /// The groups that reversed waves share with other topics. They still read this link's mirrors, so their commits go
+    /// back to its source.
+    pub carried_groups: crate::PersistentSet<Arc<str>>,
 }
 
 impl Link {

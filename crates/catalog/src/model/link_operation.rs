@@ -17,6 +17,9 @@ use crate::risks::{NAMES_MAX, Names};
 use crate::stop::StopKind;
 use crate::unfinished::Unfinished;
 
+/// The limit for [`Link::carried_groups`].
+pub const CARRIED_GROUPS_MAX: usize = 5_000;
+
 /// What a link keeps of its operations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operations {
@@ -210,6 +213,11 @@ pub enum OperationRequest {
         topics: BTreeMap<Arc<str>, TopicFailback>,
         prepares: bool,
     },
+    /// A reversed wave that adds these groups to [`Link::carried_groups`] of its reverse link.
+    Carrying {
+        groups: BTreeSet<Arc<str>>,
+        request: Box<OperationRequest>,
+    },
 }
 
 impl fmt::Display for OperationRequest {
@@ -224,6 +232,7 @@ impl fmt::Display for OperationRequest {
             Self::Wave { topics, request } => {
                 write!(f, "{request}, for a wave of {} of the topics", topics.len())
             }
+            Self::Carrying { request, .. } => request.fmt(f),
             Self::CancelPromotion => f.write_str("cancellation of the promotion"),
             Self::Promote { blocks_writes, back } => {
                 let reversal = if back.is_some() { " and reversal" } else { "" };

@@ -103,6 +103,8 @@ pub struct MirrorTopic {
     pub preparation: Option<Arc<crate::preparation::Preparation>>,
     /// True until the mirror that a revert has created is set up. The link's operation holds the stopped one meanwhile.
     pub is_reverting: bool,
+    /// `None` until the stop has recorded the offsets, which it may fail to do.
+    pub offsets_at_stop: Option<Arc<crate::stop_offsets::StopOffsets>>,
 }
 
 impl MirrorTopic {

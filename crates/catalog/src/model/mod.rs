@@ -4,6 +4,7 @@
 //! - [`events`]: the history of changes, with their causes and initiators.
 //! - [`audit`]: the changes that callers of the API requested, and the attempts that the API refused.
 //! - [`stop`]: promotion and failover.
+//! - [`stop_offsets`]: the committed offsets to which a revert returns groups.
 //! - [`unfinished`]: the ACLs, configs and offsets that a stop still owes its topic.
 //! - [`failback`], [`adoption`]: how a topic that already holds records becomes a mirror.
 //! - [`preparation`]: the new mirrors that wait for prepared directories on the brokers.
@@ -59,6 +60,7 @@ pub mod schema_scope;
 pub mod schemas;
 pub mod secret_keys;
 pub mod stop;
+pub mod stop_offsets;
 pub mod topic_checks;
 pub mod unfinished;
 pub mod write_blocks;

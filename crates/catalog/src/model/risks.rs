@@ -108,6 +108,10 @@ pub enum RiskKind {
     OutdatedAcls,
     /// The link cannot write its recovery record. Only [`crate::Feature::Ownership`] allows this kind.
     RecoveryRecordNotWritten,
+    /// A revert has kept offsets that a test may have committed. Only [`crate::Feature::Routes`] allows this kind.
+    GroupOffsetNotReverted,
+    /// A source topic is itself a mirror, whose link is not protected.
+    UpstreamRisk,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

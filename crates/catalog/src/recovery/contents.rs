@@ -59,6 +59,7 @@ impl LinkRecord {
             },
             manager: Default::default(),
             ownership: Default::default(),
+            carried_groups: Default::default(),
             ..link.clone()
         };
         // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.
@@ -106,6 +107,7 @@ fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
         cut_outcomes: Default::default(),
         history: Default::default(),
         is_reverting: false,
+        offsets_at_stop: None,
         manager: Default::default(),
         writers: Writers { fence: FenceDecision::Needed(FenceReason::Recovered), ..Writers::default() },
         ..original.clone()
@@ -122,6 +124,7 @@ fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
         deletion.is_replacement_requested = false;
         deletion.is_deleting = false;
     }
+    mirror.risks.remove(&RiskKind::GroupOffsetNotReverted);
     keep_only_a_final_stop(&mut mirror);
     // A revision orders the commands of one fleet. Another fleet needs to know only whether there was any.
     if mirror.facts.revision > 1 {

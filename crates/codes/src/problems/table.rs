@@ -62,7 +62,11 @@ table! {
     ChainNotMirrored(Warning, HidesLoss) in TopicNotMirrored:
         "A selected topic is itself a mirror of a third cluster.",
         "The link does not copy it.",
-        "Name the topic in a LITERAL filter of auto.create.mirror.topics.filters, or exclude it there.";
+        "Set auto.create.mirror.topics.chained=true, or exclude the topic in auto.create.mirror.topics.filters.";
+    UpstreamRisk(Warning, Incomplete) in UpstreamRisk:
+        "Source topics are mirrors themselves, and their link is not PROTECTED or lacks a sync of this link.",
+        "A failover also lacks what that link has not copied.",
+        "Run 'lockstep doctor' for the upstream link that the risk names.";
     TopicSkipped(Warning, HidesLoss) in TopicSkipped:
         "The name of a selected topic starts with two underscores, but the topic belongs to no known tool.",
         "The link does not copy it.",
@@ -221,6 +225,11 @@ table! {
         "A group that should start again continues from it.",
         "Run 'lockstep link sync-offsets LINK --reset GROUP'. After a stop, delete the offsets with \
          kafka-consumer-groups.sh.";
+    GroupOffsetNotReverted(Warning, Incomplete) in GroupOffsetNotReverted:
+        "A revert has kept the offsets of groups that the source lacks, because their offsets at the stop are unknown.",
+        "If a test has committed them, the group skips records after the next failover.",
+        "Run 'lockstep link sync-offsets LINK --reset GROUP' for a test's group. Exclude a group that belongs to the \
+         destination in consumer.offset.group.filters.";
     GroupNotSyncedBack(Warning, None) in GroupNotSyncedBack:
         "A group's position on a mirror does not reach the original topic.",
         "The group repeats work if it moves there.",

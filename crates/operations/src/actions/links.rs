@@ -121,6 +121,7 @@ pub fn create<'a>(
             configs: checked.configs,
         };
         let mut link = Link {
+            carried_groups: Default::default(),
             id: new.id.clone(),
             name: new.name.clone(),
             destination: new.destination.clone(),

@@ -331,6 +331,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecordTakeover { link: LinkId("l".into()), takeover: catalog::ownership::Takeover { generation: 2, at_ms: 3 } },
         Action::RecoverLink { link: events::LinkName { name: "l".into(), destination: "w".into() }, record: vec![1], ownership: Default::default() },
         Action::ReplaceCluster { name: "east".into(), expected_id: "old".into(), cluster_id: "new".into() },
+        Action::RecordStopOffsets { link: LinkId("l".into()), topics: vec![stop_offsets::TopicOffsets { topic: "t".into(), producer: ProducerIdentity { producer_id: 2, producer_epoch: 3 }, groups: [("g".into(), [(1, stop_offsets::StopOffset { offset: 4, metadata: "m".into() })].into())].into() }] },
     ]
 }
 

@@ -109,6 +109,7 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
         SourceUnavailable
             | ClusterUnusable
             | LinkTaken
+            | UpstreamRisk
             | OutdatedAcls
             | RecoveryRecordNotWritten
             | AutoCreatePaused

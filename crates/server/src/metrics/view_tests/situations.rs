@@ -38,7 +38,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         PossibleApplicationState | SchemaSyncAffectsStop | NewestSchemasNotAwaited => Shown::InForecast,
         UncountedLoss | StopRemark | StoppedWithoutOrder | StopNote => Shown::InResult,
         SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
-        LinkTaken => Shown::OnLink,
+        LinkTaken | UpstreamRisk => Shown::OnLink,
         TransactionOpen | TransactionStuck => Shown::OnLink,
         RecoveryRecordNotWritten => Shown::OnLink,
         Remark => Shown::InTaskList,
@@ -87,6 +87,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
         | GroupWithoutOffset
         | GroupMovedForward
         | GroupOffsetObsolete
+        | GroupOffsetNotReverted
         | GroupNotSyncedBack
         | StatefulApplication
         | FillersReadable
@@ -138,6 +139,15 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
                     destination_cluster_id: "east".into(),
                     ..upstream.link
                 },
+            );
+        }
+        UpstreamRisk => {
+            world.set("acl.sync.enable", "true");
+            world.set("acl.filters", settings::acl_filters::EXAMPLE);
+            let upstream = World::new(others.len()).link;
+            add_link(
+                world,
+                Link { source_cluster_id: "north".into(), destination_cluster_id: "east".into(), ..upstream },
             );
         }
         SourceTopicDeleted | SourceTopicRecreated => {
