@@ -28,6 +28,8 @@ pub struct AccessFindings {
     /// Clients will have other permissions after a move.
     pub not_copied: Vec<String>,
     pub unchecked: Vec<String>,
+    /// The source's ACLs that reach beyond the link's prefix.
+    pub beyond_prefix: Vec<String>,
 }
 
 impl AccessFindings {
@@ -73,7 +75,13 @@ impl AccessFindings {
 
     /// Returns what an operator should know before the sync starts.
     pub fn warnings(&self) -> Vec<String> {
-        let problems = self.exposures.iter().chain(&self.not_copied).chain(&self.unchecked).cloned();
+        let problems = self
+            .exposures
+            .iter()
+            .chain(&self.not_copied)
+            .chain(&self.unchecked)
+            .chain(&self.beyond_prefix)
+            .cloned();
         self.grants_message().into_iter().chain(problems).collect()
     }
 }

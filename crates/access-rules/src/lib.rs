@@ -13,6 +13,7 @@
 //! - `link` plans one round of a whole link.
 //! - `meaning` adapts a plan to what each ACL means at the destination.
 //! - `plan` decides what to create, delete and record.
+//! - `power` describes the ACLs that reach beyond a link's prefix.
 //! - `findings` describes the differences in access that remain.
 //! - `other_links` finds the ACLs that the fleet's other links have written.
 //! - `mirrors` relates ACLs to the destination's mirror topics.
@@ -43,6 +44,7 @@ pub mod other_links;
 pub mod patterns;
 pub mod placeholder;
 pub mod plan;
+mod power;
 pub mod prefix;
 pub mod read_only;
 pub mod record;

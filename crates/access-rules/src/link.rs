@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{Catalog, Link};
+use catalog::routes::Role;
+use catalog::{Catalog, Feature, Link};
 use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
 use kafka::authorizer::Authorizer;
 
@@ -23,6 +24,18 @@ pub struct AclLists {
     pub destination: DescribedAcls,
     pub own_principals: BTreeSet<String>,
     pub facts: AccessFacts,
+}
+
+/// Returns the reason why the link must neither create nor delete an ACL.
+pub fn suspension(catalog: &Catalog, link: &Link) -> Option<String> {
+    let Role::Orphaned(taken) = catalog.routes().role(link) else { return None };
+    catalog.supports(Feature::Routes).then(|| {
+        format!(
+            "no ACL is synced, because another fleet has recovered the opposite link '{}', and this fleet cannot tell \
+             which ACLs that link copies; recover this link in the other fleet too, or delete it if it has no mirror",
+            taken.name
+        )
+    })
 }
 
 /// Returns the plan for the whole link, before it is divided among the nodes.

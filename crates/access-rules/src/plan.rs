@@ -14,6 +14,7 @@ use crate::findings::{AccessFindings, Holds};
 use crate::grants::{applying_to, grants_write_by_pattern, narrowed};
 use crate::mirrors::DestinationMirrors;
 use crate::placeholder::is_placeholder;
+use crate::power;
 use crate::record::RecordedAcls;
 use crate::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
 use crate::{recovery_topics, staging};
@@ -76,6 +77,8 @@ enum DesiredState {
     Withheld(String),
     /// The source has the ACL, but the sync does not act on it.
     Skipped(String),
+    /// The ACL would give power over the destination.
+    Barred,
     /// The source does not have the ACL, or the sync does not select it.
     Absent,
 }
@@ -90,10 +93,13 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
     let by_others = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
     // A stop in progress is responsible for the literal ACLs of its mirror.
     let all = known.chain(by_others).filter(|acl| !input.mirrors.is_for_stopping_mirror(acl));
+    // A standby link only cleans up after itself.
+    let all = all.filter(|acl| !input.mirrors.is_standby || recorded.contains_key(*acl));
     for acl in all.collect::<BTreeSet<_>>() {
         match input.desired_state(acl) {
             DesiredState::Absent if restricting.contains(acl) => plan.skip(input, acl, NOT_SELECTED.into()),
             DesiredState::Absent => plan.remove(input, acl),
+            DesiredState::Barred => plan.bar(input, acl),
             DesiredState::Skipped(_) | DesiredState::Withheld(_) if input.is_created_pattern(acl) => {}
             DesiredState::Skipped(why) => plan.skip(input, acl, why),
             DesiredState::Withheld(why) => plan.withhold(input, acl, why),
@@ -170,7 +176,12 @@ impl AclPlanInput<'_> {
     fn is_deletable_in_mirror_mode(&self, acl: &Acl) -> bool {
         self.settings.mode == AclSyncMode::Mirror
             && self.is_selected(acl)
+            && !self.is_barred(acl)
             && !self.written_by_others.contains(acl)
+    }
+
+    pub fn is_barred(&self, acl: &Acl) -> bool {
+        self.mirrors.follows_routes && self.settings.gives_power(acl)
     }
 
     /// Returns true if the ACL must be withheld from the one mirror that it names, whatever the source has.
@@ -223,7 +234,7 @@ impl AclPlanInput<'_> {
             DesiredState::Withheld(_) => true,
             // The pattern may still arrive.
             DesiredState::Skipped(_) => grants_write_by_pattern(acl),
-            DesiredState::Wanted | DesiredState::Absent => false,
+            DesiredState::Wanted | DesiredState::Barred | DesiredState::Absent => false,
         });
         withheld.flat_map(|acl| unmeant.limiting(acl)).collect()
     }
@@ -231,6 +242,9 @@ impl AclPlanInput<'_> {
     fn desired_state(&self, acl: &Acl) -> DesiredState {
         if !self.at_source.contains(acl) || !self.is_selected(acl) {
             return DesiredState::Absent;
+        }
+        if self.is_barred(acl) {
+            return DesiredState::Barred;
         }
         if !is_bounded(acl) {
             return DesiredState::Skipped(format!("has a name of more than {ACL_NAME_BYTES_MAX} bytes"));
@@ -278,6 +292,7 @@ impl AclPlan {
             {
                 self.remarks.insert(acl.clone(), REVOKED_AFTER_MOVE.into());
             }
+            (_, false) if input.mirrors.is_standby => {}
             (_, false) => drop(self.create.insert(acl.clone())),
             // The ACL was absent when it was recorded as intended and no broker rejected it, so Lockstep
             // created it.
@@ -289,6 +304,18 @@ impl AclPlan {
                 self.record(acl, Some(AclState::Written))
             }
             (Some(AclState::Written) | None, true) => {}
+        }
+    }
+
+    /// A copy that an earlier version has made stays recorded, so that it still follows a revocation.
+    fn bar(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
+        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
+            (Some(AclState::Intended | AclState::Written), true) => {
+                self.errors.insert(acl.clone(), power::copied_earlier(acl));
+            }
+            (Some(_), _) => self.record(acl, None),
+            (None, false) => drop(self.remarks.insert(acl.clone(), power::NOT_COPIED.into())),
+            (None, true) => {}
         }
     }
 

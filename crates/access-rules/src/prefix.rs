@@ -61,6 +61,12 @@ impl ResourcePrefixes {
         topic.strip_prefix(&self.topics)
     }
 
+    /// Returns true if the link has a prefix and the ACL does not get it, so that the ACL applies to resources which the
+    /// destination shares with others.
+    pub fn leaves_unchanged(&self, acl: &Acl) -> bool {
+        !self.topics.is_empty() && self.prefix_for(acl.resource_type).is_empty()
+    }
+
     fn prefix_for(&self, resource_type: ResourceType) -> &str {
         match resource_type {
             ResourceType::Topic => &self.topics,

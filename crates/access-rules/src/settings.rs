@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use kafka::api::acls::Acl;
+use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::EVERY_PRINCIPAL;
 use settings::acl_filters::AclFilters;
 use settings::link_keys;
@@ -99,6 +99,15 @@ impl AclSettings {
     /// wrote such ACLs.
     pub fn is_outside_prefix(&self, acl: &Acl) -> bool {
         self.prefix.at_source(acl).is_none()
+    }
+
+    /// Returns true for an administrative grant on the cluster, if the link has a prefix and no filter asks for such grants.
+    /// Producers need IDEMPOTENT_WRITE on old brokers, and it gives no other power.
+    pub fn gives_power(&self, acl: &Acl) -> bool {
+        (acl.resource_type, acl.permission) == (ResourceType::Cluster, Permission::Allow)
+            && acl.operation != Operation::IdempotentWrite
+            && self.prefix.leaves_unchanged(acl)
+            && !self.filters.includes_by_type(acl)
     }
 
     /// Returns true if the source's form of a destination ACL matches the filters.

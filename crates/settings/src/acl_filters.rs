@@ -131,6 +131,11 @@ impl AclFilters {
     pub fn includes(&self, acl: &Acl) -> bool {
         self.0.iter().any(|filter| filter.matches(acl))
     }
+
+    /// Returns true if a filter that names the ACL's resource type matches it.
+    pub fn includes_by_type(&self, acl: &Acl) -> bool {
+        self.0.iter().any(|filter| filter.resource_type.is_some() && filter.matches(acl))
+    }
 }
 
 impl Filter {

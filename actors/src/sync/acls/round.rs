@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use access_rules::denied_writes::BlanketDenies;
 use access_rules::deny_overlap;
-use access_rules::link::{AclLists, plan_link};
+use access_rules::link::{AclLists, plan_link, suspension};
 use access_rules::mirrors::DestinationMirrors;
 use access_rules::other_links::written_by_others;
 use access_rules::plan::AclPlan;
@@ -153,6 +153,9 @@ impl AclSync {
         if !all_duties(link).any(|duty| self.context.has_duty(duty, &applied.catalog, link)) {
             return Ok(false);
         }
+        if let Some(why) = suspension(&applied.catalog, link) {
+            return Err(Problem::of_link(ProblemKind::Misconfigured, why));
+        }
         let unnamed = DestinationMirrors::of(&applied.catalog, link).stopped_unnamed;
         match unnamed {
             0 => Ok(true),
@@ -281,7 +284,11 @@ impl AclSync {
             };
             let is_still_wanted = AclSettings::of(&link.configs).as_ref() == Some(&settings);
             let knows_all_stopped = mirrors.stopped_unnamed == 0;
-            is_still_wanted && knows_all_stopped && !link.is_paused() && acls.iter().all(is_allowed)
+            is_still_wanted
+                && knows_all_stopped
+                && !link.is_paused()
+                && suspension(catalog, link).is_none()
+                && acls.iter().all(is_allowed)
         })
     }
 }

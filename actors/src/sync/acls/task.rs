@@ -63,6 +63,15 @@ fn affects_acls(now: &Link, before: &Link) -> bool {
             .any(|change| change.before.map(stage) != change.after.map(stage))
 }
 
+/// Returns true if the link has just left its standby, or has begun a reversal that leads to it. A standby link creates
+/// no ACL, so the grants that its clients have got must not wait a whole interval.
+fn is_turning(now: &Link, before: &Link) -> bool {
+    let has_begun_reversal = now.operations.number != before.operations.number
+        && now.running_operation().is_some_and(|running| running.back.is_some());
+    let has_returned = before.mirrors.is_empty() && !now.mirrors.is_empty() && now.operations.number > 0;
+    has_begun_reversal || has_returned
+}
+
 impl LinkTask for AclTask {
     const NAME: &'static str = TASK;
     const LISTED_MAX: usize = 200;
@@ -77,7 +86,8 @@ impl LinkTask for AclTask {
             context.locks.authorizers.destination.last().is_some_and(|rules| rules.may_be_open());
         let is_urgent = may_be_open
             && self.link_of_last_round.as_ref().is_some_and(|before| mirrors::has_new_mirror(link, before));
-        if is_urgent || catalog.is_finishing_revert(link) {
+        let is_turning = self.link_of_last_round.as_ref().is_some_and(|before| is_turning(link, before));
+        if is_urgent || is_turning || catalog.is_finishing_revert(link) {
             Schedule::Every(NEW_MIRROR_INTERVAL)
         } else {
             self.usual_schedule(link, settings.interval)

@@ -95,10 +95,11 @@ impl Move<'_> {
         // A revoked pattern also returns for the topics that do not exist yet.
         let patterns = revoked.iter().map(Resource::of).filter(|resource| resource.prefix().is_some());
         let others: BTreeSet<Resource> = others.map(Resource::of).chain(patterns).collect();
+        let is_copied = |acl: &Acl| self.settings.selects(acl) && !self.settings.gives_power(acl);
         let of_others = others.iter().flat_map(|resource| {
             let before = Place { authorizer: &translated_source, resource };
             let after = Place { authorizer: &destination, resource };
-            let mut changes = self.compare(before, after, &revoked, |acl| self.settings.selects(acl));
+            let mut changes = self.compare(before, after, &revoked, is_copied);
             changes.retain(|change| {
                 resource.kind != ResourceType::Topic || !change.to_remove.is_disjoint(&revoked)
             });

@@ -15,6 +15,7 @@ use crate::findings::{AccessFindings, Hold, Holds, named};
 use crate::grants::{grants_write, is_literal_for};
 use crate::mirrors::has_returning_clients;
 use crate::plan::{AclPlan, AclPlanInput};
+use crate::power;
 use crate::settings::AclSyncMode;
 use crate::staging;
 
@@ -27,6 +28,7 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
         ..AccessFindings::default()
     };
     add_holds(&mut found, input, held);
+    found.beyond_prefix = beyond_prefix(input.sync);
     found.not_copied.extend(unsynced_patterns(input.sync, plan));
     for (side, rules) in [("source", &input.facts.source), ("destination", &input.facts.destination)] {
         if let Some(class) = &rules.custom_class {
@@ -50,6 +52,15 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
     add_closed_mirrors(&mut found, input, &destination);
     found.exposures.extend(admitted_readers(input, &destination, plan));
     found
+}
+
+fn beyond_prefix(sync: AclPlanInput<'_>) -> Vec<String> {
+    let unchanged = sync
+        .at_source
+        .iter()
+        .filter(|acl| sync.settings.prefix.leaves_unchanged(acl) && sync.is_selected(acl));
+    let (barred, copied): (Vec<&Acl>, Vec<&Acl>) = unchanged.partition(|acl| sync.is_barred(acl));
+    power::describe(&barred, copied)
 }
 
 /// Describes the grants and revocations that running mirrors lack, because their patterns cover a stopped topic.
