@@ -15,6 +15,7 @@
 //! - `plan` decides what to create, delete and record.
 //! - `power` describes the ACLs that reach beyond a link's prefix.
 //! - `findings` describes the differences in access that remain.
+//! - `upstream` gives a copy of a copy the ACLs of its origin.
 //! - `other_links` finds the ACLs that the fleet's other links have written.
 //! - `mirrors` relates ACLs to the destination's mirror topics.
 //! - `record` reads the ACL record in the catalog.
@@ -53,4 +54,5 @@ pub mod scope;
 pub mod settings;
 pub mod staging;
 pub mod stop;
+pub mod upstream;
 pub mod write_block;

@@ -16,7 +16,8 @@ use crate::other_links::{acls_from_destination, read_only_denies, written_by_oth
 use crate::placeholder::is_placeholder;
 use crate::plan::{AclPlan, AclPlanInput};
 use crate::record;
-use crate::settings::{self, AclSettings};
+use crate::settings::AclSettings;
+use crate::upstream;
 
 /// The ACL lists of both clusters, and Lockstep's principals in them.
 pub struct AclLists {
@@ -42,8 +43,9 @@ pub fn suspension(catalog: &Catalog, link: &Link) -> Option<String> {
 pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
     let hidden = read_only_denies(catalog, &link.destination_cluster_id, None);
     let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);
+    let at_source = upstream::source_acls(catalog, link, &lists.source.acls);
     let sync = AclPlanInput {
-        at_source: &settings.prefix.at_destination(&lists.source.acls),
+        at_source: &settings.prefix.at_destination(&at_source),
         at_destination: visible.as_ref().unwrap_or(&lists.destination.acls),
         recorded: &record::recorded(catalog, &link.id),
         settings,
@@ -53,7 +55,7 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
         mirrors: &DestinationMirrors::of(catalog, link),
         held: &Holds::new(),
     };
-    let source = Authorizer::new(&lists.facts.source, &lists.source.acls);
+    let source = Authorizer::new(&lists.facts.source, &*at_source);
     AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan()
 }
 

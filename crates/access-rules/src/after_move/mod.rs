@@ -23,6 +23,7 @@ use crate::other_links::{acls_from_destination, own_denies, read_only_denies, wr
 use crate::placeholder::is_placeholder;
 use crate::plan::AclPlan;
 use crate::settings::AclSettings;
+use crate::upstream;
 use crate::{record, recovery_topics, staging};
 
 /// The number of pending ACLs that a warning names.
@@ -55,6 +56,7 @@ pub fn predict(
         return Err("Lockstep could read only a part of the ACLs".to_owned());
     }
     plan.guard_mass_deletion(settings.delete_max_percent);
+    lists.source.acls = upstream::source_acls(catalog, link, &lists.source.acls).into_owned();
     for block in own_denies(catalog, &link.source_cluster_id) {
         lists.source.acls.remove(&block);
     }

@@ -7,6 +7,7 @@ use access_rules::record;
 use access_rules::scope::Scope;
 use access_rules::settings::AclSettings;
 use access_rules::stop::topic::SetInput;
+use access_rules::upstream;
 use catalog::Link;
 use catalog::acls::AclState;
 use kafka::api::acls::Acl;
@@ -92,7 +93,9 @@ async fn read_broker(
     {
         acls.retain(|acl| !host::is_range(&acl.host));
     }
-    Ok(settings.prefix.at_destination(&acls))
+    let applied = set.context.catalog.applied();
+    let link = applied.catalog.links.get(&set.context.link).ok_or(Failure::NotSent)?;
+    Ok(settings.prefix.at_destination(&upstream::source_acls(&applied.catalog, link, &acls)))
 }
 
 /// Returns true if `list` lacks a withheld ACL that can affect one of the topics.
