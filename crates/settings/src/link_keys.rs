@@ -56,6 +56,9 @@ declare_keys! {
         /// topics of Kafka Connect even if their names start with `__`. `--exclude-topics` then keeps the exclusions
         /// that `--all` has written for known tools. `--all` sets it to true.
         AUTO_CREATE_DETECT_TOOLS = Key::boolean("auto.create.mirror.topics.detect.tools", false).live();
+        /// Lets patterns select topics that are mirrors of this fleet, unless that closes a loop or another link brings the
+        /// topic from nearer its origin. `--all` sets it to true.
+        AUTO_CREATE_CHAINED = Key::boolean("auto.create.mirror.topics.chained", false).live();
         /// The position at which a new mirror starts: the source's log start, its last stable offset, or the
         /// first record at or after a time. A change does not affect existing mirrors.
         START_OFFSET =

@@ -12,7 +12,9 @@ use catalog::{Catalog, Feature, Link, MirrorStatus};
 use data_path::clusters::registry_topic::has_default_name;
 use data_path::config::auto_create::parallel_mirror;
 use settings::filters::Filters;
-use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE};
+use settings::link_keys::{
+    ACL_SYNC_ENABLE, AUTO_CREATE_CHAINED, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS, OFFSET_SYNC_ENABLE,
+};
 
 use super::finding::Finding;
 use super::{Facts, tasks};
@@ -193,10 +195,12 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
     let detail = "the topic has no mirror, and may be newer than the one whose mirror was deleted";
     found.push(Finding { topics: doubtful.into_iter().collect(), ..Finding::new(PossibleSuccessor, detail) });
     found.extend(still_unmirrored(link, RiskKind::TopicSkipped, lacks_mirror));
-    let upstream = catalog.routes().upstream(link).flat_map(|other| other.mirrors.values());
+    let is_chained = AUTO_CREATE_CHAINED.is_enabled(&link.configs);
+    let upstream =
+        catalog.routes().upstream(link).filter(|_| !is_chained).flat_map(|other| other.mirrors.values());
     let upstream =
         upstream.filter(|mirror| mirror.status != MirrorStatus::Stopped).map(|mirror| &mirror.name);
-    let detail = "the topic is itself a mirror, and only a LITERAL filter mirrors it onwards";
+    let detail = "the topic is itself a mirror, and this link does not mirror it onwards";
     found.push(Finding {
         topics: upstream
             .filter(|topic| lacks_mirror(topic) && !catalog.was_mirror_deleted(&link.id, topic))

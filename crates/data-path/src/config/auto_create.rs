@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use catalog::cuts::STAGING_PREFIX;
 use catalog::ownership::RECORD_PREFIX;
-use catalog::routes::Hop;
+use catalog::routes::{Hop, Routes};
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use kafka::{ErrorCode, Metadata};
 use settings::filters::Filters;
-use settings::link_keys::{AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_FILTERS};
+use settings::link_keys::{AUTO_CREATE_CHAINED, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_FILTERS};
 use settings::tool_topics;
 
 /// Topics with this prefix usually belong to Kafka or to related tools. Only a LITERAL filter with the exact name
@@ -78,12 +78,58 @@ fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, F
     others.filter_map(|other| Some((other, filters_of(other)?))).collect()
 }
 
+/// Decides whether a pattern selects a source topic that is itself a mirror.
+struct Chain<'a> {
+    routes: Routes<'a>,
+    link: &'a Link,
+    is_enabled: bool,
+    /// The links from other sources to the same destination, each with the filters of its auto-create.
+    neighbours: Vec<(&'a Link, Filters)>,
+}
+
+impl<'a> Chain<'a> {
+    fn of(catalog: &'a Catalog, link: &'a Link) -> Self {
+        let routes = catalog.routes();
+        let is_enabled = AUTO_CREATE_CHAINED.is_enabled(&link.configs);
+        let neighbours = routes
+            .neighbours(link)
+            .filter(|other| is_enabled && other.source_cluster_id != link.source_cluster_id);
+        let neighbours = neighbours.map(|other| (other, filters_of(other).unwrap_or_default())).collect();
+        Self { routes, link, is_enabled, neighbours }
+    }
+
+    fn obstacle(&self, topic: &str) -> Option<String> {
+        let hops = self.routes.to_origin(self.link, topic);
+        let nearest = hops.first()?;
+        if !self.is_enabled {
+            return Some(format!(
+                "it is itself a mirror of link '{}'; to mirror it, name it in a LITERAL filter or set \
+                 {AUTO_CREATE_CHAINED}=true",
+                nearest.link.name
+            ));
+        }
+        hops.iter().find_map(|hop| {
+            if hop.link.source_cluster_id == self.link.destination_cluster_id {
+                return Some(format!("link '{}' mirrors it from this link's destination", hop.link.name));
+            }
+            let original = &*hop.mirror.source_topic;
+            let (other, _) = self.neighbours.iter().find(|(other, filters)| {
+                other.source_cluster_id == hop.link.source_cluster_id
+                    && (filters.includes(original)
+                        || other.mirrors.contains_key(other.mirror_name(original).as_str()))
+            })?;
+            Some(format!("link '{}' brings it to this link's destination from nearer its origin", other.name))
+        })
+    }
+}
+
 /// Selects the topics to mirror. `source` must list all topics of the source cluster.
 pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: &Metadata) -> AutoCreatePlan {
     let mirrored: BTreeSet<&str> = link.mirrors_with_source().map(|mirror| &*mirror.source_topic).collect();
     let named: BTreeSet<&str> = filters.literal_names().collect();
     let detects_tools = AUTO_CREATE_DETECT_TOOLS.is_enabled(&link.configs);
     let preferred = preferred_links(catalog, link);
+    let chain = Chain::of(catalog, link);
     let mut plan = AutoCreatePlan::default();
     for (topic, found) in &source.topics {
         // A topic that has no leader yet exists. The attempt to mirror it reports the cause.
@@ -119,14 +165,8 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
                 other.name
             );
             plan.remarks.insert(topic.as_str().into(), remark);
-        } else if let Some(Hop { link: other, .. }) = upstream
-            && !is_named
-        {
-            let remark = format!(
-                "is not mirrored onwards: it is itself a mirror of link '{}'; to mirror it, name it in a \
-                 LITERAL filter",
-                other.name
-            );
+        } else if let Some(why) = (!is_named).then(|| chain.obstacle(topic)).flatten() {
+            let remark = format!("is not mirrored onwards: {why}");
             plan.remarks.insert(topic.as_str().into(), remark);
         } else if catalog.skips_topic(link, topic, topic_id) {
             let remark =
@@ -312,6 +352,33 @@ mod tests {
             select_topics(&catalog, &link, &named(EVERY_TOPIC), &found).topics,
             ["orders", "payments"]
         );
+    }
+
+    /// The link leads from `a` to `b`. Each route mirrors `orders` between two clusters.
+    #[test]
+    fn a_pattern_selects_an_upstream_mirror_unless_the_destination_has_its_records() {
+        let selects = |routes: &[(&str, &str)]| {
+            let mut catalog = Catalog::default();
+            for (source, destination) in routes {
+                let id = catalog::LinkId(format!("{source}-{destination}").into());
+                let other = Link {
+                    id: id.clone(),
+                    source_cluster_id: (*source).into(),
+                    destination_cluster_id: (*destination).into(),
+                    ..fixture::link(&[("orders", vec![Default::default()])])
+                };
+                catalog.links.insert(id, Arc::new(other));
+            }
+            let mut link = fixture::link(&[]);
+            link.configs.insert(AUTO_CREATE_CHAINED.name.into(), "true".into());
+            !select_topics(&catalog, &link, &named(EVERY_TOPIC), &source(&[("orders", false)]))
+                .topics
+                .is_empty()
+        };
+        assert!(selects(&[("x", "a")]));
+        assert!(selects(&[("y", "x"), ("x", "a")]));
+        assert!(!selects(&[("b", "x"), ("x", "a")]), "a loop of three");
+        assert!(!selects(&[("x", "a"), ("x", "b")]), "a shorter route");
     }
 
     #[test]

@@ -14,9 +14,9 @@ use crate::acl_filters;
 use crate::filters::{FILTERS_MAX, Filter, FilterType, Filters};
 use crate::key::Key;
 use crate::link_keys::{
-    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS,
-    FAILOVER_CONSISTENCY, GAP_FILL, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE, PURGE_SYNC_ENABLE,
-    RECOVERY_RECORD_ENABLE, REPLICATION_FACTOR,
+    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_CHAINED, AUTO_CREATE_DETECT_TOOLS, AUTO_CREATE_ENABLE,
+    AUTO_CREATE_FILTERS, FAILOVER_CONSISTENCY, GAP_FILL, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE,
+    PURGE_SYNC_ENABLE, RECOVERY_RECORD_ENABLE, REPLICATION_FACTOR,
 };
 use crate::tool_topics;
 use crate::validate::lookup::canonical_name;
@@ -65,6 +65,9 @@ pub fn for_new_link(
         if selection.all && lists.is_of_topics() && level >= Feature::SkippedTopics.level() {
             excluded.extend(lists.tool_exclusions());
             selected.set(AUTO_CREATE_DETECT_TOOLS.name, "true", overridden);
+        }
+        if selection.all && lists.is_of_topics() && level >= Feature::Routes.level() {
+            selected.set(AUTO_CREATE_CHAINED.name, "true", overridden);
         }
         if filters.is_empty() && (selection.all || !excluded.is_empty()) {
             filters.extend(Filter::of_glob("*", FilterType::Include));

@@ -43,6 +43,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
             link.keeps_record(),
             link.auto_creates_mirrors(),
             link_keys::AUTO_CREATE_DETECT_TOOLS.is_enabled(configs),
+            link_keys::AUTO_CREATE_CHAINED.is_enabled(configs),
             Link::group_prefix(configs),
             is_bidirectional(configs),
         ),

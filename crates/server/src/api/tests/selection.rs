@@ -32,7 +32,8 @@ fn selected(body: &Value) -> BTreeMap<String, String> {
 async fn all_stores_what_its_dry_run_reports_unless_a_config_overrides_it() {
     let node = TestNode::with_mirror().await;
     let mut planned = selected(&create_all(&node, "l&validate_only=true", &[]).await);
-    assert_eq!(planned.values().filter(|value| *value == "true").count(), 6);
+    assert_eq!(planned.values().filter(|value| *value == "true").count(), 7);
+    assert_eq!(planned["auto.create.mirror.topics.chained"], "true");
     assert_eq!(planned["recovery.record.enable"], "true");
     assert_eq!(planned["failover.consistency"], "ordered");
     assert_eq!(planned["gap.fill"], "first-copy");
