@@ -11,7 +11,7 @@ use data_path::status::problem::{Problem, ProblemKind};
 use data_path::support::concurrency::together;
 
 use super::stopping::{Step, Stopping, is_promotion};
-use super::{confirm, last_records, log_starts, record};
+use super::{confirm, last_records, log_starts, origin, record};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
@@ -31,6 +31,19 @@ pub(super) async fn source_limit(set: &StopSet<'_>) -> Option<Duration> {
 }
 
 pub(super) async fn measure(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTopic<StepOutcome> {
+    let (mut results, origins) =
+        tokio::join!(biased; compare_with_sources(set, topics), origin::read(set, FAILOVER_LIMIT));
+    for Stopping { mirror, fenced, .. } in topics {
+        if let Some(remark) = origins.get(&mirror.name).and_then(|origin| origin.remark(&fenced.ends))
+            && let Some(Ok(outcome)) = results.get_mut(&mirror.name)
+        {
+            outcome.problems.push(Problem::of_topic(ProblemKind::UncountedLoss, &mirror.name, remark));
+        }
+    }
+    results
+}
+
+async fn compare_with_sources(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByTopic<StepOutcome> {
     let mut results = set.all(&Ok(StepOutcome::default()));
     let Some(full_limit) = source_limit(set).await else { return results };
     let factor = set.context.clusters.size().urgent_factor();

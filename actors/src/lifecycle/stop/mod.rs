@@ -18,6 +18,7 @@
 //! - `stopping` decides which topics take which step together, and `steps` performs the steps.
 //! - [`fence`] keeps late writes out.
 //! - `loss` finds out what the topics lack, with `log_starts` for their starts and `last_records` for their ends.
+//! - `origin` adds what the end of a chain lacks beyond its own source.
 //! - `configs` restores the configs that were held while mirroring.
 //! - `record` stores the results, and [`reports`] ensures that they arrive before a restarted loop fences again.
 //! - `finish` is the task that retries what a stopped topic is still owed.
@@ -35,6 +36,7 @@ mod last_records;
 mod log_ends;
 mod log_starts;
 mod loss;
+mod origin;
 mod promotion;
 pub(crate) mod promotions;
 mod record;

@@ -5,6 +5,7 @@
 //!
 //! - `loss` counts the missing offsets.
 //! - `mirror`, `link`, `tasks`, `applications` and `schemas` find the risks, and `finding` merges similar ones.
+//! - `upstream` adds the links that fill the source topics.
 //! - `unfinished` describes what a stop still owes its topic.
 //! - `cut` decides whether a failover is consistent, and `transactions` rates the waits for open transactions.
 //! - `causes` decides which problems follow from another. The crate `codes` rates them.
@@ -23,6 +24,7 @@ mod schemas;
 mod tasks;
 mod transactions;
 pub mod unfinished;
+mod upstream;
 
 use std::collections::BTreeSet;
 
@@ -192,6 +194,13 @@ impl Facts<'_> {
     }
 
     fn with_link_risks(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
+        let mut assessed = self.of_one_hop(mirror, lands);
+        self.add_upstream(&mut assessed, &[mirror]);
+        assessed
+    }
+
+    /// Compares a mirror with its own source.
+    fn of_one_hop(self, mirror: &MirrorTopic, lands: bool) -> Assessment {
         if self.link.is_taken() {
             return Assessment::of_taken_link();
         }
@@ -271,6 +280,13 @@ impl Facts<'_> {
     }
 
     fn of_selection(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
+        let mut assessed = self.of_one_link(mirrors, kind);
+        self.add_upstream(&mut assessed, mirrors);
+        assessed
+    }
+
+    /// Compares mirrors with their own sources.
+    fn of_one_link(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
         if self.link.is_taken() {
             return Assessment::of_taken_link();
         }

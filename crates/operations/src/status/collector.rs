@@ -121,13 +121,15 @@ impl StatusCollector {
     async fn gather(
         &self,
         catalog: &Catalog,
-        links: BTreeSet<LinkId>,
+        mut links: BTreeSet<LinkId>,
         mirrors: &[(&Link, &MirrorTopic)],
         brief: bool,
     ) -> FleetSnapshot {
         if links.is_empty() {
             return FleetSnapshot::default();
         }
+        let mirrors = &with_upstream(catalog, mirrors);
+        links.extend(mirrors.iter().map(|(link, _)| link.id.clone()));
         let request_for = |chunk: &[(&Link, &MirrorTopic)]| {
             let mirrors = chunk.iter().map(|(link, mirror)| link.key(&mirror.name)).collect();
             StatusRequest { mirrors, brief, ..StatusRequest::default() }
@@ -231,6 +233,23 @@ impl StatusCollector {
         }
         snapshot
     }
+}
+
+/// Adds the mirrors that fill the source topics, because a mirror's protection includes theirs.
+fn with_upstream<'a>(
+    catalog: &'a Catalog,
+    mirrors: &[(&'a Link, &'a MirrorTopic)],
+) -> Vec<(&'a Link, &'a MirrorTopic)> {
+    let mut upstream = BTreeMap::new();
+    for (link, mirror) in mirrors {
+        for hop in catalog.routes().to_origin(link, &mirror.source_topic) {
+            upstream.insert((&hop.link.id, &hop.mirror.name), (hop.link, hop.mirror));
+        }
+    }
+    for (link, mirror) in mirrors {
+        upstream.remove(&(&link.id, &mirror.name));
+    }
+    mirrors.iter().copied().chain(upstream.into_values()).collect()
 }
 
 /// Splits mirror topics into chunks of at most [`PARTITIONS_PER_REQUEST_MAX`] partitions. A larger topic gets

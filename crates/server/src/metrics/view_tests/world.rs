@@ -117,12 +117,14 @@ impl World {
 
     fn snapshot(&self) -> FleetSnapshot {
         let sent = serde_json::to_vec(&self.observed).unwrap();
-        let links = vec![(self.link.id.clone(), serde_json::from_slice(&sent).unwrap())];
-        let mirrors =
-            self.link.mirrors.keys().map(|name| (self.link.key(name), self.report.clone())).collect();
         let mut snapshot = FleetSnapshot::default();
-        snapshot.link_owners.insert(self.link.id.clone(), link_owners(&self.link));
-        snapshot.add(NODE, None, StatusResponse { links, mirrors, ..Default::default() });
+        let mut status = StatusResponse::default();
+        for link in self.catalog.routes().upstream(&self.link).chain([&self.link]) {
+            status.links.push((link.id.clone(), serde_json::from_slice(&sent).unwrap()));
+            status.mirrors.extend(link.mirrors.keys().map(|name| (link.key(name), self.report.clone())));
+            snapshot.link_owners.insert(link.id.clone(), link_owners(link));
+        }
+        snapshot.add(NODE, None, status);
         snapshot
     }
 

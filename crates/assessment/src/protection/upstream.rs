@@ -1,0 +1,70 @@
+//! Adds the lag and the risks of the links that fill a link's source topics (ADR 32). Clients write at the origin, so
+//! a failover loses what any hop has not copied.
+
+use std::collections::BTreeMap;
+
+use api_model::ProblemKind::UpstreamRisk;
+use catalog::stop::StopKind;
+use catalog::{Feature, Link, LinkId, MirrorTopic};
+use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
+
+use super::{Assessment, Facts, Finding, Loss, ProtectionLevel, RiskSeverity, completed_stop};
+
+impl Facts<'_> {
+    /// Adds each upstream link of the running `mirrors` to their assessment.
+    pub(super) fn add_upstream(self, assessed: &mut Assessment, mirrors: &[&MirrorTopic]) {
+        let routes = self.catalog.routes();
+        if routes.upstream(self.link).next().is_none() || !self.catalog.supports(Feature::Routes) {
+            return;
+        }
+        let mut by_link: BTreeMap<&LinkId, (&Link, Vec<&MirrorTopic>)> = BTreeMap::new();
+        for mirror in mirrors.iter().filter(|mirror| completed_stop(mirror).is_none()) {
+            for hop in routes.to_origin(self.link, &mirror.source_topic) {
+                by_link.entry(&hop.link.id).or_insert((hop.link, Vec::new())).1.push(hop.mirror);
+            }
+        }
+        for (link, hops) in by_link.into_values() {
+            let facts = Facts { link, ..self };
+            let upstream = match hops[..] {
+                // A list of mirrors must not assess the whole upstream link for each of its rows.
+                [only] if mirrors.len() == 1 => facts.of_one_hop(only, false),
+                _ => facts.of_one_link(&hops, StopKind::FailOver),
+            };
+            assessed.findings.extend(self.risk(link, &upstream));
+            assessed.loss = behind(assessed.loss.clone(), upstream.loss);
+        }
+    }
+
+    fn risk(self, upstream: &Link, assessed: &Assessment) -> Option<Finding> {
+        let level = assessed.level();
+        let state = if level == ProtectionLevel::Protected {
+            let mut syncs = [&OFFSET_SYNC_ENABLE, &ACL_SYNC_ENABLE].into_iter();
+            let key =
+                syncs.find(|key| key.is_enabled(&self.link.configs) && !key.is_enabled(&upstream.configs))?;
+            format!("does not set {key}")
+        } else {
+            let worst = assessed
+                .merged_findings()
+                .into_iter()
+                .find(|finding| finding.severity() > RiskSeverity::Notice);
+            let cause = worst.map(|finding| format!(": {}", finding.message())).unwrap_or_default();
+            format!("is {}{cause}", level.name())
+        };
+        let detail = format!("the upstream link '{}' on '{}' {state}", upstream.name, upstream.destination);
+        Some(Finding::new(UpstreamRisk, detail))
+    }
+}
+
+/// The hops follow each other, so their delays add up and their partitions do not.
+fn behind(own: Loss, upstream: Loss) -> Loss {
+    let ms = own.ms.zip(upstream.ms).map(|(own, upstream)| own.saturating_add(upstream));
+    let partitions = own.partitions;
+    let sum = own.plus(upstream);
+    Loss {
+        ms,
+        partitions,
+        partitions_unknown: sum.partitions_unknown.min(partitions),
+        partitions_unmeasured: sum.partitions_unmeasured.min(partitions),
+        ..sum
+    }
+}
