@@ -4,6 +4,8 @@
 //! Each module imports only from those below it. A test checks this.
 //!
 //! - `coverage` finds the offsets of selected groups that no link syncs.
+//! - `revert` undoes the commits that groups have made since a stop.
+//! - `reset` makes a group follow the source again.
 //! - `late` brings a group forward after a promotion.
 //! - `owed` decides whether a stop may still commit a stored offset.
 //! - `restored` decides which offsets a restore keeps.
@@ -29,5 +31,7 @@ pub mod moved;
 pub mod owed;
 pub mod plan;
 pub mod removal;
+pub mod reset;
 pub mod restored;
+pub mod revert;
 pub mod settings;

@@ -202,7 +202,7 @@ async fn withdraw_patterns(context: &LinkContext, set: &[SetUp]) -> SetResult {
     Ok(vec![Ok(()); set.len()])
 }
 
-/// Removes the commits that synced groups have in reverted topics.
+/// Undoes the commits that the selected groups have made in reverted topics.
 async fn reset_groups(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let link = context.applied_link().ok_or(SetupError::Retriable(Wait::Gate))?;
     let topics = set.iter().map(|set_up| set_up.mirror.name.clone()).collect();
@@ -210,7 +210,10 @@ async fn reset_groups(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let destination = context.clusters.group_destination();
     let groups = DestinationGroups::read(context.clusters.group_source(), destination, &link, &topics).await;
     let groups = groups.map_err(SetUpWait::GroupReset)?;
-    let remaining = groups.remove_following(destination, &gate).await.map_err(SetUpWait::GroupReset)?;
+    let risks = groups.plan.risks(&context.catalog.applied().catalog, &link);
+    let recorded = context.catalog.record_risks(&context.link, risks).await;
+    recorded.map_err(|error| SetUpWait::GroupReset(error.to_string()))?;
+    let remaining = groups.commit(destination, &gate).await.map_err(SetUpWait::GroupReset)?;
     let result = |set_up: &SetUp| match remaining.get(&set_up.mirror.name) {
         Some(why) => Err(SetUpWait::GroupReset(why.clone()).into()),
         None => Ok(()),

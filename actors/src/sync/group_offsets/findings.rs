@@ -185,7 +185,13 @@ pub fn clear_risks(link: &Link) -> Vec<RiskChange> {
         }
     }
     for mirror in link.mirrors.values().filter(|mirror| !mirror.risks.is_empty() && !mirror.is_fenced()) {
-        let kinds = [GroupMovedForward, GroupNotSyncedBack, GroupOffsetObsolete, GroupWithoutOffset];
+        let kinds = [
+            RiskKind::GroupOffsetNotReverted,
+            GroupMovedForward,
+            GroupNotSyncedBack,
+            GroupOffsetObsolete,
+            GroupWithoutOffset,
+        ];
         let recorded = kinds.into_iter().filter(|kind| mirror.risks.contains_key(kind));
         changes.extend(recorded.map(|kind| RiskChange::of_mirror(mirror, kind, None)));
     }

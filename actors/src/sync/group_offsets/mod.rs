@@ -34,7 +34,8 @@
 //! - [`report`]: compares the offsets of both clusters on request.
 //! - [`late`]: brings a group forward on promoted topics, on request.
 //! - [`reset`]: makes a group that is ahead follow the source again.
-//! - `revert`: removes the commits that groups have made at the destination since a stop.
+//! - `stop_record`: records the offsets of stopping topics.
+//! - `revert`: undoes the commits that groups have made at the destination since a stop.
 
 mod affected;
 pub mod at_stop;
@@ -60,6 +61,7 @@ pub(crate) mod revert;
 mod round;
 mod scan;
 pub mod share_groups;
+mod stop_record;
 pub(crate) mod task;
 mod unsynced;
 

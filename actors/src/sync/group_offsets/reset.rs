@@ -23,7 +23,7 @@ use crate::sync::problems;
 
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
 /// count as Lockstep's own, and the owners of the mirrors rewind them. A position that the source does not have is
-/// removed, unless it is known to be another client's.
+/// removed.
 ///
 /// The catalog cannot hold positions before all nodes are upgraded. Until then this function commits the
 /// source's positions itself and returns none.
@@ -77,30 +77,12 @@ pub fn reset<'a>(
         };
         let partitions: Vec<TopicPartition> = mirrors.iter().flat_map(partitions).collect();
         let original = Some(partitions.iter().collect());
-        let (connection, mut there) = fetch(&destination, group, original).await.map_err(failed)?;
+        let (connection, there) = fetch(&destination, group, original).await.map_err(failed)?;
         let absent = absent_at_source((&source, &destination), link, &mirrors, source_group, &there).await;
-        let mut commits = GroupOffsets::new();
-        for at in absent.map_err(|message| unreachable(link, message))? {
-            let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
-            if there.remove(&at).is_some_and(|found| recorded_author(&found, record) != Author::Other) {
-                commits.insert(at, GroupOffset::new(NO_OFFSET, ""));
-            }
-        }
-        there.retain(|_, position| !plan::is_marked(position));
-        // The other offsets do not move, but lose the consumers' leader epochs. The commit fails if the group has members.
-        commits.extend(there.clone());
-        groups::commit(&connection, group, &commits, None).await.map_err(failed)?;
-        let updates = there.iter().filter_map(|(at, position)| {
-            Some(PositionUpdate {
-                topic: at.topic.clone(),
-                producer: link.mirrors.get(&at.topic)?.producer?,
-                assignment_epoch: None,
-                group: group.into(),
-                partition: at.partition,
-                fingerprint: fingerprint(position),
-            })
-        });
-        Ok(updates.collect())
+        let absent = absent.map_err(|message| unreachable(link, message))?;
+        let reset = offset_rules::reset::plan(catalog, link, group, there, absent);
+        groups::commit(&connection, group, &reset.commits, None).await.map_err(failed)?;
+        Ok(reset.updates)
     })
 }
 

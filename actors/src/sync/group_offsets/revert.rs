@@ -1,7 +1,4 @@
-//! Returns the groups of reverted topics to the protected state (ADR 15).
-//!
-//! The sync never rewinds a consumer's commit, so a test's commit would make its group skip work after the next
-//! failover. A revert therefore removes the positions of the groups that follow the source, and the sync copies them again.
+//! Reads the groups of reverted topics, and returns them to the protected state (ADR 15).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,10 +8,11 @@ use data_path::status::problem::{ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use kafka::api::groups::{self, GroupOffsets};
 use kafka::api::subscriptions::Subscription;
 use kafka::net::connection::Gate;
-use offset_rules::plan::{NO_OFFSET, original};
+use offset_rules::plan::original;
+use offset_rules::revert::{RevertFacts, RevertPlan};
 use offset_rules::settings::OffsetSettings;
 
 use super::affected::{first_error, members};
@@ -27,10 +25,7 @@ use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
 /// The destination's groups in some of a link's topics.
 pub(crate) struct DestinationGroups {
-    /// The positions of the groups that the link syncs and the source knows.
-    pub following: Groups,
-    /// The positions of the other groups, which no sync could give back.
-    pub local: Groups,
+    pub plan: RevertPlan,
     /// The groups with members, by each topic to which they subscribe or in which they have a position.
     pub with_members: GroupsByTopic,
 }
@@ -42,12 +37,12 @@ impl DestinationGroups {
         link: &Link,
         topics: &BTreeSet<Arc<str>>,
     ) -> Result<Self, String> {
-        let mut local = groups_of_topics(destination, topics).await.map_err(|error| error.detail)?;
-        local.retain(|_, positions| !positions.is_empty());
+        let mut at_destination = groups_of_topics(destination, topics).await.map_err(|error| error.detail)?;
+        at_destination.retain(|_, positions| !positions.is_empty());
         let mut with_members = GroupsByTopic::new();
         for (group, subscription) in members(Side::Destination, destination).await?.1 {
             let mut used: BTreeSet<&str> =
-                local.get(&group).into_iter().flatten().map(|(at, _)| &*at.topic).collect();
+                at_destination.get(&group).into_iter().flatten().map(|(at, _)| &*at.topic).collect();
             if let Subscription::Known { topics, .. } = &subscription {
                 used.extend(topics.iter().map(String::as_str));
             }
@@ -55,25 +50,24 @@ impl DestinationGroups {
                 with_members.entry(topic.clone()).or_default().insert(group.clone());
             }
         }
-        let known = synced_groups(source, link, &local).await?;
-        let following = local.extract_if(.., |group, _| known.contains(group)).collect();
-        Ok(Self { following, local, with_members })
+        let at_source = source_positions(source, link, &at_destination).await?;
+        Ok(Self { plan: RevertFacts { at_destination, at_source }.plan(link), with_members })
     }
 
-    /// Removes the positions of the following groups. Returns the reason for each topic in which one remains.
-    pub async fn remove_following(
+    /// Makes the plan's commits. Returns the reason for each topic in which one has failed.
+    pub async fn commit(
         &self,
         destination: &Client,
         gate: &Gate,
     ) -> Result<BTreeMap<Arc<str>, String>, String> {
-        let ids: Vec<&str> = self.following.keys().map(String::as_str).collect();
+        let ids: Vec<&str> = self.plan.commits.keys().map(String::as_str).collect();
         let mut brokers = BTreeMap::new();
         first_error(read::find_coordinators((Side::Destination, destination), &ids, &mut brokers).await)?;
         let mut requests = Vec::new();
-        for (group, positions) in &self.following {
+        for (group, positions) in &self.plan.commits {
             let broker = *brokers.get(group).ok_or_else(|| format!("group '{group}' has no coordinator"))?;
             requests.push(async move {
-                let error = remove(destination, broker, group, positions, gate).await.err()?;
+                let error = commit(destination, broker, group, positions, gate).await.err()?;
                 let why = match error.code() {
                     Some(code) if IN_USE.contains(&code) => format!("group '{group}' has members; stop them"),
                     _ => error.to_string(),
@@ -89,47 +83,38 @@ impl DestinationGroups {
     }
 }
 
-async fn remove(
+async fn commit(
     destination: &Client,
     broker: i32,
     group: &str,
     positions: &GroupOffsets,
     gate: &Gate,
 ) -> Result<(), kafka::Error> {
-    let removals: GroupOffsets =
-        positions.keys().map(|at| (at.clone(), GroupOffset::new(NO_OFFSET, ""))).collect();
     let connection = destination.group_connection(broker).await?;
-    groups::commit(&connection, group, &removals, Some(gate.clone())).await
+    groups::commit(&connection, group, positions, Some(gate.clone())).await
 }
 
-/// Returns those of the destination's groups that the link syncs and the source knows.
-async fn synced_groups(source: &Client, link: &Link, found: &Groups) -> Result<BTreeSet<String>, String> {
-    let mut known = BTreeSet::new();
-    let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(known) };
-    if found.is_empty() {
-        return Ok(known);
-    }
+/// Returns the source's positions of those of the destination's groups that the link selects and the source knows.
+async fn source_positions(source: &Client, link: &Link, found: &Groups) -> Result<Groups, String> {
+    let Some(settings) = OffsetSettings::of(&link.configs).filter(|_| !found.is_empty()) else {
+        return Ok(Groups::new());
+    };
     let listed = groups::all_ids(source)
         .await
         .map_err(|error| problems::of_request(Side::Source, Request::Read, &error).detail)?;
-    let mut unlisted = Wanted::new();
+    let mut wanted = Wanted::new();
     for (group, positions) in found {
         let Some(id) = settings.at_source(group) else { continue };
-        if listed.contains(id) {
-            known.insert(group.clone());
-        } else {
-            unlisted.insert(id.to_owned(), positions.keys().filter_map(|at| original(link, at)).collect());
-        }
+        wanted.insert(id.to_owned(), positions.keys().filter_map(|at| original(link, at)).collect());
     }
-    // A listing lacks the groups whose coordinator is changing. A group that Lockstep may not describe is not synced.
-    let (positions, mut errors) =
-        read::named_groups((Side::Source, source), &unlisted, &mut BTreeMap::new()).await;
+    let (mut positions, mut errors) =
+        read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
+    // A group that Lockstep may not describe is not synced.
     errors.retain(|error| error.kind != ProblemKind::NotAuthorized);
     first_error(errors)?;
-    known.extend(
-        positions.iter().filter(|(_, found)| !found.is_empty()).map(|(id, _)| settings.at_destination(id)),
-    );
-    Ok(known)
+    // A listing lacks the groups whose coordinator is changing.
+    positions.retain(|id, offsets| listed.contains(id) || !offsets.is_empty());
+    Ok(settings.by_destination_group(positions))
 }
 
 /// The positions in reverted topics that the sync has yet to give back. A position that appears at the source after the

@@ -8,6 +8,7 @@ use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use offset_rules::revert;
 use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_SYNC_MS;
 use tokio::time::Instant;
@@ -19,6 +20,7 @@ use super::maintenance::{self, Maintenance, SharedMarks};
 use super::opposite::OppositeWatch;
 use super::round::{RoundOutcome, round};
 use super::scan::GroupScan;
+use super::stop_record::StopRecord;
 use super::unsynced::UnsyncedWatch;
 use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
@@ -45,13 +47,14 @@ const BULK_PERIOD_PER_MIRROR: Duration = Duration::from_micros(500);
 /// The interval between attempts to clear the risks of a sync that was turned off.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs the sync and its two companions until the future is dropped.
+/// Runs the sync and its companions until the future is dropped.
 pub(crate) async fn run(context: LinkContext) {
     let marks = SharedMarks::default();
     let sync = OffsetSync { marks: marks.clone(), started_at: Instant::now(), state: None };
     tokio::join!(
         Box::pin(runner::run(context.clone(), sync)),
         Box::pin(runner::run(context.clone(), Maintenance::new(marks))),
+        Box::pin(runner::run(context.clone(), StopRecord)),
         Box::pin(runner::run(context, UnsyncedWatch::default())),
     );
 }
@@ -194,6 +197,7 @@ impl State {
             }
         }
         found.merge(sent_back);
+        found.risks.extend(revert::end_risks(link, |group| settings.at_source(group).is_none()));
         if !link.is_paused() && link_context.has_duty(Duty::LinkTasks, &context.applied.catalog, link) {
             self.opposite.run(context, (link, settings), self.cache.slowdown, &mut found).await;
         }

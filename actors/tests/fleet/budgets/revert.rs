@@ -11,10 +11,11 @@ use broker::{ApiKey, Caller, Cluster, Fault};
 use catalog::link_operation::{OperationRequest, TopicFailback, TopicState};
 use catalog::risks::RiskKind;
 use catalog::{Action, Link, MirrorStatus, MirrorTopic};
-use kafka_protocol::messages::{DeleteAclsRequest, OffsetFetchRequest};
+use kafka_protocol::messages::{DeleteAclsRequest, ListGroupsRequest, OffsetFetchRequest};
 use tokio::time::{Instant, sleep};
 
 use super::link::{LinkFleet, RECORDS, Shape, allows_writes, committed, new_link, topic};
+use super::offsets::configure;
 use crate::SECOND;
 use crate::clusters::mirror;
 use crate::fake_consensus::FakeCatalogPort;
@@ -105,12 +106,15 @@ async fn a_revert_copies_only_diverged_topics_and_undoes_a_tests_commits() {
     let world = protected(4).await;
     for stop in [OperationRequest::FailOver, OperationRequest::Promote { blocks_writes: true, back: None }] {
         println!("{stop}");
+        world.commit(&world.west, "local", &topic(0), 8);
+        world.commit(&world.west, "local", &topic(1), 3);
         world.operate(stop).await;
         world.append(&world.west, &topic(0));
         world.append(&world.east, &topic(1));
         world.commit_all(&world.west, RECORDS);
         world.commit(&world.west, "local", &topic(0), 2 * RECORDS);
-        world.commit(&world.west, "local", &topic(1), 3);
+        world.commit(&world.west, "local", &topic(1), 6);
+        (0..2).for_each(|number| world.commit(&world.west, "drill", &topic(number), RECORDS));
         let plans = plan(&world).await;
         assert_eq!(method(&plans[0]).lost(), RECORDS);
         assert!(plans[1..].iter().all(|plan| method(plan) == TopicFailback::Reverse), "{plans:?}");
@@ -125,17 +129,18 @@ async fn a_revert_copies_only_diverged_topics_and_undoes_a_tests_commits() {
         revert(&world, plans).await;
         until_protected(&world).await;
         let local = || [0, 1].map(|number| committed(&world.west, "local", &topic(number)));
-        world.wait_until("the local group is back", || local() == [Some(RECORDS), Some(3)]).await;
+        world.wait_until("the local group is back", || local() == [Some(8), Some(3)]).await;
+        assert!((0..2).all(|number| committed(&world.west, "drill", &topic(number)) < Some(0)));
     }
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn an_offset_that_a_revert_has_kept_is_a_risk_only_while_it_is_ahead() {
     let world = protected(4).await;
-    world.operate(OperationRequest::FailOver).await;
     let topics = [topic(0), topic(1)];
-    world.append(&world.west, &topics[0]);
     topics.iter().for_each(|topic| world.commit(&world.west, "late", topic, 7));
+    world.operate(OperationRequest::FailOver).await;
+    world.append(&world.west, &topics[0]);
     revert(&world, plan(&world).await).await;
     sleep(30 * SECOND).await;
     for topic in &topics {
@@ -304,4 +309,25 @@ async fn a_commit_after_a_revert_is_reported_while_its_group_is_lower_at_the_sou
     world.east.interceptors().remove(fault);
     world.commit(&world.east, "drill", &topic(0), RECORDS);
     world.wait_until("the warning has ended", || !is_reported()).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_stop_that_cannot_read_the_groups_does_not_wait_and_its_revert_leaves_a_risk() {
+    let world = protected(4).await;
+    let fault = world.west.interceptors().add(|_: &Caller, _: &ListGroupsRequest| Fault::Drop);
+    let started = Instant::now();
+    world.operate(OperationRequest::FailOver).await;
+    assert!(started.elapsed() < 5 * SECOND, "{:?}", started.elapsed());
+    sleep(60 * SECOND).await;
+    world.west.interceptors().remove(fault);
+    world.commit(&world.west, "drill", &topic(0), RECORDS);
+    sleep(60 * SECOND).await;
+    revert(&world, plan(&world).await).await;
+    assert_eq!(committed(&world.west, "drill", &topic(0)), Some(RECORDS));
+    let has_risk = || world.link().mirrors[&*topic(0)].risks.contains_key(&RiskKind::GroupOffsetNotReverted);
+    sleep(30 * SECOND).await;
+    assert!(has_risk());
+    let filters = r#"{"groupFilters":[{"name":"group-","patternType":"PREFIXED","filterType":"INCLUDE"}]}"#;
+    configure(&world, "consumer.offset.group.filters", filters);
+    world.wait_until("the risk has ended", || !has_risk()).await;
 }

@@ -12,7 +12,7 @@ use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
 use catalog::risks::RISK_CHANGES_MAX;
 use catalog::{Action, Catalog, Feature, Link};
-use offset_rules::moved;
+use offset_rules::{moved, revert};
 
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, either_cluster_of, within};
 use crate::api::{Api, find_link};
@@ -24,7 +24,9 @@ pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResu
     let link = find_link(&applied.catalog, cluster, link)?;
     let positions = reset::reset(&api.clients, &applied.catalog, link, group);
     let positions = within(CHECK_TIMEOUT, destination_of(link), positions).await?;
-    for changes in moved::acknowledge(link, group).chunks(RISK_CHANGES_MAX) {
+    let mut ended = moved::acknowledge(link, group);
+    ended.extend(revert::end_risks(link, |named| named == group));
+    for changes in ended.chunks(RISK_CHANGES_MAX) {
         api.submit(Action::RecordRisks { link: link.id.clone(), changes: changes.to_vec() }, false).await?;
     }
     let mut note = Some(Change::GroupReset { link: LinkName::of(link), group: group.into() });

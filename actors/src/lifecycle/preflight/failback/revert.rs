@@ -11,7 +11,7 @@ use catalog::failback::FailbackMode;
 use catalog::model::MirrorPartition;
 use catalog::{Catalog, Link, MirrorError, MirrorTopic};
 use data_path::config::topic::Values;
-use settings::link_keys::START_OFFSET;
+use settings::link_keys::{OFFSET_GROUP_FILTERS, START_OFFSET};
 use settings::start_offset::StartOffsetSpec;
 use tokio::sync::OnceCell;
 
@@ -92,12 +92,6 @@ impl InvertedLink {
             requests.push((&*self.link.mirrors[&mirror.name], mode));
         }
         let plans = FailbackSet { link: &self.link, ..set }.plan(&requests).await;
-        let mut local: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
-        for (group, positions) in &groups.local {
-            for at in positions.keys() {
-                local.entry(&at.topic).or_default().insert(group);
-            }
-        }
         let destination = &set.back.destination;
         let add_groups = |mut plan: FailbackPlan| {
             let topic = &plan.command.stopped.topic;
@@ -107,14 +101,25 @@ impl InvertedLink {
                     cluster: format!("'{destination}'"),
                 });
             }
-            plan.offsets.kept.retain(|group, _| !groups.following.contains_key(group));
-            plan.config_warnings.extend(local.get(&**topic).map(|local| {
+            groups.plan.apply_to(topic, &mut plan.offsets.kept);
+            let named = |lists: &[&BTreeMap<Arc<str>, BTreeSet<String>>]| {
+                let all: BTreeSet<&String> =
+                    lists.iter().filter_map(|list| list.get(topic)).flatten().collect();
+                (!all.is_empty()).then(|| named_groups(all.into_iter()))
+            };
+            let undone = named(&[&groups.plan.undone]).map(|groups| {
                 format!(
-                    "'{destination}' keeps the offsets of {}, which the link does not copy from the source; delete \
-                     those that only a test has used",
-                    named_groups(local.iter().copied())
+                    "'{destination}' loses what {groups} committed since the stop. To keep the place of a group that \
+                     belongs there, first exclude it in {OFFSET_GROUP_FILTERS}"
                 )
-            }));
+            });
+            let kept = named(&[&groups.plan.unselected, &groups.plan.unrecorded]).map(|groups| {
+                format!(
+                    "'{destination}' keeps the offsets of {groups}, which the link does not copy from the source; \
+                     delete those that only a test has used"
+                )
+            });
+            plan.config_warnings.extend(undone.into_iter().chain(kept));
             Ok(plan)
         };
         plans.into_iter().map(|plan| plan.and_then(add_groups)).collect()
