@@ -383,7 +383,10 @@ fn start_configs(catalog: &Catalog, link: &Link) -> Result<StartConfigs, String>
     let (source, destination) = client::client_configs(catalog, link).map_err(|e| e.to_string())?;
     // The client configs compare stored secrets by their ids, which a rotation of the fleet key does not change.
     let configs = link.configs.iter().filter(|(key, value)| {
-        !link_keys::applies_without_restart(key) && !kafka::config::secret::is_stored(value)
+        // A generated reverse link has this key until its first update.
+        *key != link_keys::SOURCE_CLUSTER.name
+            && !link_keys::applies_without_restart(key)
+            && !kafka::config::secret::is_stored(value)
     });
     Ok((source, destination, configs.map(|(key, value)| (key.clone(), value.clone())).collect()))
 }

@@ -22,6 +22,8 @@ pub struct Position {
     pub found: GroupOffset,
     pub author: Author,
     pub last_synced_back: Option<Fingerprint>,
+    /// True for a shared group between two reversed waves. It has never left the topic, so its older commits count too.
+    pub awaits_wave: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,9 @@ impl Position {
         let is_source_own = at_source.is_some_and(|source| {
             !source.has_leader_epoch && Some(fingerprint(source)) == self.last_synced_back
         });
-        match self.author {
+        let author =
+            if self.awaits_wave && self.author == Author::BeforeMirror { Author::Other } else { self.author };
+        match author {
             Author::Other if is_equal => BackSyncStep::Confirm,
             Author::Other if is_ahead && self.found.offset > end => {
                 BackSyncStep::Refuse("it is beyond the mirror's end")
@@ -72,7 +76,14 @@ mod tests {
     fn step(author: Author, offset: i64, at_source: Option<i64>) -> BackSyncStep {
         let at = TopicPartition { topic: "orders".into(), partition: 0 };
         let (found, last_synced_back) = (GroupOffset::new(offset, ""), Some(Fingerprint::new(500, "")));
-        let position = Position { mirror: at.clone(), original: at, found, author, last_synced_back };
+        let position = Position {
+            mirror: at.clone(),
+            original: at,
+            found,
+            author,
+            last_synced_back,
+            awaits_wave: false,
+        };
         position.step(at_source.map(|offset| GroupOffset::new(offset, "")).as_ref(), (100, 1_000))
     }
 

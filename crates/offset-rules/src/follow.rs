@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::ledger::Ledger;
 use crate::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
+use crate::settings::OffsetSettings;
 
 #[derive(Clone, Copy)]
 pub struct Follower<'a> {
@@ -36,10 +37,20 @@ impl Follower<'_> {
         for at in targets.keys().filter(|at| !current.contains_key(*at)) {
             ledger.set_missing(group, at);
         }
+        let carrying = self
+            .link
+            .carried_groups
+            .contains(group)
+            .then(|| OffsetSettings::of(&self.link.configs))
+            .flatten();
+        let awaits_wave =
+            carrying.as_ref().is_some_and(|settings| settings.awaits_wave(self.catalog, self.link, group));
+        let has_arrived =
+            carrying.is_some_and(|settings| settings.has_arrived(self.catalog, self.link, group));
         let mut taken_over = Vec::new();
         let mut plan = plan::plan(targets, current, rules, |at, found| {
             let author = ledger.observe(group, at, found, self.record(group, at), self.now);
-            let may_be_left = self.may_predate_reversal(group, at, found);
+            let may_be_left = !awaits_wave && self.may_predate_reversal(group, at, found);
             if author == Author::Other && (may_be_left || rules.policy == OffsetSyncPolicy::KeepDestination) {
                 ledger.set_foreign(group, at, self.now);
             }
@@ -48,7 +59,9 @@ impl Follower<'_> {
                 taken_over.push(at.clone());
                 return Author::Lockstep;
             }
-            if is_inherited && self.rewinds_inherited(at) { Author::Lockstep } else { author }
+            let may_rewind =
+                (is_inherited && self.rewinds_inherited(at)) || (has_arrived && author == Author::SyncedBack);
+            if may_rewind { Author::Lockstep } else { author }
         });
         if self.is_final {
             plan.complete_metadata(targets, current);

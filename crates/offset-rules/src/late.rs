@@ -1,31 +1,75 @@
 //! Decides which offsets a late group gets on promoted topics. It never replaces another client's commit.
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use api_model::LateOutcome;
-use catalog::MirrorTopic;
 use catalog::positions::SavedPosition;
+use catalog::{Catalog, Feature, Link, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::ledger::{fingerprint, recorded_author};
 use crate::plan::{self, Author, Targets};
 
-/// A target never passes the mirrored records, because the two clusters have different records after them.
+/// Returns the link's promoted mirrors. A topic that was reversed gets a mirror without a stop, which describes it in the
+/// link's own direction.
+pub fn promoted_mirrors(catalog: &Catalog, link: &Link) -> Vec<Arc<MirrorTopic>> {
+    let mut mirrors: Vec<_> = link.mirrors.values().filter(|mirror| mirror.is_promoted()).cloned().collect();
+    let opposite = catalog.routes().opposite(link).filter(|_| catalog.supports(Feature::Routes));
+    for reversed in opposite.flat_map(|back| back.mirrors.values()) {
+        let has_left_link =
+            reversed.former_source.as_ref().is_some_and(|former| former.stopped_mirror.link == link.id);
+        if has_left_link && reversed.producer.is_some() && reversed.stop.is_none() {
+            mirrors.push(Arc::new(MirrorTopic {
+                name: reversed.source_topic.clone(),
+                source_topic: reversed.name.clone(),
+                source_topic_id: reversed.destination_topic_id,
+                destination_topic_id: reversed.source_topic_id,
+                partitions: vec![Default::default(); reversed.partitions.len()],
+                ..MirrorTopic::default()
+            }));
+        }
+    }
+    mirrors
+}
+
+/// A target never passes the mirrored records, because the two clusters have different records after them. A reversed
+/// topic has the same records in both.
 pub fn targets_in(mirror: &MirrorTopic, at_source: &GroupOffsets) -> Targets {
     let mut targets = Targets::new();
-    for (index, end) in (0..).zip(mirror.stop.iter().flat_map(|stop| &stop.ends)) {
-        if let Some(position) =
-            at_source.get(&TopicPartition { topic: mirror.source_topic.clone(), partition: index })
-        {
-            let target = plan::target(position, mirror.start_offset(index as usize), end.records_end);
-            targets.insert(TopicPartition { topic: mirror.name.clone(), partition: index }, target);
+    for index in 0..mirror.partitions.len() {
+        let at = |topic: &Arc<str>| TopicPartition { topic: topic.clone(), partition: index as i32 };
+        let end = mirror
+            .stop
+            .as_ref()
+            .and_then(|stop| stop.ends.get(index))
+            .map_or(i64::MAX, |end| end.records_end);
+        if let Some(position) = at_source.get(&at(&mirror.source_topic)) {
+            targets.insert(at(&mirror.name), plan::target(position, mirror.start_offset(index), end));
         }
     }
     targets
 }
 
-pub fn decide(target: i64, found: Option<&GroupOffset>, record: Option<SavedPosition>) -> LateOutcome {
+/// Decides about one partition of those mirrors, in which the destination has the position `found`.
+pub fn outcome(
+    catalog: &Catalog,
+    link: &Link,
+    group: &str,
+    at: &TopicPartition,
+    target: i64,
+    found: Option<&GroupOffset>,
+) -> LateOutcome {
+    let record = match link.mirrors.get(&at.topic) {
+        Some(mirror) => catalog.saved_position(&link.key(&mirror.name), group, at.partition),
+        // A reversal drops the record, so only a leader epoch shows a client's commit.
+        None => found.map(|found| SavedPosition { fingerprint: fingerprint(found), saved_at_ms: 0 }),
+    };
+    decide(target, found, record)
+}
+
+fn decide(target: i64, found: Option<&GroupOffset>, record: Option<SavedPosition>) -> LateOutcome {
     let Some(found) = found else { return LateOutcome::Moved };
     match found.offset.cmp(&target) {
         Ordering::Equal => LateOutcome::InStep,

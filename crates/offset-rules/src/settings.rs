@@ -19,6 +19,8 @@ pub struct OffsetSettings {
     pub filters: Filters,
     pub policy: OffsetSyncPolicy,
     pub syncs_back: bool,
+    /// False under the policy `source`, which would overwrite the commits of the shared groups of a reversed wave.
+    pub may_carry: bool,
     /// True if offsets wait for all mirrors of the link.
     pub is_ordered: bool,
     /// The prefix of group ids at the destination. The filters match the ids at the source.
@@ -40,9 +42,30 @@ impl OffsetSettings {
                 _ => OffsetSyncPolicy::NoRewind,
             },
             syncs_back: link_keys::OFFSET_SYNC_BACK_ENABLE.is_enabled(configs),
+            may_carry: link_keys::OFFSET_SYNC_POLICY.keyword(configs) != "source",
             is_ordered: Link::orders_offsets_by(configs),
             prefix: Link::group_prefix(configs).to_owned(),
         })
+    }
+
+    /// Returns true if reversed waves have left groups on the link's mirrors, and other topics have yet to follow.
+    pub fn carries_groups(&self, catalog: &Catalog, link: &Link) -> bool {
+        let mut remaining = catalog.routes().opposite(link).flat_map(|other| other.mirrors.values());
+        self.may_carry && !link.carried_groups.is_empty() && remaining.any(|mirror| !mirror.is_fenced())
+    }
+
+    pub fn awaits_wave(&self, catalog: &Catalog, link: &Link, group: &str) -> bool {
+        link.carried_groups.contains(group) && self.carries_groups(catalog, link)
+    }
+
+    /// Returns true once all topics of such a group have moved. Its carried offsets then follow the source, also backwards.
+    pub fn has_arrived(&self, catalog: &Catalog, link: &Link, group: &str) -> bool {
+        link.carried_groups.contains(group) && !self.sends_back(catalog, link, group)
+    }
+
+    /// Returns true if this group's commits on the mirrors go back to the source.
+    pub fn sends_back(&self, catalog: &Catalog, link: &Link, group: &str) -> bool {
+        self.syncs_back || self.awaits_wave(catalog, link, group)
     }
 
     /// Returns the destination id of a source group.

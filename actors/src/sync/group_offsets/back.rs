@@ -1,4 +1,5 @@
-//! Copies the commits that clients make on a mirror to its source topic (`consumer.offset.sync.back.enable`).
+//! Copies the commits that clients make on a mirror to its source topic, for all groups with
+//! `consumer.offset.sync.back.enable`, and otherwise for the shared groups of reversed waves.
 //!
 //! This step runs before each round and shares its ledger, so Lockstep's own commits are never sent back.
 
@@ -48,8 +49,11 @@ impl BackSync {
     ) -> Findings {
         let mut findings = Findings::default();
         let round = BackRound { context, link, settings };
-        if !settings.syncs_back || mirrors.is_empty() {
+        if !settings.syncs_back {
             round.observe_inherited(mirrors, &mut findings).await;
+        }
+        let carries_groups = settings.carries_groups(&context.applied.catalog, link);
+        if !(settings.syncs_back || carries_groups) || mirrors.is_empty() {
             findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &GroupsByTopic::new());
             return findings;
         }
@@ -85,7 +89,7 @@ impl BackRound<'_> {
         if unread.is_empty() {
             return;
         }
-        if let Err(error) = self.read_mirrors(&mut BackSync::default(), &unread, findings).await {
+        if let Err(error) = self.read_mirrors(&mut BackSync::default(), &unread, |_| true, findings).await {
             findings.problems.push(error);
         }
     }
@@ -99,7 +103,14 @@ impl BackRound<'_> {
     ) -> Result<GroupsByTopic, Problem> {
         let Self { context, link, settings, .. } = *self;
         let (source, destination) = (context.clusters.group_source(), context.clusters.group_destination());
-        let positions = self.read_mirrors(state, mirrors, findings).await?;
+        let positions = self
+            .read_mirrors(
+                state,
+                mirrors,
+                |group| settings.sends_back(&context.applied.catalog, link, group),
+                findings,
+            )
+            .await?;
         let mut left = GroupsByTopic::new();
         if positions.is_empty() {
             return Ok(left);
@@ -167,6 +178,7 @@ impl BackRound<'_> {
         &self,
         state: &mut BackSync,
         mirrors: &[Arc<MirrorTopic>],
+        is_wanted: impl Fn(&str) -> bool,
         findings: &mut Findings,
     ) -> Result<BTreeMap<String, Vec<Position>>, Problem> {
         let Self { context, link, settings, .. } = *self;
@@ -175,7 +187,7 @@ impl BackRound<'_> {
         let brokers =
             brokers.map_err(|error| problems::of_request(Side::Destination, Request::Read, &error))?;
         let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
-        let is_selected = |group: &str| settings.at_source(group).is_some();
+        let is_selected = |group: &str| settings.at_source(group).is_some() && is_wanted(group);
         let groups = state.scan.read(Side::Destination, (client, &brokers), is_selected, topics).await;
         findings.problems.extend(groups.errors);
         let renews = state.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL);
@@ -190,7 +202,9 @@ impl BackRound<'_> {
                 let author = context.author(&group, &mirror, &found);
                 if author != Author::Lockstep && (renews || author != Author::SyncedBack) {
                     let last_synced_back = context.locks.commit_ledger().last_synced_back(&group, &mirror);
-                    let position = Position { mirror, original, found, author, last_synced_back };
+                    let awaits_wave = settings.awaits_wave(&context.applied.catalog, link, &group);
+                    let position =
+                        Position { mirror, original, found, author, last_synced_back, awaits_wave };
                     positions.entry(id.to_owned()).or_default().push(position);
                 }
             }

@@ -12,7 +12,7 @@ use data_path::clusters::preflight_error::PreflightError;
 use futures_util::future::BoxFuture;
 use kafka::api::groups::{self, GroupOffsets};
 use kafka::client::Client;
-use offset_rules::late::{decide, targets_in};
+use offset_rules::late::{self, promoted_mirrors, targets_in};
 use offset_rules::ledger::fingerprint;
 use offset_rules::plan::Targets;
 
@@ -46,7 +46,8 @@ pub fn sync<'a>(
         let source = clients.source(catalog, link)?;
         let destination = clients.destination_for_changes(catalog, link)?;
         let mut result = LateOffsets::default();
-        let targets = read_targets(&source, &destination, link, source_group, &mut result.problems).await;
+        let targets =
+            read_targets(&source, &destination, catalog, link, source_group, &mut result.problems).await;
         let targets = targets.map_err(|message| unreachable(link, message))?;
         if targets.is_empty() {
             return Ok(LateSync { result, positions: Vec::new() });
@@ -56,8 +57,7 @@ pub fn sync<'a>(
             fetch(&destination, group, Some(targets.keys().collect())).await.map_err(failed)?;
         let mut commits = GroupOffsets::new();
         for (at, target) in &targets {
-            let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
-            let outcome = decide(target.offset, current.get(at), record);
+            let outcome = late::outcome(catalog, link, group, at, target.offset, current.get(at));
             if outcome == LateOutcome::Moved && !is_dry_run {
                 commits.insert(at.clone(), target.clone());
             }
@@ -101,11 +101,12 @@ fn id_at_source<'a>(link: &Link, group: &'a str) -> Result<&'a str, PreflightErr
 async fn read_targets(
     source: &Client,
     destination: &Client,
+    catalog: &Catalog,
     link: &Link,
     group: &str,
     problems: &mut Vec<String>,
 ) -> Result<Targets, String> {
-    let mut mirrors: Vec<_> = link.mirrors.values().filter(|mirror| mirror.is_promoted()).cloned().collect();
+    let mut mirrors = promoted_mirrors(catalog, link);
     if mirrors.is_empty() {
         return Ok(Targets::new());
     }

@@ -86,7 +86,7 @@ pub async fn compare(
             }
             let synced_from = theirs.as_ref().and_then(|theirs| theirs.at_source(group));
             let is_synced_back = synced_from.is_some()
-                && theirs.as_ref().is_some_and(|theirs| theirs.syncs_back)
+                && theirs.as_ref().is_some_and(|theirs| theirs.sends_back(catalog, other, group))
                 && may_write_source(catalog, other, mirror);
             let row = OutOfSyncOffset {
                 group: synced_from.map_or_else(|| settings.at_destination(group), str::to_owned),

@@ -160,11 +160,17 @@ pub fn compare<'a>(
             renews: false,
             keeps_marks: !catalog.supports(Feature::SavedPositions),
         };
-        let comparison = Comparison { link, rules, syncs_back: settings.syncs_back, owners, now_ms };
         let mut differences = Differences::default();
         for (group, current) in &current {
             let record =
                 |at: &TopicPartition| catalog.saved_position(&link.key(&at.topic), group, at.partition);
+            let comparison = Comparison {
+                link,
+                rules,
+                syncs_back: settings.sends_back(catalog, link, group),
+                owners,
+                now_ms,
+            };
             comparison.add(
                 group,
                 &targets.remove(group).unwrap_or_default(),

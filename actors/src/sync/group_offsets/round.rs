@@ -314,9 +314,11 @@ impl Round<'_> {
             let held_topics = result.plan.as_ref().map(|plan| plan.held.clone()).unwrap_or_default();
             if let Some(mut plan) = result.plan {
                 // A client's commit is ahead only until the next round has synced it back.
-                plan.kept.retain(|kept| {
-                    !self.settings.syncs_back || kept.author != Author::Other || kept.is_metadata_only
-                });
+                let catalog = &self.context.applied.catalog;
+                let link = catalog.links.get(&self.context.link);
+                let goes_back =
+                    link.is_some_and(|link| self.settings.sends_back(catalog, link, &result.group));
+                plan.kept.retain(|kept| !goes_back || kept.author != Author::Other || kept.is_metadata_only);
                 (cached.kept, cached.behind) = (plan.kept, plan.behind);
                 let is_in_use = matches!(result.outcome, Err(GroupCommitError::InUse));
                 cached.missing = if is_in_use { plan.missing } else { Default::default() };

@@ -58,6 +58,12 @@ impl<'a> PromotionFacts<'a> {
         Some((FailbackScope { kind: self.promotion.kind(), link: self.promoted, access }, back))
     }
 
+    fn carried_groups(&self) -> BTreeSet<Arc<str>> {
+        let of_link =
+            |back| super::wave::carried_groups(&self.rest.catalog, self.promoted, back, &self.shared);
+        self.back.as_ref().map(of_link).unwrap_or_default()
+    }
+
     fn is_refused(&self) -> bool {
         let (plan, _) = self.plan_stop();
         plan.refusal().is_some()
@@ -65,6 +71,7 @@ impl<'a> PromotionFacts<'a> {
 
     pub fn decide(self) -> Decision {
         let (mut plan, skipped) = self.plan_stop();
+        let groups = self.carried_groups();
         let Self { promotion, rest, promoted, back, reversal, .. } = self;
         if let Some(reversal) = reversal {
             add_reversal(&mut plan, reversal);
@@ -78,6 +85,9 @@ impl<'a> PromotionFacts<'a> {
             let topics = promoted.mirrors.keys().cloned().collect();
             request = OperationRequest::Wave { topics, request: Box::new(request) };
         }
+        if !groups.is_empty() {
+            request = OperationRequest::Carrying { groups, request: Box::new(request) };
+        }
         Decision { plan, request: skipping::request(request, skipped) }
     }
 
@@ -87,7 +97,10 @@ impl<'a> PromotionFacts<'a> {
         let whole = Facts { catalog: &rest.catalog, link: &self.observed, snapshot: &self.snapshot };
         let mut plan = OperationPlan::new(promotion.kind());
         match &promotion.wave {
-            Some(wave) => wave.add_stops(&mut plan, whole, &self.shared, promotion.reverses),
+            Some(wave) => {
+                let is_carried = self.carried_groups().len() == self.shared.groups.len();
+                wave.add_stops(&mut plan, whole, &self.shared, promotion.reverses, is_carried);
+            }
             None => plan.add_stops(whole, StopKind::Promote),
         }
         let skipped = plan.skip(&rest.link, promotion.skipped.clone());

@@ -7,9 +7,12 @@ use actors::lifecycle::preflight::{PreflightError, wave};
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{SharedWithWave, text};
 use assessment::protection::Facts;
+use catalog::link_operation::{CARRIED_GROUPS_MAX, ReverseLink};
+use catalog::positions::GROUP_ID_BYTES_MAX;
 use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Feature, Link};
+use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 
@@ -74,9 +77,10 @@ impl Wave {
         facts: Facts<'_>,
         shared: &SharedWithWave,
         reverses: bool,
+        is_carried: bool,
     ) {
         let link = facts.link;
-        plan.warnings.extend(warnings(link, shared, reverses));
+        plan.warnings.extend(warnings(link, shared, reverses, is_carried));
         plan.shared = Some(shared.clone());
         let mirrors: Vec<_> =
             self.topics.iter().filter_map(|name| link.mirrors.get(name)).map(Arc::as_ref).collect();
@@ -84,8 +88,35 @@ impl Wave {
     }
 }
 
-fn warnings(link: &Link, shared: &SharedWithWave, reverses: bool) -> Vec<String> {
-    let cure = if reverses {
+/// Returns the shared groups whose offsets the reverse link can carry back.
+pub(super) fn carried_groups(
+    catalog: &Catalog,
+    link: &Link,
+    back: &ReverseLink,
+    shared: &SharedWithWave,
+) -> BTreeSet<Arc<str>> {
+    let (configs, carried) = match back {
+        ReverseLink::New(new) => (&new.configs, 0),
+        ReverseLink::Existing(id) => match catalog.links.get(id) {
+            Some(back) => (&back.configs, back.carried_groups.len()),
+            None => return BTreeSet::new(),
+        },
+    };
+    let can_carry = catalog.supports(Feature::Routes) && Link::group_prefix(&link.configs).is_empty();
+    let Some(settings) = OffsetSettings::of(configs).filter(|settings| can_carry && settings.may_carry)
+    else {
+        return BTreeSet::new();
+    };
+    let groups = shared.groups.iter().map(String::as_str);
+    let selected =
+        groups.filter(|group| group.len() <= GROUP_ID_BYTES_MAX && settings.at_source(group) == Some(group));
+    selected.take(CARRIED_GROUPS_MAX.saturating_sub(carried)).map(Into::into).collect()
+}
+
+fn warnings(link: &Link, shared: &SharedWithWave, reverses: bool, is_carried: bool) -> Vec<String> {
+    let cure = if is_carried {
+        "the reverse link carries its offsets back meanwhile".to_owned()
+    } else if reverses {
         format!("set {OFFSET_SYNC_BACK_ENABLE}=true on the reverse link meanwhile")
     } else {
         format!("run 'lockstep link sync-offsets {} --late GROUP' before it starts there", link.name)
