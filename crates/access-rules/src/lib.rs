@@ -9,6 +9,7 @@
 //! - `read_only` decides whom a read-only mirror denies.
 //! - `write_block` decides the steps of a write block.
 //! - `denied_writes` finds the mirrors that a DENY leaves unwritable after their stop.
+//! - `deletion` divides a deletion into requests.
 //! - `scope` decides which ACLs to request from the brokers.
 //! - `link` plans one round of a whole link.
 //! - `meaning` adapts a plan to what each ACL means at the destination.
@@ -32,6 +33,7 @@
 #![warn(clippy::disallowed_methods)]
 
 pub mod after_move;
+pub mod deletion;
 pub mod denied_writes;
 pub mod deny_overlap;
 pub mod findings;

@@ -11,12 +11,12 @@ use catalog::acls::{AclChange, AclState};
 use catalog::{Catalog, CommandError, LinkId};
 use consensus::SubmitError;
 use data_path::support::catalog_port::CatalogPort;
-use kafka::api::acls::{self, Acl, AclError};
+use kafka::api::acls::{Acl, AclError, AclResults};
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error, ErrorCode};
 
-use super::writer::record_changes;
-use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
+use super::ACLS_PER_REQUEST;
+use super::writer::{AclWriter, record_changes, rejections};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::wait::Wait;
@@ -115,6 +115,26 @@ impl Attempt<'_> {
         within(Side::Destination, self.limit, request)
     }
 
+    pub fn writer(&self) -> AclWriter<'_> {
+        let Self { destination, broker, gate, limit, .. } = *self;
+        AclWriter { cluster: destination, broker, gate, limit, sync_writes: None }
+    }
+
+    /// Creates ACLs without recording them as the sync's.
+    pub async fn send_creations(&self, connection: &Connection, acls: &[Acl]) -> Result<AclResults, Failure> {
+        self.writer()
+            .create(connection, acls)
+            .await
+            .map_err(|error| Failure::of_request(Side::Destination, &error))
+    }
+
+    pub async fn send_deletions(&self, connection: &Connection, acls: &[Acl]) -> Result<AclResults, Failure> {
+        self.writer()
+            .delete(connection, acls)
+            .await
+            .map_err(|error| Failure::of_request(Side::Destination, &error))
+    }
+
     /// Records and creates ACLs that the destination lacks. All ACLs but the returned ones exist afterwards.
     pub async fn create(&self, connection: &Connection, acls: &BTreeSet<Acl>) -> Result<Refusals, Failure> {
         let mut refusals = Refusals::new();
@@ -133,8 +153,7 @@ impl Attempt<'_> {
             return Err(Failure::NotSent);
         }
         self.record(chunk, AclState::Intended).await?;
-        let outcomes = self.ask(acls::create(connection, chunk, self.gate.clone())).await?;
-        log_outcomes(&outcomes, AclWrite::Create);
+        let outcomes = self.send_creations(connection, chunk).await?;
         let mut refusals = Refusals::new();
         let mut retriable = None;
         let mut changes = Vec::new();
@@ -191,6 +210,11 @@ impl Attempt<'_> {
     fn state(&self, catalog: &Catalog, acl: &Acl) -> Option<AclState> {
         record::state(catalog, self.link, &record::binding(acl))
     }
+}
+
+/// Fails with the first ACL that a broker has rejected.
+pub fn check_all(results: &AclResults) -> Result<(), Failure> {
+    rejections(results).next().map_or(Ok(()), |(_, error)| Err(Failure::of_acl(error)))
 }
 
 pub fn refuse_all<'a>(acls: impl IntoIterator<Item = &'a Acl>, why: &str) -> Refusals {

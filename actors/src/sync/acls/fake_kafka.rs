@@ -68,7 +68,7 @@ impl FakeKafka {
     }
 
     pub fn set(&self, acls: &[&str]) {
-        self.state().acls = super::fixture::acls(acls);
+        self.state().acls = access_rules::fixture::acls(acls);
     }
 
     pub fn acls(&self) -> BTreeSet<Acl> {
@@ -80,7 +80,7 @@ impl FakeKafka {
     }
 
     pub fn hide(&self, broker: i32, acls: &[&str]) {
-        self.state().hidden.insert(broker, super::fixture::acls(acls));
+        self.state().hidden.insert(broker, access_rules::fixture::acls(acls));
     }
 
     pub fn inject(&self, broker: i32, api: ApiKey, fault: Fault, times: usize) {
@@ -164,7 +164,7 @@ impl FakeKafka {
                 let visible = state.acls.difference(&hidden).filter(|acl| query.matches(acl));
                 let visible: Vec<Acl> = visible.cloned().collect();
                 if let Some(Fault::ThenSet(acls)) = fault {
-                    state.acls = super::fixture::acls(acls);
+                    state.acls = access_rules::fixture::acls(acls);
                 }
                 put(&|out| described(&visible, code).encode(out, version).expect("encoded"));
             }
@@ -279,21 +279,35 @@ fn create(acls: &mut BTreeSet<Acl>, request: &m::CreateAclsRequest, codes: &[i16
 }
 
 fn delete(acls: &mut BTreeSet<Acl>, request: &m::DeleteAclsRequest, code: i16) -> m::DeleteAclsResponse {
-    use m::delete_acls_response::DeleteAclsFilterResult;
+    use m::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
     let results = request.filters.iter().map(|filter| {
-        let named = |wanted: &Option<StrBytes>, found: &str| wanted.as_deref() == Some(found);
-        if code == 0 {
-            acls.retain(|acl| {
-                !(filter.resource_type_filter == acl.resource_type.code()
-                    && filter.pattern_type_filter == acl.pattern_type.code()
-                    && named(&filter.resource_name_filter, &acl.resource_name)
-                    && named(&filter.principal_filter, &acl.principal)
-                    && named(&filter.host_filter, &acl.host)
-                    && filter.operation == acl.operation.code()
-                    && filter.permission_type == acl.permission.code())
-            });
-        }
-        DeleteAclsFilterResult::default().with_error_code(code)
+        let named =
+            |wanted: &Option<StrBytes>, found: &str| wanted.as_deref().is_none_or(|name| name == found);
+        let matches = |acl: &&Acl| {
+            code == 0
+                && filter.resource_type_filter == acl.resource_type.code()
+                && filter.pattern_type_filter == acl.pattern_type.code()
+                && named(&filter.resource_name_filter, &acl.resource_name)
+                && named(&filter.principal_filter, &acl.principal)
+                && named(&filter.host_filter, &acl.host)
+                && filter.operation == acl.operation.code()
+                && filter.permission_type == acl.permission.code()
+        };
+        let deleted: BTreeSet<Acl> = acls.iter().filter(matches).cloned().collect();
+        acls.retain(|acl| !deleted.contains(acl));
+        let row = |acl: &Acl| {
+            DeleteAclsMatchingAcl::default()
+                .with_resource_type(acl.resource_type.code())
+                .with_resource_name(text(&acl.resource_name))
+                .with_pattern_type(acl.pattern_type.code())
+                .with_principal(text(&acl.principal))
+                .with_host(text(&acl.host))
+                .with_operation(acl.operation.code())
+                .with_permission_type(acl.permission.code())
+        };
+        DeleteAclsFilterResult::default()
+            .with_error_code(code)
+            .with_matching_acls(deleted.iter().map(row).collect())
     });
     let results = results.collect();
     m::DeleteAclsResponse::default().with_filter_results(results)

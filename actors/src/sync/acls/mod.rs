@@ -85,23 +85,3 @@ enum AclWrite {
 fn subject(acl: &Acl) -> Subject {
     Subject::Acl(acl.to_string().into())
 }
-
-/// Logs and counts the successful changes, and returns the rejected ACLs.
-fn log_outcomes(outcomes: &AclResults, write: AclWrite) -> Vec<(Acl, AclError)> {
-    let verb = match write {
-        AclWrite::Create => "created",
-        AclWrite::Delete => "deleted",
-    };
-    let mut rejected = Vec::new();
-    for (acl, outcome) in outcomes {
-        match outcome {
-            Ok(()) => {
-                tracing::trace!(mark = "acl-changed", verb);
-                tracing::info!("{TASK}: {verb} {acl}");
-                ACL_CHANGES.series([]).increment(1);
-            }
-            Err(error) => rejected.push((acl.clone(), error.clone())),
-        }
-    }
-    rejected
-}

@@ -26,8 +26,8 @@ use tokio::time::Instant;
 
 use super::patterns::PatternUpkeep;
 use super::read::{AclSnapshot, own_principals, principals_of_others, read_both, read_with_rules};
-use super::writer::record_changes;
-use super::{ACLS_PER_REQUEST, AclSync, AclWrite, log_outcomes, subject};
+use super::writer::{AclWriter, record_changes, rejections};
+use super::{ACLS_PER_REQUEST, AclSync, AclWrite, subject};
 use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
@@ -370,12 +370,8 @@ impl RoundWrites<'_> {
     async fn create_chunk(&mut self, acls: &[Acl]) -> Result<Vec<Acl>, Problem> {
         let before: Vec<_> = acls.iter().map(|acl| (acl.clone(), self.recorded.get(acl).copied())).collect();
         self.record(acls.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
-        let done = {
-            let _guard = self.sync.context.locks.sync_writes().read().await;
-            let gate = self.sync.gate(self.lease_generation, AclWrite::Create, acls, self.settings);
-            kafka::api::acls::create(&self.connection, acls, gate).await
-        };
-        let outcomes = match done {
+        let gate = self.sync.gate(self.lease_generation, AclWrite::Create, acls, self.settings);
+        let outcomes = match self.writer(&gate).create(&self.connection, acls).await {
             Ok(outcomes) => outcomes,
             // The gate is closed, so restore the previous recorded states.
             Err(Error::NotSent { .. }) => {
@@ -384,35 +380,44 @@ impl RoundWrites<'_> {
             }
             Err(error) => return Err(problems::of_request(Side::Destination, Request::Acls, &error)),
         };
-        let refused = log_outcomes(&outcomes, AclWrite::Create);
         let state = |(acl, outcome): (&Acl, &Result<_, _>)| match outcome {
             Ok(()) => (acl.clone(), Some(AclState::Written)),
             Err(_) => (acl.clone(), record::state_after_rejection(acl)),
         };
         self.record(outcomes.iter().map(state).collect()).await?;
-        for (acl, refused) in refused {
-            let error = refusal(&acl, &refused)?;
+        for (acl, refused) in rejections(&outcomes) {
+            let error = refusal(acl, refused)?;
             self.found.push(error.clone());
-            self.state.rejected.insert(acl, (Instant::now(), error));
+            self.state.rejected.insert(acl.clone(), (Instant::now(), error));
         }
         let written = outcomes.into_iter().filter(|(_, outcome)| outcome.is_ok());
         Ok(written.map(|(acl, _)| acl).collect())
     }
 
     async fn delete(&mut self, acls: &[Acl]) -> Result<(), Problem> {
-        for chunk in acls.chunks(ACLS_PER_REQUEST) {
-            let _guard = self.sync.context.locks.sync_writes().read().await;
-            let gate = self.sync.gate(self.lease_generation, AclWrite::Delete, chunk, self.settings);
-            let outcomes = match kafka::api::acls::delete(&self.connection, chunk, gate).await {
-                Ok(outcomes) => outcomes,
-                Err(Error::NotSent { .. }) => return Ok(()),
-                Err(error) => return Err(problems::of_request(Side::Destination, Request::Acls, &error)),
-            };
-            for (acl, refused) in log_outcomes(&outcomes, AclWrite::Delete) {
-                self.found.push(refusal(&acl, &refused)?);
-            }
+        let gate = self.sync.gate(self.lease_generation, AclWrite::Delete, acls, self.settings);
+        let outcomes = match self.writer(&gate).delete(&self.connection, acls).await {
+            Ok(outcomes) => outcomes,
+            Err(Error::NotSent { .. }) => return Ok(()),
+            Err(error) => return Err(problems::of_request(Side::Destination, Request::Acls, &error)),
+        };
+        for (acl, refused) in rejections(&outcomes) {
+            self.found.push(refusal(acl, refused)?);
         }
         Ok(())
+    }
+
+    fn writer<'a>(&'a self, gate: &'a Gate) -> AclWriter<'a> {
+        let context = &self.sync.context;
+        let sync_writes = Some(context.locks.sync_writes());
+        // The connection's own timeout applies.
+        AclWriter {
+            cluster: context.clusters.destination(),
+            broker: 0,
+            gate,
+            limit: Duration::MAX,
+            sync_writes,
+        }
     }
 
     async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), Problem> {

@@ -21,10 +21,10 @@ use tokio::time::Instant;
 use super::attempt::Attempt;
 use super::authorizers::KnownRules;
 use super::patterns::withdraw_for_all_links;
-use super::{AclWrite, log_outcomes, read_only};
+use super::read::connect;
+use super::writer::rejections;
+use super::{ACLS_PER_REQUEST, read_only};
 
-/// The number of ACLs in one request. A controller accepts 10,000 records for one request.
-const ACLS_PER_REQUEST: usize = 1_000;
 /// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -47,16 +47,9 @@ pub async fn check(source: &Client, topics: &BTreeSet<Arc<str>>) -> Result<BTree
     Ok(topics.iter().filter(may_be_open).cloned().collect())
 }
 
-/// Connects to the broker at this index, modulo the number of brokers.
-async fn connect(client: &Client, index: usize) -> Result<Connection, Error> {
-    let brokers = client.metadata(Some(&[])).await?.brokers;
-    let broker = brokers.keys().nth(index % brokers.len().max(1)).ok_or(Error::UnknownBroker(-1))?;
-    client.acl_connection(*broker).await
-}
-
 /// Reads the topic ACLs that deny something to everybody.
 async fn read_denies(client: &Client, index: usize) -> Result<(Connection, BTreeSet<Acl>), Error> {
-    let connection = connect(client, index).await?;
+    let (connection, _) = connect(client, index).await?;
     let query = AclQuery {
         resource_type: Some(ResourceType::Topic),
         principal: Some("User:*".into()),
@@ -141,27 +134,16 @@ impl BlockWriter {
         let attempt = Attempt { catalog, link, destination: client, gate, limit, broker: self.round };
         withdraw_for_all_links(attempt, &closing).await.map_err(|failure| failure.to_string())?;
         let grants = copied_write_grants(&catalog.applied().catalog, link, cluster_id, &closing);
-        for grants in grants.chunks(ACLS_PER_REQUEST) {
-            let results =
-                acls::delete(&connection, grants, gate.clone()).await.map_err(|error| explain(&error))?;
-            if let Some((grant, error)) = log_outcomes(&results, AclWrite::Delete).first() {
-                return Err(format!("{grant}: {error}"));
-            }
+        let writer = attempt.writer();
+        let results = writer.delete(&connection, &grants).await.map_err(|error| explain(&error))?;
+        if let Some((grant, error)) = rejections(&results).next() {
+            return Err(format!("{grant}: {error}"));
         }
         let closed = read_only::close_before_unblocking(attempt, &self.rules, &closing).await;
         closed.map_err(|failure| failure.to_string())?;
-        let mut results = Vec::new();
-        for denies in delete.chunks(ACLS_PER_REQUEST) {
-            results.extend(
-                acls::delete(&connection, denies, gate.clone()).await.map_err(|error| explain(&error))?,
-            );
-        }
-        for denies in create.chunks(ACLS_PER_REQUEST) {
-            results.extend(
-                acls::create(&connection, denies, gate.clone()).await.map_err(|error| explain(&error))?,
-            );
-        }
-        let refusal = results.into_iter().find_map(|(acl, result)| Some(format!("{acl}: {}", result.err()?)));
+        let mut results = writer.delete(&connection, &delete).await.map_err(|error| explain(&error))?;
+        results.extend(writer.create(&connection, &create).await.map_err(|error| explain(&error))?);
+        let refusal = rejections(&results).next().map(|(acl, error)| format!("{acl}: {error}"));
         refusal.map_or(Ok(self.pause), Err)
     }
 }

@@ -257,8 +257,9 @@ pub async fn create(connection: &Connection, acls: &[Acl], gate: Gate) -> Result
     };
     let request = CreateAclsRequest::default().with_creations(acls.iter().map(creation).collect());
     let response = connection.call_gated(&CREATE_ACLS, &request, Some(gate)).await?;
+    check_count(connection, "CreateAcls", response.results.len(), acls.len())?;
     let results = response.results.into_iter().map(|r| outcome(r.error_code, r.error_message));
-    outcomes(connection, "CreateAcls", acls, results.collect())
+    Ok(acls.iter().cloned().zip(results).collect())
 }
 
 /// Deletes exactly these ACLs and returns a separate result for each. An ACL that does not exist is not an
@@ -267,24 +268,70 @@ pub async fn create(connection: &Connection, acls: &[Acl], gate: Gate) -> Result
 /// # Errors
 /// Returns the same errors as [`create`].
 pub async fn delete(connection: &Connection, acls: &[Acl], gate: Gate) -> Result<AclResults, Error> {
-    let filter = |acl: &Acl| {
+    let filters = Vec::from_iter(acls.iter().cloned().map(AclFilter::Exactly));
+    let deleted = delete_matching(connection, &filters, gate).await?;
+    Ok(acls.iter().cloned().zip(deleted.into_iter().map(|deleted| deleted.result)).collect())
+}
+
+/// The ACLs that one filter of a deletion matches.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AclFilter {
+    Exactly(Acl),
+    /// Matches the ACLs that differ from this one at most in their principal.
+    AnyPrincipal(Acl),
+    /// Matches the ACLs that differ from this one at most in their resource name.
+    AnyName(Acl),
+}
+
+/// The result of one filter.
+pub struct DeletedAcls {
+    pub result: Result<(), AclError>,
+    pub acls: Vec<Acl>,
+}
+
+/// Deletes the ACLs that match the filters, and returns a result for each filter.
+///
+/// # Errors
+/// Returns the same errors as [`create`].
+pub async fn delete_matching(
+    connection: &Connection,
+    filters: &[AclFilter],
+    gate: Gate,
+) -> Result<Vec<DeletedAcls>, Error> {
+    let encode = |filter: &AclFilter| {
+        let (AclFilter::Exactly(acl) | AclFilter::AnyPrincipal(acl) | AclFilter::AnyName(acl)) = filter;
+        let name = (!matches!(filter, AclFilter::AnyName(_))).then(|| text(&acl.resource_name));
+        let principal = (!matches!(filter, AclFilter::AnyPrincipal(_))).then(|| text(&acl.principal));
         DeleteAclsFilter::default()
             .with_resource_type_filter(acl.resource_type.code())
-            .with_resource_name_filter(Some(text(&acl.resource_name)))
+            .with_resource_name_filter(name)
             .with_pattern_type_filter(acl.pattern_type.code())
-            .with_principal_filter(Some(text(&acl.principal)))
+            .with_principal_filter(principal)
             .with_host_filter(Some(text(&acl.host)))
             .with_operation(acl.operation.code())
             .with_permission_type(acl.permission.code())
     };
-    let request = DeleteAclsRequest::default().with_filters(acls.iter().map(filter).collect());
+    let request = DeleteAclsRequest::default().with_filters(filters.iter().map(encode).collect());
     let response = connection.call_gated(&DELETE_ACLS, &request, Some(gate)).await?;
-    let results = response.filter_results.into_iter().map(|filter_result| {
-        outcome(filter_result.error_code, filter_result.error_message)?;
-        let mut matching = filter_result.matching_acls.into_iter();
-        matching.try_for_each(|acl| outcome(acl.error_code, acl.error_message))
-    });
-    outcomes(connection, "DeleteAcls", acls, results.collect())
+    check_count(connection, "DeleteAcls", response.filter_results.len(), filters.len())?;
+    let mut all = Vec::new();
+    for (filter, found) in filters.iter().zip(response.filter_results) {
+        let (AclFilter::Exactly(like) | AclFilter::AnyPrincipal(like) | AclFilter::AnyName(like)) = filter;
+        let mut deleted =
+            DeletedAcls { result: outcome(found.error_code, found.error_message), acls: Vec::new() };
+        for acl in found.matching_acls {
+            match outcome(acl.error_code, acl.error_message) {
+                Ok(()) => deleted.acls.push(Acl {
+                    resource_name: acl.resource_name.as_str().into(),
+                    principal: acl.principal.as_str().into(),
+                    ..like.clone()
+                }),
+                Err(error) => deleted.result = deleted.result.and(Err(error)),
+            }
+        }
+        all.push(deleted);
+    }
+    Ok(all)
 }
 
 fn text(text: &str) -> StrBytes {
@@ -298,18 +345,13 @@ fn outcome(code: i16, message: Option<StrBytes>) -> Result<(), AclError> {
     ErrorCode::of(code).map_or(Ok(()), |code| Err(AclError { code, message }))
 }
 
-/// Pairs each ACL with its result. The broker returns the results in request order.
-fn outcomes(
-    connection: &Connection,
-    api_name: &str,
-    acls: &[Acl],
-    results: Vec<Result<(), AclError>>,
-) -> Result<AclResults, Error> {
-    if results.len() != acls.len() {
-        let reason = format!("{api_name} response with {} results for {} ACLs", results.len(), acls.len());
+/// The broker returns one result for each ACL or filter, in request order.
+fn check_count(connection: &Connection, api_name: &str, results: usize, acls: usize) -> Result<(), Error> {
+    if results != acls {
+        let reason = format!("{api_name} response with {results} results for {acls} ACLs");
         return Err(Error::Protocol { address: connection.address().to_owned(), reason });
     }
-    Ok(acls.iter().cloned().zip(results).collect())
+    Ok(())
 }
 
 #[cfg(test)]

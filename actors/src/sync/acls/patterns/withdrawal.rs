@@ -18,9 +18,9 @@ use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
 
 use super::topic_names;
-use crate::sync::acls::attempt::{Attempt, Failure};
+use crate::sync::acls::TASK;
+use crate::sync::acls::attempt::{Attempt, Failure, check_all};
 use crate::sync::acls::read::{own_principals, read, read_topics};
-use crate::sync::acls::{ACLS_PER_REQUEST, AclWrite, TASK, log_outcomes};
 use crate::sync::permit;
 
 /// A broker lists an ACL shortly after the controller has accepted it. An attempt waits for about two seconds.
@@ -111,14 +111,8 @@ pub(super) async fn withdraw(attempt: Attempt<'_>, closing: &Topics) -> Result<(
     read_back(attempt, &missing).await?;
 
     let gate = while_none_is_fenced(attempt, link.clone(), closed);
-    for chunk in patterns.chunks(ACLS_PER_REQUEST) {
-        let outcomes = attempt.ask(acls::delete(&response.connection, chunk, gate.clone())).await?;
-        if let Some((_, error)) = log_outcomes(&outcomes, AclWrite::Delete).first() {
-            return Err(Failure::of_acl(error));
-        }
-        attempt.record(chunk, AclState::Withheld).await?;
-    }
-    Ok(())
+    check_all(&Attempt { gate: &gate, ..attempt }.send_deletions(&response.connection, &patterns).await?)?;
+    attempt.record(&patterns, AclState::Withheld).await
 }
 
 pub(super) async fn read_back(attempt: Attempt<'_>, created: &BTreeSet<Acl>) -> Result<(), Failure> {

@@ -22,10 +22,10 @@ use kafka::authorizer::inquiry::Usage;
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error};
 
-use super::attempt::{Attempt, Failure, within};
+use super::attempt::{Attempt, Failure, check_all, within};
 use super::authorizers::KnownRules;
 use super::read::{connect, read_topics};
-use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes};
+use super::{ACLS_PER_REQUEST, AclWrite};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::permit;
@@ -106,7 +106,7 @@ async fn close(attempt: Attempt<'_>, known: &KnownRules, mut topics: Topics) -> 
         record(attempt, &new, Some(DenyState::Placed)).await?;
         let denies = Vec::from_iter(writers.iter().map(deny));
         let gate = while_link(attempt, writers, Link::may_close);
-        check(&attempt.ask(acls::create(&connection, &denies, gate)).await?, AclWrite::Create)?;
+        check_all(&Attempt { gate: &gate, ..attempt }.send_creations(&connection, &denies).await?)?;
     }
     let mut harmful = placed(&applied.catalog, link, |topic| topics.contains(topic));
     harmful.retain(|writer| facts.acls.contains(&deny(writer)) && !plan.denied.contains(writer));
@@ -163,30 +163,26 @@ pub(super) async fn open_at_stop(
 
 /// Deletes the ACLs, except those that an ACL sync has copied too, and records that.
 async fn lift(attempt: Attempt<'_>, writers: &[DeniedWriter]) -> Result<(), Failure> {
-    let mut last_deleted = None;
-    for writers in writers.chunks(ACLS_PER_REQUEST) {
-        let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
-        let applied = attempt.catalog.applied();
-        let link = applied.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
-        let is_own =
-            |writer: &&DeniedWriter| applied.catalog.is_read_only_deny(&link.destination_cluster_id, writer);
-        let mut denies = Vec::from_iter(writers.iter().filter(is_own).map(deny));
-        if !denies.is_empty() {
-            let deleted = attempt.ask(acls::delete(&connection, &denies, attempt.gate.clone())).await?;
-            if let Err(failure) = check(&deleted, AclWrite::Delete) {
-                // A destination that refuses the deletion may also have refused the creation.
-                let listed = attempt.ask(list_denies(attempt)).await?;
-                denies.retain(|acl| listed.contains(acl));
-                if !denies.is_empty() || !matches!(failure, Failure::Refused(_)) {
-                    return Err(failure);
-                }
-            }
-            last_deleted = denies.pop();
-        }
-        record(attempt, writers, Some(DenyState::Lifted)).await?;
+    if writers.is_empty() {
+        return Ok(());
     }
-    if let Some(last) = last_deleted {
-        super::read_back::wait(attempt.destination, &last, AclWrite::Delete).await;
+    let (connection, _) = attempt.ask(connect(attempt.destination, attempt.broker)).await?;
+    let applied = attempt.catalog.applied();
+    let link = applied.catalog.links.get(attempt.link).ok_or(Failure::NotSent)?;
+    let is_own =
+        |writer: &&DeniedWriter| applied.catalog.is_read_only_deny(&link.destination_cluster_id, writer);
+    let mut denies = Vec::from_iter(writers.iter().filter(is_own).map(deny));
+    if let Err(failure) = check_all(&attempt.send_deletions(&connection, &denies).await?) {
+        // A destination that refuses the deletion may also have refused the creation.
+        let listed = attempt.ask(list_denies(attempt)).await?;
+        denies.retain(|acl| listed.contains(acl));
+        if !denies.is_empty() || !matches!(failure, Failure::Refused(_)) {
+            return Err(failure);
+        }
+    }
+    record(attempt, writers, Some(DenyState::Lifted)).await?;
+    if let Some(last) = denies.iter().max() {
+        super::read_back::wait(attempt.destination, last, AclWrite::Delete).await;
     }
     Ok(())
 }
@@ -205,10 +201,6 @@ async fn record(
         attempt.catalog.submit(action).await?;
     }
     Ok(())
-}
-
-fn check(results: &AclResults, write: AclWrite) -> Result<(), Failure> {
-    log_outcomes(results, write).first().map_or(Ok(()), |(_, error)| Err(Failure::of_acl(error)))
 }
 
 /// Narrows the attempt's gate to the time in which the condition holds for each writer's topic.
