@@ -51,6 +51,9 @@ pub struct AclPlan {
     pub delete: BTreeSet<Acl>,
     /// The ACLs that are deleted or dropped from the record because the source no longer has them.
     pub gone: BTreeSet<Acl>,
+    /// The written ACLs that are recorded as withheld, because the destination does not list them. If that list is stale,
+    /// the ACL stays and no longer counts as Lockstep's.
+    pub disowned: BTreeSet<Acl>,
     /// The total number of the link's ACLs, including those in `gone`.
     pub total: usize,
     /// The DENY ACLs that the source has and the destination lacks, whichever node is responsible for them.
@@ -323,6 +326,9 @@ impl AclPlan {
         match (input.recorded.get(acl), input.at_destination.contains(acl)) {
             (Some(AclState::Written), true) => self.delete(input, acl, &why),
             (state, is_present) => {
+                if state == Some(&AclState::Written) {
+                    self.disowned.insert(acl.clone());
+                }
                 if state != Some(&AclState::Withheld) {
                     self.record(acl, Some(AclState::Withheld));
                 }
@@ -457,16 +463,18 @@ impl AclPlan {
         self.errors.retain(|acl, _| is_responsible(acl));
     }
 
-    /// Returns the ACLs that the plan deletes or drops from the record.
+    /// Returns the ACLs that the plan deletes, disowns or drops from the record.
     pub fn removals(&self) -> BTreeSet<Acl> {
         let dropped = self.record.iter().filter(|(_, state)| state.is_none()).map(|(acl, _)| acl);
-        dropped.chain(&self.delete).cloned().collect()
+        dropped.chain(&self.delete).chain(&self.disowned).cloned().collect()
     }
 
     /// Keeps only the removals that a second read, `other`, also produced. One broker's view of the ACLs may
     /// be stale.
     pub fn confirm(&mut self, other: &BTreeSet<Acl>) {
-        self.record.retain(|acl, state| state.is_some() || other.contains(acl));
+        self.record
+            .retain(|acl, state| (state.is_some() && !self.disowned.contains(acl)) || other.contains(acl));
+        self.disowned.retain(|acl| other.contains(acl));
         self.delete.retain(|acl| other.contains(acl));
         self.gone.retain(|acl| other.contains(acl));
     }

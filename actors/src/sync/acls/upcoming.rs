@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use access_rules::grants::{grants_write, grants_write_by_pattern, matching};
 use access_rules::plan::AclPlan;
+use access_rules::record;
 use access_rules::settings::{AclSettings, WriteOnMirrors};
 use catalog::acls::AclState;
 use catalog::{Catalog, Link};
@@ -47,7 +48,10 @@ pub(super) async fn withhold(
             Err(error) => format!("waits for the list of the topics that are about to be mirrored: {error}"),
         };
         plan.create.remove(&acl);
-        plan.record.insert(acl.clone(), Some(AclState::Withheld));
+        // The list may be older than the ACL, which must stay Lockstep's until a round can delete it.
+        if record::state(catalog, &link.id, &record::binding(&acl)) != Some(AclState::Written) {
+            plan.record.insert(acl.clone(), Some(AclState::Withheld));
+        }
         plan.remarks.insert(acl, why);
     }
 }

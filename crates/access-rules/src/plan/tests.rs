@@ -500,3 +500,14 @@ fn a_pattern_that_could_change_recovery_records_waits_for_its_guards() {
     let deletes = "ALLOW User:a DELETE TOPIC LITERAL * *";
     assert!(plan(deletes).blocked(&BTreeSet::new()).contains_key(&acl(deletes)));
 }
+
+#[test]
+fn one_stale_list_does_not_make_a_written_grant_somebody_elses() {
+    let mut world = world(&[]).at_source(&[WRITE]);
+    world.recorded.insert(acl(WRITE), AclState::Written);
+    world.mirrors.mirrored.insert("orders".into());
+    let mut plan = world.plan();
+    assert_eq!(plan.record[&acl(WRITE)], Some(AclState::Withheld));
+    plan.confirm(&BTreeSet::new());
+    assert!(plan.record.is_empty(), "{plan:?}");
+}
