@@ -31,8 +31,7 @@ impl Company {
                 self.revoke_as_advised(message)?;
             }
             self.settle_left_behind(risk)?;
-            let is_kept = items(&risk["groups"]).any(|group| self.ledger.kept_groups.contains(text(group)));
-            if (self.ledger.has_lost_node || is_kept) && message.contains("of unknown author") {
+            if self.ledger.has_lost_node && message.contains("of unknown author") {
                 self.reset_as_advised(risk)?;
             }
             let is_shop_moved = risk["kind"] == "GROUP_MOVED_FORWARD" && risk["groups"] == json!([SHIPPING]);

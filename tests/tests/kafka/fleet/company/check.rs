@@ -44,6 +44,12 @@ pub fn verdict(findings: &[String], output: &Value) -> Result<()> {
     Ok(())
 }
 
+fn is_protected_but_for_fillers(protection: &Value) -> bool {
+    let mut alarms = items(&protection["risks"]).filter(|risk| risk["severity"] != "NOTICE");
+    protection["level"] == "PROTECTED"
+        || (protection["level"] == "PARTIAL" && alarms.all(|risk| risk["kind"] == "FILLERS_READABLE"))
+}
+
 impl Company {
     pub fn protection(&mut self) -> Result<Value> {
         Ok(self.get(&format!("/kafka/v3/{}", self.link_path()))?["protection"].take())
@@ -52,11 +58,7 @@ impl Company {
     /// A mirror that starts above zero warns of fillers for 75 s. Life goes on meanwhile, and only the last check
     /// waits for the end of that warning.
     pub fn check(&mut self) -> Result<()> {
-        self.check_when(|protection| {
-            let mut alarms = items(&protection["risks"]).filter(|risk| risk["severity"] != "NOTICE");
-            protection["level"] == "PROTECTED"
-                || (protection["level"] == "PARTIAL" && alarms.all(|risk| risk["kind"] == "FILLERS_READABLE"))
-        })
+        self.check_when(is_protected_but_for_fillers)
     }
 
     fn check_when(&mut self, is_protected: fn(&Value) -> bool) -> Result<()> {
@@ -121,6 +123,7 @@ impl Company {
         let mut findings = judge::destination(&self.ledger, &standby, Occasion::Check);
         findings.extend(self.vanished(&clients::view(self.active())?, &standby));
         findings.extend(self.writers_of_mirrors()?);
+        findings.extend(self.hub_findings()?);
         // Write access arrives only with a move.
         let readers = |site| {
             let mut rights = self.rights(site)?;

@@ -74,8 +74,8 @@ pub struct Ledger {
     pub has_lost_node: bool,
     /// The shop was left behind in an outage, so its last commit may arrive when that cluster is a mirror.
     pub has_abandoned_shop: bool,
-    /// The groups that the source did not have during a revert, which therefore kept their offsets.
-    pub kept_groups: BTreeSet<Name>,
+    /// The prefix of the topics that have moved ahead of the others. Their access was judged when they moved.
+    pub reversed_wave: Option<Name>,
     pub topics: BTreeMap<Name, Topic>,
     /// Records that only one cluster has. They must stay until they are exported, counted or deleted by their owner.
     pub single_copies: Vec<Record>,

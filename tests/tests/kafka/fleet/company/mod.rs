@@ -1,4 +1,4 @@
-//! A seeded company on two real clusters. Its topics, groups and grants change, its brokers fail, and its operator moves
+//! A seeded company on two or three real clusters. Its topics, groups and grants change, its brokers fail, and its operator moves
 //! the clients back and forth. The judge knows only what clients see and what Lockstep prints.
 //!
 //! A new command or event needs a variant of [`Step`], a place in the [`Generator`], and an arm in [`Company::applies`]
@@ -21,6 +21,7 @@ mod read_only;
 pub mod script;
 mod shop;
 mod site;
+mod third;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -34,7 +35,7 @@ use tests::support::scenario::{STEPS_VARIABLE, Scenario};
 use self::clients::Record;
 use self::ledger::Ledger;
 use self::names::{ARCHIVE, HEARTBEATS, LASTING_TOPICS, Name, is_compacted};
-use self::script::{Generator, Past, Role, Step, parse_numbers};
+use self::script::{Generator, Past, Role, Step, Third, parse_numbers};
 use self::shop::Shop;
 use self::site::Site;
 
@@ -43,6 +44,7 @@ pub const LIMIT: Duration = Duration::from_secs(150);
 /// A request is repeated after this time.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 const WEST: usize = 1;
+const SOUTH: usize = 2;
 const FIRST_NODE: &str = "node-1";
 
 #[test]
@@ -96,6 +98,8 @@ pub struct Company {
     /// The fleet that was lost. It runs again, and must change nothing.
     old_fleet: Option<Fleet>,
     sites: [Site; 2],
+    /// The partner's cluster, if west is a hub.
+    hub_site: Option<Site>,
     past: Past,
     directory: PathBuf,
     /// The index of the cluster that the clients use.
@@ -125,6 +129,7 @@ impl Company {
             fleet: Fleet::bootstrap(directory, nodes, false)?,
             old_fleet: None,
             sites,
+            hub_site: None,
             past,
             directory: directory.into(),
             active: 0,
@@ -141,6 +146,9 @@ impl Company {
         company.create_past()?;
         scenario.note("the clusters have a past");
         company.protect()?;
+        if company.past.third == Some(Third::HubSite) {
+            company.add_hub_site()?;
+        }
         company.check()?;
         Ok(company)
     }
@@ -168,7 +176,10 @@ impl Company {
             Step::Pause => !self.is_stopped && !self.is_paused,
             Step::Failover(_) | Step::Promote { .. } | Step::Check => !self.is_stopped,
             Step::ReadOnly(_) | Step::Drill { .. } | Step::Wave { .. } => !self.is_stopped,
-            Step::LoseFleet { .. } => !self.is_stopped && self.old_fleet.is_none(),
+            Step::ReversedWave(_) => !self.is_stopped && !self.past.wants_consistent_cuts,
+            Step::Chain => !self.is_stopped,
+            // The recovery knows only the links between east and west.
+            Step::LoseFleet { .. } => !self.is_stopped && self.old_fleet.is_none() && self.hub_site.is_none(),
             Step::Failback { .. } | Step::BlockingFailback => self.is_stopped,
         }
     }
@@ -214,6 +225,8 @@ impl Company {
             Step::ReadOnly(is_read_only) => self.set_read_only(is_read_only),
             Step::Drill { exports } => self.drill(exports),
             Step::Wave { prefix, returns } => self.move_wave(prefix, returns),
+            Step::ReversedWave(prefix) => self.reverse_wave(prefix),
+            Step::Chain => self.fail_over_a_chain(),
             Step::LoseFleet { with_source } => self.lose_fleet(with_source),
             Step::Check => self.check(),
         }

@@ -180,10 +180,14 @@ impl Company {
 
     /// Starts an operation, and returns its result. `--wait` could exceed the harness's limit for a command.
     pub fn operate(&mut self, command: &str) -> Result<Value> {
+        self.operate_on(&self.link_path(), command)
+    }
+
+    pub fn operate_on(&mut self, link_path: &str, command: &str) -> Result<Value> {
         self.run(&format!("{command} --yes"))?;
         self.prepare_after(command)?;
         let outcome = poll(|| {
-            let row = self.get(&format!("/lockstep/v1/{}/operation", self.link_path()))?;
+            let row = self.get(&format!("/lockstep/v1/{link_path}/operation"))?;
             let is_running = row["operation"]["state"] == "RUNNING";
             Ok(if is_running {
                 Err(anyhow!("the operation waits for {}\n\n{row:#}", row["waiting_for"]))
@@ -219,8 +223,11 @@ impl Company {
         Ok(findings)
     }
 
-    /// Leaves out the rights that a lost source has changed at the last moment.
+    /// Leaves out the rights that a lost source has changed at the last moment, and those that a wave has moved.
     fn settled(&self, mut rights: Rights) -> Rights {
+        rights.retain(|right| {
+            self.ledger.reversed_wave.is_none_or(|prefix| !right.resource.starts_with(prefix))
+        });
         rights
             .retain(|right| self.ledger.missed_grants.iter().all(|grant| right.pattern_in(grant).is_none()));
         rights

@@ -41,6 +41,8 @@ pub const GROUPS: [Name; 3] = ["billing", "reports", "console-consumer-4711"];
 pub const LOCKSTEP: Name = "lockstep";
 pub const ADMIN: Name = "admin";
 pub const LOCAL_USER: Name = "local";
+/// This user administers the hub's other site.
+pub const PARTNER: Name = "partner";
 pub const SHOP: Name = "shop";
 /// This user has ALL on its topics, which the ACL sync withholds until a stop.
 pub const CASHIER: Name = "cashier";

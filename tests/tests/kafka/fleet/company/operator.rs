@@ -10,6 +10,7 @@ use tests::wait_until;
 
 use super::life::BATCH_RECORDS;
 use super::names::{ARCHIVE, LOCKSTEP, Name};
+use super::site::Site;
 use super::{Company, FIRST_NODE, LIMIT};
 
 /// The link to each cluster.
@@ -68,15 +69,17 @@ impl Company {
         Ok(serde_json::from_str(&output.stdout).unwrap_or_else(|_| (output.stdout + &output.stderr).into()))
     }
 
+    pub fn register(&self, site: &Site) -> Result<()> {
+        let file = self.directory.join(format!("{}.properties", site.name));
+        fs::write(&file, site.login(LOCKSTEP).map(|(key, value)| format!("{key}={value}\n")).concat())?;
+        self.fleet.any()?.register_cluster(site.name, &file)
+    }
+
     pub fn protect(&mut self) -> Result<()> {
-        for site in &self.sites {
-            let file = self.directory.join(format!("{}.properties", site.name));
-            fs::write(&file, site.login(LOCKSTEP).map(|(key, value)| format!("{key}={value}\n")).concat())?;
-            self.fleet.any()?.register_cluster(site.name, &file)?;
-        }
+        self.sites.iter().try_for_each(|site| self.register(site))?;
         let mut command = "link create east-west --source east --destination west --all".to_owned();
         if self.past.excludes_local_topics {
-            command += " --exclude-topics west.* --exclude-groups west-*";
+            command += " --exclude-topics west.*,south.* --exclude-groups west-*";
         }
         if self.past.wants_consistent_cuts {
             command += " --config failover.consistency=transactional";

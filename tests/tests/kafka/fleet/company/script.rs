@@ -13,6 +13,8 @@ use super::names::{CHANGING_GRANTS, CHANGING_TOPICS, CONFIGS, GROUPS, LASTING_TO
 
 /// A whole script has this many moves and rare days together. Each takes about a minute.
 const DAYS: usize = 3;
+/// The prefixes of the topics that can move without the shop.
+const WAVES: [Name; 2] = ["pay.", "stock"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Authorizer {
@@ -21,6 +23,15 @@ pub enum Authorizer {
     Open,
     /// The cluster is open and has no ACL, not even for Lockstep.
     WithoutAcls,
+}
+
+/// The role of the third cluster, south.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Third {
+    /// A partner's cluster is mirrored to west with a prefix, from the start.
+    HubSite,
+    /// The standby is mirrored to south on the last day.
+    ChainEnd,
 }
 
 /// The state of the company before it starts to use Lockstep.
@@ -35,6 +46,7 @@ pub struct Past {
     pub wants_consistent_cuts: bool,
     /// Some topics start at offset 10^12, so the operator prepares the link and each failback.
     pub has_high_offsets: bool,
+    pub third: Option<Third>,
     pub topics: Vec<Name>,
     pub grants: Vec<Name>,
 }
@@ -114,6 +126,10 @@ pub enum Step {
         prefix: Name,
         returns: bool,
     },
+    /// Promotes and reverses the topics with this prefix, and later the others. The groups move last.
+    ReversedWave(Name),
+    /// Mirrors the standby to south, and fails that link over while the first one lags.
+    Chain,
     /// A new fleet recovers the links, and fails over if the source is lost too. The old fleet then returns.
     LoseFleet {
         with_source: bool,
@@ -129,13 +145,14 @@ pub struct Generator {
     existing: BTreeSet<Name>,
     /// The number of moves in the whole script.
     moves: usize,
+    reverses_a_wave: bool,
 }
 
 impl Generator {
     pub fn new(seed: u64) -> Self {
         use Authorizer::{Closed, Open, WithoutAcls};
         let mut rng = StdRng::seed_from_u64(seed);
-        let past = Past {
+        let mut past = Past {
             brokers: if seed.is_multiple_of(6) { 3 } else { 1 },
             versions: [pick(&mut rng, &OLDEST_AND_NEWEST), pick(&mut rng, &OLDEST_AND_NEWEST)],
             authorizers: [
@@ -146,21 +163,43 @@ impl Generator {
             excludes_local_topics: rng.random_bool(0.7),
             wants_consistent_cuts: rng.random_bool(0.2),
             has_high_offsets: seed % 4 == 2,
+            third: match seed % 6 {
+                1 => Some(Third::HubSite),
+                3 => Some(Third::ChainEnd),
+                _ => None,
+            },
             topics: CHANGING_TOPICS.choose_multiple(&mut rng, 3).copied().collect(),
             grants: CHANGING_GRANTS.choose_multiple(&mut rng, 3).copied().collect(),
         };
+        if past.third == Some(Third::HubSite) {
+            // A hub keeps its sites apart, and its own topics to itself.
+            past.authorizers[1] = Closed;
+            past.excludes_local_topics = true;
+        }
         let moves = match seed % 5 {
             0 => DAYS,
             4 => DAYS - 2,
             _ => DAYS - 1,
         };
-        Self { rng, existing: past.topics.iter().copied().collect(), past, moves }
+        Self {
+            rng,
+            existing: past.topics.iter().copied().collect(),
+            past,
+            moves,
+            reverses_a_wave: seed % 3 == 2,
+        }
     }
 
     /// Returns the seed's moves, followed by its rare days.
     pub fn whole_script(&mut self) -> Vec<Step> {
         let mut steps = self.script(self.moves);
         steps.extend(self.rare_days(DAYS - self.moves));
+        if self.reverses_a_wave {
+            steps.extend([Step::ReversedWave(pick(&mut self.rng, &WAVES)), Step::Check]);
+        }
+        if self.past.third == Some(Third::ChainEnd) {
+            steps.push(Step::Chain);
+        }
         steps
     }
 
@@ -192,7 +231,7 @@ impl Generator {
         let rng = &mut self.rng;
         let days = [
             Step::Drill { exports: rng.random() },
-            Step::Wave { prefix: pick(rng, &["pay.", "stock"]), returns: rng.random() },
+            Step::Wave { prefix: pick(rng, &WAVES), returns: rng.random() },
             Step::LoseFleet { with_source: rng.random_bool(0.7) },
         ];
         let chosen: Vec<Step> = days.choose_multiple(rng, count).copied().collect();
@@ -349,6 +388,7 @@ fn early_seeds_reach_the_known_faults() {
             let past = generator.past;
             let is_plain = past.brokers == 1
                 && !past.has_high_offsets
+                && past.third != Some(Third::HubSite)
                 && !past.has_infrastructure
                 && !past.wants_consistent_cuts;
             let fits = is_plain && past.authorizers[1] == west && past.topics.contains(&"jobs");

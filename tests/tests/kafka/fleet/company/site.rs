@@ -1,4 +1,4 @@
-//! One of the company's two Kafka clusters, and what its administrator does there.
+//! One of the company's Kafka clusters, and what its administrator does there.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,12 +22,12 @@ use tests::verify::wire::RawReader;
 use tests::wait_until;
 
 use super::names::{
-    ADMIN, ARCHIVE, LOCAL_USER, LOCKSTEP, NEW_USERS, Name, PASSWORD, USERS, acls_of, is_compacted,
+    ADMIN, ARCHIVE, LOCAL_USER, LOCKSTEP, NEW_USERS, Name, PARTNER, PASSWORD, USERS, acls_of, is_compacted,
 };
 use super::script::{Authorizer, Past};
 use super::{CALL_LIMIT, LIMIT};
 
-const NAMES: [Name; 2] = ["east", "west"];
+const NAMES: [Name; 3] = ["east", "west", "south"];
 const PROPERTIES: [(&str, &str); 13] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
@@ -76,12 +76,12 @@ pub struct Site {
 
 impl Site {
     pub fn start(past: &Past, index: usize, parent: &Path) -> Result<Self> {
-        let users = [&USERS[..], &[LOCKSTEP, ADMIN, LOCAL_USER]].concat();
+        let users = [&USERS[..], &[LOCKSTEP, ADMIN, LOCAL_USER, PARTNER]].concat();
         let passwords = users.iter().chain(&NEW_USERS).map(|user| format!("user_{user}=\"{PASSWORD}\""));
         let plain = jaas("plain.PlainLoginModule", &Vec::from_iter(passwords).join(" "));
-        let is_open = past.authorizers[index] != Authorizer::Closed;
+        let is_open = past.authorizers.get(index).is_some_and(|authorizer| *authorizer != Authorizer::Closed);
         let mut config = KafkaConfig::single(NAMES[index], parent)
-            .version(past.versions[index])
+            .version(past.versions[index % past.versions.len()])
             .property("allow.everyone.if.no.acl.found", &is_open.to_string())
             .property("min.insync.replicas", &past.brokers.min(2).to_string())
             .property("listener.name.login.plain.sasl.jaas.config", &plain)
