@@ -195,17 +195,31 @@ impl RegionCluster {
             self.commit(&format!("group-{number}"), some)?;
         }
         for operation in [WRITE, READ].into_iter().take(workload.acls_per_topic) {
-            let acl = AclCreation::default()
-                .with_resource_type(TOPIC)
-                .with_resource_pattern_type(LITERAL)
-                .with_principal(text("User:app"))
-                .with_host(text("*"))
-                .with_operation(operation)
-                .with_permission_type(ALLOW);
-            for some in topics.chunks(TOPICS_PER_REQUEST) {
-                let acls =
-                    some.iter().map(|topic| acl.clone().with_resource_name(text(&topic.name))).collect();
-                self.call(1, &m::CreateAclsRequest::default().with_creations(acls))?;
+            self.allow("User:app", operation, topics)?;
+        }
+        Ok(())
+    }
+
+    /// Lets each of `principals` users write to each of these topics.
+    pub fn allow_writers(&self, principals: usize, topics: &[Topic]) -> Result<()> {
+        for number in 0..principals {
+            self.allow(&format!("User:writer-{number}"), WRITE, topics)?;
+        }
+        Ok(())
+    }
+
+    fn allow(&self, principal: &str, operation: i8, topics: &[Topic]) -> Result<()> {
+        let acl = AclCreation::default()
+            .with_resource_type(TOPIC)
+            .with_resource_pattern_type(LITERAL)
+            .with_principal(text(principal))
+            .with_host(text("*"))
+            .with_operation(operation)
+            .with_permission_type(ALLOW);
+        for some in topics.chunks(TOPICS_PER_REQUEST) {
+            let acls = some.iter().map(|topic| acl.clone().with_resource_name(text(&topic.name))).collect();
+            for result in self.call(1, &m::CreateAclsRequest::default().with_creations(acls))?.results {
+                ensure!(result.error_code == 0, "create an ACL: {result:?}");
             }
         }
         Ok(())
@@ -245,7 +259,15 @@ impl RegionCluster {
         self.topics_with_write_acl(DENY)
     }
 
+    pub fn denied_writers(&self) -> Result<usize> {
+        Ok(self.write_acls(DENY)?.resources.iter().map(|resource| resource.acls.len()).sum())
+    }
+
     fn topics_with_write_acl(&self, permission: i8) -> Result<usize> {
+        Ok(self.write_acls(permission)?.resources.len())
+    }
+
+    fn write_acls(&self, permission: i8) -> Result<m::DescribeAclsResponse> {
         let request = m::DescribeAclsRequest::default()
             .with_resource_type_filter(TOPIC)
             .with_resource_name_filter(None)
@@ -254,7 +276,7 @@ impl RegionCluster {
             .with_host_filter(None)
             .with_operation(WRITE)
             .with_permission_type(permission);
-        Ok(self.call(1, &request)?.resources.len())
+        self.call(1, &request)
     }
 }
 

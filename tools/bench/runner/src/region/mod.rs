@@ -2,6 +2,7 @@
 //! measurement starts with new clusters and a new fleet.
 
 mod cluster;
+mod read_only;
 mod round_trip;
 mod testbed;
 mod workload;
@@ -60,6 +61,8 @@ enum Row {
     CutOver,
     /// Auto-create, and a failover with the source frozen and the Raft leader killed
     Failover,
+    /// A failover of read-only mirrors, with and without 20,000 unrelated ACLs at the destination
+    ReadOnly,
     /// `link recover` and a failover on a new node, after the loss of the source and all nodes
     Recovery,
     /// `lockstep apply` with a list of mirrors, and a promotion
@@ -92,6 +95,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let started = utc("%FT%TZ")?;
     let outcome = rows.iter().try_for_each(|row| match row {
         Row::Failover => bench.failover(),
+        Row::ReadOnly => bench.read_only(),
         Row::Recovery => bench.recovery(),
         Row::Promotion => bench.promotion(),
         Row::Idle => bench.idle(),
