@@ -40,7 +40,7 @@ fn mirrors_stay_exact_and_a_node_stays_level() {
         let duration = scenario::soak_duration()?;
         let seed = scenario.seed();
         let mut generator = Generator::new(seed);
-        let past = Past { brokers: 1, wants_consistent_cuts: false, ..generator.past.clone() };
+        let past = Past { brokers: 1, wants_consistent_cuts: false, third: None, ..generator.past.clone() };
         let mut company = Company::start(scenario, past, NODES.len())?;
         company.fleet.stop(ON_SMALL_DISK)?;
         let disk = SmallDisk::replace(company.fleet.node(ON_SMALL_DISK)?.data())?;
