@@ -183,7 +183,7 @@ async fn removals_make_room_in_a_full_record() {
     let added = (0..ACL_CHANGES_MAX).map(|i| change(ACLS_MAX + i, None, Some(Intended)));
     let forgotten = (0..ACL_CHANGES_MAX).map(|i| change(i, Some(Written), None));
     let changes = added.chain(forgotten).collect();
-    record::record(&*world.catalog, &world.sync.context.link, changes).await.expect("there is room");
+    writer::record_changes(&*world.catalog, &world.sync.context.link, changes).await.expect("there is room");
 }
 
 #[tokio::test(start_paused = true)]
