@@ -252,6 +252,12 @@ impl RealFleet {
         self.until("every partition replicates", TIMEOUT, is_replicating).await;
     }
 
+    /// An aborted task may be in the middle of a write on another thread.
+    pub async fn stop_load(&self, load: &tokio::task::AbortHandle) {
+        load.abort();
+        self.until("the load has stopped", TIMEOUT, || load.is_finished()).await;
+    }
+
     pub async fn wait_until_exact(&self) {
         self.until("the mirror has caught up", TIMEOUT, || self.clusters.is_caught_up()).await;
         self.clusters.assert_exact();

@@ -42,7 +42,7 @@ async fn only_the_partitions_of_a_killed_node_move() {
         for ((owner, before), after) in owners.iter().zip(epochs).zip(fleet.epochs()) {
             assert_eq!(before != after, *owner == Some(victim), "only the killed node's partitions move");
         }
-        load.abort();
+        fleet.stop_load(&load).await;
         fleet.wait_until_exact().await;
     }
 }
@@ -62,7 +62,7 @@ async fn a_raft_leader_that_leaves_hands_everything_over() {
     println!("pauses, the Raft leader left: {pauses:?}");
     assert!(fleet.owners().iter().all(|owner| *owner != Some(leaving)));
     fleet.kill(leaving);
-    load.abort();
+    fleet.stop_load(&load).await;
     fleet.wait_until_exact().await;
 }
 
@@ -84,7 +84,7 @@ async fn a_fleet_of_two_moves_to_its_second_node_when_the_founder_is_drained_and
     let grown = |p: usize| fleet.clusters.mirror_end(p as u32) > ends[p] + 100;
     fleet.until("all partitions replicate", TIMEOUT, || (0..3).all(grown)).await;
     fleet.until("the second node is the leader", TIMEOUT, || fleet.leader() == Some(other)).await;
-    load.abort();
+    fleet.stop_load(&load).await;
     fleet.wait_until_exact().await;
 }
 
@@ -106,6 +106,6 @@ async fn a_hand_over_pauses_a_partition_briefly() {
     }
     all.sort_unstable();
     println!("pauses at a hand-over: {all:?}");
-    load.abort();
+    fleet.stop_load(&load).await;
     fleet.wait_until_exact().await;
 }
