@@ -38,7 +38,9 @@ use crate::sync::wait::Wait;
 
 mod denied_writes;
 mod failbacks;
+mod large_deletions;
 mod rounds;
+mod routes;
 mod scopes;
 mod sets;
 mod stops;
