@@ -296,7 +296,9 @@ impl Check<'_> {
             && obstacles.values().any(|obstacle| matches!(obstacle, Obstacle::UnknownTopic(_)))
             && let Ok(names) = within(Side::Source, OPTIONAL_READ_LIMIT, topics::all_names(source)).await
         {
-            let at_source = names.iter().map(|name| self.link.mirror_name(name).into()).collect();
+            // A reverse link's copy of the destination's own topic does not make that topic the source's.
+            let own = names.iter().filter(|name| self.catalog.routes().reversal(self.link, name).is_none());
+            let at_source = own.map(|name| self.link.mirror_name(name).into()).collect();
             obstacles = PatternInput { at_source: Some(&at_source), ..input }.obstacles(&missing);
         }
         Ok(Checked { connection, present, obstacles })

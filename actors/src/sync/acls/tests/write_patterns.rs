@@ -95,6 +95,21 @@ async fn a_pattern_stays_expanded_while_it_would_open_a_topic_that_the_source_la
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_reverse_links_copy_of_a_local_topic_does_not_let_a_pattern_open_that_topic() {
+    let mut world = synced(&[], &[PREFIX]).await;
+    world.destination.add_topics(&["organs"]);
+    stop(&world, "orders", StopKind::Promote).await.expect("a risk");
+    let mut back = fixture::link(&[("organs", vec![])]);
+    (back.id, back.source_cluster_id, back.destination_cluster_id) =
+        (LinkId("back".into()), "west".into(), "east".into());
+    world.change(|catalog| drop(catalog.links.insert(back.id.clone(), back.into())));
+    world.source.add_topics(&["organs"]);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    world.settle().await;
+    assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pattern_stays_expanded_if_it_lacks_a_deny_or_could_not_be_withdrawn() {
     let allows = r#"{"aclFilters":[{"resourceFilter":{},"accessFilter":{"permissionType":"ALLOW"}}]}"#;
     let limited =
