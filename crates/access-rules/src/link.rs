@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use api_model::limits::EXAMPLES_MAX;
 use catalog::routes::Role;
 use catalog::{Catalog, Feature, Link};
 use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
@@ -17,7 +18,7 @@ use crate::placeholder::is_placeholder;
 use crate::plan::{AclPlan, AclPlanInput};
 use crate::record;
 use crate::settings::AclSettings;
-use crate::upstream;
+use crate::upstream::{OriginAcls, origin_acls};
 
 /// The ACL lists of both clusters, and Lockstep's principals in them.
 pub struct AclLists {
@@ -43,7 +44,7 @@ pub fn suspension(catalog: &Catalog, link: &Link) -> Option<String> {
 pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
     let hidden = read_only_denies(catalog, &link.destination_cluster_id, None);
     let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);
-    let at_source = upstream::source_acls(catalog, link, &lists.source.acls);
+    let OriginAcls { acls: at_source, expanded } = origin_acls(catalog, link, &lists.source.acls);
     let sync = AclPlanInput {
         at_source: &settings.prefix.at_destination(&at_source),
         at_destination: visible.as_ref().unwrap_or(&lists.destination.acls),
@@ -56,7 +57,9 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
         held: &Holds::new(),
     };
     let source = Authorizer::new(&lists.facts.source, &*at_source);
-    AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan()
+    let mut plan = AccessInput { sync, catalog, link, facts: &lists.facts, source: &source }.plan();
+    plan.findings.not_copied.extend(expanded.into_iter().take(EXAMPLES_MAX));
+    plan
 }
 
 /// Returns the planned ACLs of one type whose effect depends on the destination's local resources.

@@ -16,11 +16,18 @@ use crate::grants::{Topics, covers_any, grants_write, matching};
 use crate::settings::AclSettings;
 use crate::{record, recovery_topics, staging};
 
-/// Returns the ACLs that the link's source would have if its clients wrote there. `listed` are those that it has.
-pub fn source_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>) -> Cow<'a, BTreeSet<Acl>> {
-    let mut acls = Cow::Borrowed(listed);
+pub struct OriginAcls<'a> {
+    /// The ACLs that the link's source would have if its clients wrote there.
+    pub acls: Cow<'a, BTreeSet<Acl>>,
+    /// A message for each of the origin's patterns that only the existing mirrors get.
+    pub expanded: Vec<String>,
+}
+
+/// `listed` are the ACLs that the link's source has.
+pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>) -> OriginAcls<'a> {
+    let mut origin = OriginAcls { acls: Cow::Borrowed(listed), expanded: Vec::new() };
     if !catalog.supports(Feature::Routes) {
-        return acls;
+        return origin;
     }
     for upstream in catalog.routes().upstream(link).filter(|other| AclSettings::of(&other.configs).is_some())
     {
@@ -40,13 +47,36 @@ pub fn source_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>
             // A write grant is recorded as written before the source lists it, and after it has been withdrawn.
             let is_withheld = (*state == AclState::Withheld || grants_write(acl)) && !listed.contains(acl);
             if staging::is_guard(acl) || recovery_topics::is_guard(acl) {
-                acls.to_mut().remove(acl);
+                origin.acls.to_mut().remove(acl);
             } else if is_withheld && !depends_on_range(acl) {
-                acls.to_mut().extend(topics.limit_to_copies(acl));
+                origin.add(acl, &topics, listed);
             }
         }
     }
-    acls
+    origin
+}
+
+impl OriginAcls<'_> {
+    /// The origin's owner decides nothing about the other topics, so a pattern that would open one is expanded.
+    fn add(&mut self, acl: &Acl, topics: &SourceTopics, listed: &BTreeSet<Acl>) {
+        let literal = |topic: &Arc<str>| Acl {
+            pattern_type: PatternType::Literal,
+            resource_name: topic.clone(),
+            ..acl.clone()
+        };
+        if acl.resource_type == ResourceType::Topic && !covers_any(acl, &topics.copies) {
+            return;
+        }
+        let opened = matching(&topics.others, acl).find(|topic| !listed.contains(&literal(topic)));
+        let Some(opened) = opened else {
+            self.acls.to_mut().insert(acl.clone());
+            return;
+        };
+        self.acls.to_mut().extend(matching(&topics.copies, acl).map(literal));
+        self.expanded.push(format!(
+            "the origin's {acl} will not apply to new topics, because it would open topic '{opened}', which has another origin"
+        ));
+    }
 }
 
 /// The source topics of a link, divided by whether one upstream link fills them.
@@ -57,25 +87,13 @@ struct SourceTopics {
 
 impl SourceTopics {
     fn of(link: &Link, upstream: &Link) -> Self {
-        let topics = link.mirrors.values().map(|mirror| mirror.source_topic.clone());
-        let (copies, others) = topics.partition(|topic| {
+        let mut topics: Topics = link.mirrors.values().map(|mirror| mirror.source_topic.clone()).collect();
+        let is_copy = |topic: &Arc<str>| {
             upstream.mirrors.get(topic).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped)
-        });
-        Self { copies, others }
-    }
-
-    /// The origin's owner decides nothing about the other topics, so a pattern that covers one is expanded.
-    fn limit_to_copies(&self, acl: &Acl) -> Vec<Acl> {
-        if acl.resource_type != ResourceType::Topic
-            || (covers_any(acl, &self.copies) && !covers_any(acl, &self.others))
-        {
-            return vec![acl.clone()];
-        }
-        let literal = |topic: &Arc<str>| Acl {
-            pattern_type: PatternType::Literal,
-            resource_name: topic.clone(),
-            ..acl.clone()
         };
-        matching(&self.copies, acl).map(literal).collect()
+        // The origin has deleted such a topic, which its patterns covered.
+        topics.retain(|topic| is_copy(topic) || !upstream.kept_copies.contains_key(topic));
+        let (copies, others) = topics.into_iter().partition(is_copy);
+        Self { copies, others }
     }
 }

@@ -56,7 +56,7 @@ pub fn predict(
         return Err("Lockstep could read only a part of the ACLs".to_owned());
     }
     plan.guard_mass_deletion(settings.delete_max_percent);
-    lists.source.acls = upstream::source_acls(catalog, link, &lists.source.acls).into_owned();
+    lists.source.acls = upstream::origin_acls(catalog, link, &lists.source.acls).acls.into_owned();
     for block in own_denies(catalog, &link.source_cluster_id) {
         lists.source.acls.remove(&block);
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use access_rules::settings::AclSettings;
 use access_rules::stop::destination::KnownAcls;
 use access_rules::stop::topic::SetInput;
-use access_rules::upstream::source_acls;
+use access_rules::upstream::origin_acls;
 use catalog::events::LinkName;
 use catalog::failback::{Failback, FailbackMode};
 use catalog::link_operation::{OperationRequest, OperationStep, ReverseMirror, TopicFailback};
@@ -213,7 +213,7 @@ impl World {
         let source = &self.clusters[&link.source_cluster_id];
         let source_end = source.log(&mirror.source_topic).len() as i64;
         let settings = AclSettings::configured(&link.configs);
-        let at_source = settings.prefix.at_destination(&source_acls(&catalog, &link, &source.acls));
+        let at_source = settings.prefix.at_destination(&origin_acls(&catalog, &link, &source.acls).acls);
         let input = SetInput {
             catalog: &catalog,
             link: &link,

@@ -95,7 +95,7 @@ async fn read_broker(
     }
     let applied = set.context.catalog.applied();
     let link = applied.catalog.links.get(&set.context.link).ok_or(Failure::NotSent)?;
-    Ok(settings.prefix.at_destination(&upstream::source_acls(&applied.catalog, link, &acls)))
+    Ok(settings.prefix.at_destination(&upstream::origin_acls(&applied.catalog, link, &acls).acls))
 }
 
 /// Returns true if `list` lacks a withheld ACL that can affect one of the topics.

@@ -59,6 +59,11 @@ async fn an_upstream_pattern_reaches_only_the_topics_that_come_from_there() {
     world.add_mirrors(&["local"]);
     world.settle().await;
     assert_eq!(world.recorded(), [(acl(EVERY_NARROWED), Withheld)]);
+    let risks = format!("{:?}", world.sync.context.applied_link().expect("a link").risks);
+    assert!(risks.contains("it would open topic 'local'"), "{risks}");
+    world.source.set(&["ALLOW User:b WRITE TOPIC LITERAL local *"]);
+    world.settle().await;
+    assert!(world.recorded().contains(&(acl(EVERY), Withheld)), "the source grants the same");
     assert_eq!(world.destination.acls(), acls(&[]));
 }
 
