@@ -30,8 +30,7 @@ impl Origin {
         let link = &self.link;
         let Some(ends) = &self.ends else {
             return Some(format!(
-                "but its source is itself a mirror, and the source of the upstream link '{link}' did not respond, so \
-                 it may have more records"
+                "the source is itself a mirror, and the source of the upstream link '{link}' did not respond, so it may have more records"
             ));
         };
         let counted = |index: u32| {
@@ -39,7 +38,7 @@ impl Origin {
         };
         let more: i64 = ends.iter().map(|(index, end)| (end - counted(*index)).max(0)).sum();
         (more > 0).then(|| {
-            format!("but its source is itself a mirror, and the source of the upstream link '{link}' has {more} more offsets")
+            format!("the source is itself a mirror, and the source of the upstream link '{link}' has {more} more offsets")
         })
     }
 }

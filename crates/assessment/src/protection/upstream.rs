@@ -8,7 +8,7 @@ use catalog::stop::StopKind;
 use catalog::{Feature, Link, LinkId, MirrorTopic};
 use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
-use super::{Assessment, Facts, Finding, Loss, ProtectionLevel, RiskSeverity, completed_stop};
+use super::{Assessment, Facts, Finding, Loss, ProtectionLevel, RiskSeverity, applications, completed_stop};
 
 impl Facts<'_> {
     /// Adds each upstream link of the running `mirrors` to their assessment.
@@ -32,6 +32,9 @@ impl Facts<'_> {
             };
             assessed.findings.extend(self.risk(link, &upstream));
             assessed.loss = behind(assessed.loss.clone(), upstream.loss);
+            let (age_ms, _) = applications::offsets_age(facts);
+            assessed.offsets_age_ms =
+                assessed.offsets_age_ms.zip(age_ms).map(|(own, upstream)| own.saturating_add(upstream));
         }
     }
 
