@@ -115,6 +115,7 @@ impl<'a> Chain<'a> {
             let original = &*hop.mirror.source_topic;
             let (other, _) = self.neighbours.iter().find(|(other, filters)| {
                 other.source_cluster_id == hop.link.source_cluster_id
+                    && other.mirror_name(original) == self.link.mirror_name(topic)
                     && (filters.includes(original)
                         || other.mirrors.contains_key(other.mirror_name(original).as_str()))
             })?;
@@ -357,7 +358,7 @@ mod tests {
     /// The link leads from `a` to `b`. Each route mirrors `orders` between two clusters.
     #[test]
     fn a_pattern_selects_an_upstream_mirror_unless_the_destination_has_its_records() {
-        let selects = |routes: &[(&str, &str)]| {
+        let selects = |routes: &[(&str, &str)], prefix: &str| {
             let mut catalog = Catalog::default();
             for (source, destination) in routes {
                 let id = catalog::LinkId(format!("{source}-{destination}").into());
@@ -371,14 +372,16 @@ mod tests {
             }
             let mut link = fixture::link(&[]);
             link.configs.insert(AUTO_CREATE_CHAINED.name.into(), "true".into());
+            link.configs.insert(Link::PREFIX_KEY.into(), prefix.into());
             !select_topics(&catalog, &link, &named(EVERY_TOPIC), &source(&[("orders", false)]))
                 .topics
                 .is_empty()
         };
-        assert!(selects(&[("x", "a")]));
-        assert!(selects(&[("y", "x"), ("x", "a")]));
-        assert!(!selects(&[("b", "x"), ("x", "a")]), "a loop of three");
-        assert!(!selects(&[("x", "a"), ("x", "b")]), "a shorter route");
+        assert!(selects(&[("x", "a")], ""));
+        assert!(selects(&[("y", "x"), ("x", "a")], ""));
+        assert!(!selects(&[("b", "x"), ("x", "a")], ""), "a loop of three");
+        assert!(!selects(&[("x", "a"), ("x", "b")], ""), "a shorter route");
+        assert!(selects(&[("x", "a"), ("x", "b")], "a."), "the two copies have different names");
     }
 
     #[test]
