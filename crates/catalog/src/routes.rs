@@ -144,6 +144,16 @@ impl<'a> Routes<'a> {
         hops
     }
 
+    /// Returns the running mirrors in third clusters whose source is this topic of the link's destination.
+    pub fn next_hops(self, link: &Link, topic: &str) -> impl Iterator<Item = Hop<'a>> {
+        let downstream = self.links().filter(move |other| {
+            other.source_cluster_id == link.destination_cluster_id && !other.is_reverse_of(link)
+        });
+        let hops = downstream
+            .filter_map(move |link| Some(Hop { link, mirror: link.mirrors.get(&*link.mirror_name(topic))? }));
+        hops.filter(move |hop| hop.is_copy() && *hop.mirror.source_topic == *topic)
+    }
+
     /// Returns the mirror that a failback or a reversal has made of a source topic of the link. It may have stopped since.
     pub fn reversal(self, link: &Link, source_topic: &str) -> Option<Hop<'a>> {
         self.mirrors_at(&link.source_cluster_id, source_topic).find(|hop| hop.link.is_reverse_of(link))

@@ -48,7 +48,7 @@ fn check(result: &LateOffsets) -> Result<(), Failure> {
     }
     if result.offsets.is_empty() {
         return Err(Failure::new("the source has no offset of this group in a promoted topic of the link")
-            .hint("check the group's name. Topics that were failed over or reversed are left out"));
+            .hint("check the group's name. Topics that were failed over are left out"));
     }
     match count(result, &LateOutcome::Kept) {
         0 => Ok(()),

@@ -26,8 +26,8 @@ pub struct SyncOffsets {
     name: String,
     #[command(flatten)]
     scope: Scope,
-    /// Reset this group's destination offsets to the source's, even if that rewinds them, and remove synced
-    /// offsets that the source no longer has. The group must have no members at the destination. Repeat the flag for
+    /// Reset this group's destination offsets to the source's, even if that rewinds them, and remove its offsets
+    /// in the mirrors where the source has none. The group must have no members at the destination. Repeat the flag for
     /// several groups
     #[arg(long, value_name = "GROUP")]
     reset: Vec<String>,

@@ -8,7 +8,9 @@ use actors::lifecycle::preflight::PreflightError;
 use actors::lifecycle::preflight::failback::whole_link::PlannedTopic;
 use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{TopicOutcome, text};
+use catalog::failback::FailbackMode;
 use catalog::link_operation::OperationKind;
+use catalog::routes::Hop;
 use data_path::clusters::registry_topic;
 
 use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess, deletion};
@@ -81,8 +83,17 @@ impl TopicPlans<'_> {
             self.plan.deletions.push(deletion);
         }
         self.plan.warnings.extend(chosen.offsets.warning.clone());
-        for warning in &chosen.config_warnings {
-            self.config_warnings.entry(warning.clone()).or_default().insert(overwritten.to_string());
+        let is_restored = chosen.command.mode == FailbackMode::Restore;
+        let downstream =
+            self.facts.catalog.routes().next_hops(&self.facts.back, overwritten).filter(|_| is_restored);
+        let of_chains = downstream.map(|Hop { link, .. }| {
+            format!(
+                "link '{}' mirrors it onwards to '{}', and will see it as deleted and created again",
+                link.name, link.destination
+            )
+        });
+        for warning in chosen.config_warnings.iter().cloned().chain(of_chains) {
+            self.config_warnings.entry(warning).or_default().insert(overwritten.to_string());
         }
         self.accept(PlannedTopic::swap(chosen, read_at));
     }

@@ -53,3 +53,19 @@ fn the_request_has_only_the_selected_mirrors() {
         assert_eq!(decide(&body, false, &[Equal]).unwrap().request, expected);
     }
 }
+
+#[test]
+fn a_restore_names_the_links_that_mirror_its_topic_onwards() {
+    let mut test = TestLink::with(&[("a", Stopped), ("b", Stopped)]);
+    let mut onwards = Link::clone(TestLink::with(&[("a", Active), ("b", Active)]).link());
+    onwards.id = catalog::LinkId("onwards".into());
+    onwards.source_cluster_id = std::mem::replace(&mut onwards.destination_cluster_id, "south".into());
+    onwards.destination = "south".into();
+    test.catalog.links.insert(onwards.id.clone(), onwards.into());
+    let body = RevertLink::default();
+    let revert = Revert::admit(&test.catalog, test.link(), &body, true).unwrap().unwrap();
+    let facts = facts(&test, revert.scope(), &ReverseLink::Existing(link_id()), &[Ahead(2), Equal]);
+    let mut warnings = revert.decide(Some(facts)).unwrap().0.plan.warnings;
+    warnings.retain(|warning| warning.contains("onwards to 'south'"));
+    assert!(warnings.len() == 1 && warnings[0].starts_with("topic 'a': "), "{warnings:?}");
+}
