@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, MirrorStatus, NodeId};
+use catalog::{Link, MirrorStatus, NodeId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{log_dirs, offsets};
 use kafka::{Client, Error, Metadata};
@@ -248,10 +248,6 @@ async fn collect_responses<T: 'static>(
 fn is_denied_or_unsupported(error: &Error) -> bool {
     matches!(error, Error::Broker { code, .. } if *code == kafka::ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
         || matches!(error, Error::Unsupported { .. })
-}
-
-fn links_to<'a>(catalog: &'a Catalog, cluster_id: &'a Arc<str>) -> impl Iterator<Item = &'a Link> {
-    catalog.links.values().map(|link| &**link).filter(|link| link.destination_cluster_id == *cluster_id)
 }
 
 /// Returns the names of the fleet's mirror topics. Stopped mirrors are excluded, because clients write to
