@@ -75,6 +75,13 @@ impl World {
         self.phase = Phase::Normal;
     }
 
+    /// A failover has made the first half of the trip already.
+    pub fn round_trip(&mut self) {
+        let moves = if matches!(self.phase, Phase::FailedOver(_)) { 1 } else { 2 };
+        self.fail_back();
+        STREAMS.repeat(moves).into_iter().for_each(|stream| self.wave(stream));
+    }
+
     /// Waves run between east and west.
     pub fn wave(&mut self, stream: Stream) {
         let home = self.homes[stream].clone();
