@@ -20,7 +20,7 @@ use tests::wait_until;
 /// Lists the released binaries, separated as in `PATH`.
 const OLDER_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 /// The command level of the build under test.
-const LEVEL: u32 = 20;
+const LEVEL: u32 = 21;
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Runs `body` in a scenario of its own for each released binary.
