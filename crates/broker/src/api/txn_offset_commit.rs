@@ -98,7 +98,7 @@ fn commit(state: &mut State, broker: i32, request: &TxnOffsetCommitRequest) -> R
     let committer = Committer {
         member_id: &request.member_id,
         instance_id: request.group_instance_id.as_ref(),
-        generation: request.generation_id,
+        generation: request.generation_id_or_member_epoch,
     };
     let offsets = state.groups.committing_pending(group, committer)?;
     for (partition, committed) in accepted {

@@ -208,7 +208,7 @@ async fn offsets_of_a_group_count_when_their_transaction_is_committed() {
             .with_group_id(GroupId(text("group")))
             .with_producer_id(ProducerId(producer.producer_id))
             .with_producer_epoch(producer.epoch)
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(of("orders"));
         let refused = producer.wire.call(3, &offsets).await;
         assert_eq!(refused.topics[0].partitions[0].error_code, 48);

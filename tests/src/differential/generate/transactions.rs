@@ -62,7 +62,7 @@ pub fn commit_offsets(world: &mut ClusterModel, rng: &mut StdRng, version: i16) 
     if version >= MEMBERS_FROM_VERSION && rng.random_bool(0.6) {
         let membership = world.membership(&group).cloned().unwrap_or_default();
         let (generation, member, instance) = members::identity(&membership, rng, true);
-        request.generation_id = generation;
+        request.generation_id_or_member_epoch = generation;
         request.member_id = text(member);
         request.group_instance_id = instance.map(text);
     }
