@@ -40,6 +40,7 @@ pub fn value(settings: &Settings, broker: i32, config: &ConfigDef) -> String {
     match config.name {
         "auto.create.topics.enable" => settings.auto_create_topics.to_string(),
         "default.replication.factor" => settings.default_replication.to_string(),
+        "delete.topic.enable" => settings.delete_topic_enable.to_string(),
         "log.flush.start.offset.checkpoint.interval.ms" => settings.log_start_save_ms.to_string(),
         "log.retention.check.interval.ms" => settings.retention_check_ms.to_string(),
         "node.id" => broker.to_string(),

@@ -34,6 +34,8 @@ pub struct Settings {
     /// The seed for the ids that Kafka chooses at random.
     pub seed: u64,
     pub auto_create_topics: bool,
+    /// `delete.topic.enable`.
+    pub delete_topic_enable: bool,
     pub default_partitions: i32,
     pub default_replication: i16,
     pub socket_request_max_bytes: usize,
@@ -61,6 +63,7 @@ impl Settings {
             brokers,
             seed,
             auto_create_topics: false,
+            delete_topic_enable: true,
             default_partitions: 1,
             default_replication: 1,
             socket_request_max_bytes: 100 << 20,

@@ -12,6 +12,9 @@ use super::{ApiError, Handler, Step, outcome};
 use crate::fault::Caller;
 use crate::state::State;
 
+/// Clients of earlier versions do not know `TOPIC_DELETION_DISABLED`, and get `INVALID_REQUEST`.
+const DISABLED_CODE_FROM_VERSION: i16 = 3;
+
 pub(crate) struct DeleteTopics;
 
 impl Handler for DeleteTopics {
@@ -19,7 +22,14 @@ impl Handler for DeleteTopics {
 
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=6;
 
-    fn handle(state: &mut State, _: &Caller, request: DeleteTopicsRequest) -> Step<DeleteTopicsResponse> {
+    fn handle(
+        state: &mut State,
+        caller: &Caller,
+        request: DeleteTopicsRequest,
+    ) -> Step<DeleteTopicsResponse> {
+        if !state.settings.delete_topic_enable {
+            return Step::Done(deletion_disabled(&request, caller.version));
+        }
         let (mut names, mut ids) = (BTreeMap::new(), BTreeMap::new());
         let mut results = Vec::new();
         for name in request.topic_names {
@@ -49,6 +59,24 @@ impl Handler for DeleteTopics {
         }
         Step::Done(DeleteTopicsResponse::default().with_responses(results))
     }
+}
+
+/// Refuses every requested topic, whether or not it exists. Like Kafka, the response has no error message.
+fn deletion_disabled(request: &DeleteTopicsRequest, version: i16) -> DeleteTopicsResponse {
+    let code = if version >= DISABLED_CODE_FROM_VERSION {
+        Code::TopicDeletionDisabled
+    } else {
+        Code::InvalidRequest
+    };
+    let mut results = Vec::new();
+    for name in &request.topic_names {
+        results.push(topic_result(Some(name.as_str()), Uuid::nil(), Err(ApiError::from(code))));
+    }
+    for topic in &request.topics {
+        let name = topic.name.as_ref().map(|name| name.as_str());
+        results.push(topic_result(name, topic.topic_id, Err(ApiError::from(code))));
+    }
+    DeleteTopicsResponse::default().with_responses(results)
 }
 
 /// Returns the topics to delete, and adds an error to `results` for every other requested topic.

@@ -16,6 +16,9 @@ const TIMESTAMP_BOUNDS: [&str; 2] = ["message.timestamp.before.max.ms", "message
 pub enum ConfigRule {
     /// Setting one of these fails with `INVALID_CONFIG`.
     Refused(&'static [&'static str]),
+    /// Setting one of these fails with `POLICY_VIOLATION`, as under an operator's topic policy. The message names no
+    /// config, because a policy chooses its own words.
+    AgainstPolicy(&'static [&'static str]),
     /// Setting one of these succeeds without effect.
     Ignored(&'static [&'static str]),
     /// Setting any other config fails with `INVALID_CONFIG`.
@@ -67,6 +70,12 @@ impl Profile {
         for rule in &self.config_rules {
             match (*rule, value.trim().parse::<i64>()) {
                 (ConfigRule::Refused(names), _) if lists(names, key) => return Err(read_only(key)),
+                (ConfigRule::AgainstPolicy(names), _) if lists(names, key) => {
+                    return Err(ApiError::new(
+                        Code::PolicyViolation,
+                        "The topic policy forbids this request.",
+                    ));
+                }
                 (ConfigRule::OnlySettable(names), _) if !lists(names, key) => return Err(read_only(key)),
                 (ConfigRule::OnlySettable(_), _) if key == OLD_TIMESTAMP_BOUND => {
                     keys = TIMESTAMP_BOUNDS.to_vec()
@@ -124,6 +133,7 @@ mod tests {
         for (rule, expected) in [
             (ConfigRule::Refused(&["segment.*"]), Err(Code::InvalidConfig)),
             (ConfigRule::Refused(&["segment"]), Ok(Some("5"))),
+            (ConfigRule::AgainstPolicy(&[KEY]), Err(Code::PolicyViolation)),
             (ConfigRule::Ignored(&[KEY]), Ok(None)),
             (ConfigRule::OnlySettable(&[]), Err(Code::InvalidConfig)),
             (ConfigRule::OnlyKnown(&[]), Ok(None)),
