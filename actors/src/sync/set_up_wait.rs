@@ -19,6 +19,12 @@ pub enum SetUpWait {
         topic: Arc<str>,
     },
     Deletion(Arc<TopicAdminError>),
+    /// The cluster refuses the deletion that a restore needs. The link is that of the new mirror.
+    RefusedRestore {
+        error: Arc<TopicAdminError>,
+        link: Arc<str>,
+        cluster: Arc<str>,
+    },
     DeletedTopic {
         topic: Arc<str>,
     },
@@ -69,6 +75,18 @@ impl fmt::Display for SetUpWait {
                     TopicAdminError::Refused { code, .. } => advise_grant(f, code, "DELETE"),
                     TopicAdminError::Failed(_) => Ok(()),
                 }
+            }
+            Self::RefusedRestore { error, link, cluster } => {
+                write!(f, "cluster '{cluster}' to allow the topic's deletion: {error}")?;
+                if let TopicAdminError::Refused { code, .. } = **error {
+                    advise_grant(f, code, "DELETE")?;
+                }
+                // The text names no topic, so that many topics can share it.
+                write!(
+                    f,
+                    ". To give the restore up and keep the topic, run \
+                     'lockstep mirror delete TOPIC --link {link} --cluster {cluster}'"
+                )
             }
             Self::DeletedTopic { topic } => write!(f, "topic '{topic}' to be deleted"),
             Self::Creation { topic, code, message } => {

@@ -19,6 +19,7 @@ mod panics;
 mod prefix_readers;
 mod preparation;
 mod recovery;
+mod recovery_topic;
 mod redpanda_configs;
 mod restores;
 mod seeded;

@@ -29,16 +29,16 @@ fn config(client_id: &str) -> ClientConfig {
         .expect("configs")
 }
 
-fn other_fleet(clusters: &Clusters) -> Client {
+pub fn other_fleet(clusters: &Clusters) -> Client {
     Client::for_cluster(config(OTHER_FLEET), clusters.dial(), "west".into())
 }
 
-fn recorded_link() -> Link {
+pub fn recorded_link() -> Link {
     let configs = [(Link::RECOVERY_RECORD_KEY.to_owned(), "true".to_owned())].into();
     Link { id: mirror().link, destination_cluster_id: "west".into(), configs, ..Link::default() }
 }
 
-fn now_ms(clusters: &Clusters) -> i64 {
+pub fn now_ms(clusters: &Clusters) -> i64 {
     clusters.clocks().wall.now_ms()
 }
 
@@ -97,12 +97,12 @@ async fn a_record_replaces_the_former_one_until_its_writer_is_fenced() {
     let is_fenced =
         async || matches!(store::write(client, old, b"late", now, None).await, Err(StoreError::Taken(_)));
     assert!(is_fenced().await);
-    store::remove(client, old).await.expect("nothing to do");
+    store::remove(client, old, now).await.expect("nothing to do");
     assert_eq!(read().await, Some(b"old".to_vec()));
 
     clusters.west.with(|state| state.delete_topic(&topic));
     store::write(client, new, b"new", now, None).await.expect("written");
-    store::remove(client, new).await.expect("removed");
+    store::remove(client, new, now).await.expect("removed");
     assert_eq!(read().await, None);
     assert!(is_fenced().await, "the claim outlives the topic's deletion and the link");
 }

@@ -69,6 +69,15 @@ pub struct ResetGroup {
     pub consumer_group_id: String,
 }
 
+/// What a reset has found of a consumer group in the link's running mirrors.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ResetResult {
+    /// The number of the group's committed offsets at the destination. With 0, there was nothing to reset.
+    pub found_offsets: usize,
+    /// The number of those that were removed, because the source has none in their partitions.
+    pub removed_offsets: usize,
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SyncLateGroup {

@@ -17,6 +17,9 @@ pub struct ReplacedCopies {
     pub copies: Vec<ReplacedCopy>,
     /// The names in the request that have no mirror yet, or one that is not set up.
     pub unmirrored: Vec<String>,
+    /// Names the groups whose committed offsets Kafka deletes with the copies that were not given up before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

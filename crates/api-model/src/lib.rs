@@ -63,7 +63,7 @@ pub use forecasts::{CopyProgress, FillForecast, TopicFill};
 pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{
     GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsetRow, LateOffsets, LateOutcome, ResetGroup,
-    SyncLateGroup,
+    ResetResult, SyncLateGroup,
 };
 pub use kept_copies::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 pub use link_operations::{

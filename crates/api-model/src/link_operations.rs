@@ -135,6 +135,10 @@ pub struct LinkOperationRow {
     pub waiting_for: Option<String>,
     pub topics_total: u64,
     pub topics_pending: u64,
+    /// While a failover or promotion runs, sentences that say which topics have stopped and whether they are writable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub stop_notice: Option<String>,
     /// True if every pending topic waits for the preparation of the reverse link.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_preparation: bool,
@@ -207,6 +211,9 @@ pub struct OperationSummary {
     /// The time at which the block timeout cancels the promotion.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cancels_at: Option<String>,
+    /// True if the promotion is still running, but can no longer be cancelled.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops_are_final: bool,
     /// True if the promotion takes only a part of the link.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wave: bool,

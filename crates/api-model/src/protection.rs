@@ -148,6 +148,15 @@ pub struct Risk {
 }
 
 impl Risk {
+    /// Returns true if the risk may keep producers from a stopped topic.
+    pub fn may_prevent_writes(&self) -> bool {
+        use crate::ProblemKind::{self, AccessNotCopied, StopRemark, UnwritableConfig, WritesDenied};
+        let obstacles = [AccessNotCopied, StopRemark, UnwritableConfig, WritesDenied].map(ProblemKind::code);
+        // A pattern that stays expanded names its topics, and each of them has a literal grant.
+        let is_pattern = self.kind == AccessNotCopied.code() && self.topic_count > 0;
+        obstacles.contains(&self.kind.as_str()) && !is_pattern
+    }
+
     /// Returns the code, or the kind if an older node has sent none.
     pub fn code(&self) -> &str {
         if self.code.is_empty() { &self.kind } else { &self.code }

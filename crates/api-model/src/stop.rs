@@ -34,6 +34,9 @@ pub struct UnfinishedStop {
     pub waiting_for: Option<String>,
     /// The steps that have failed. Repeating the promotion or failover retries them.
     pub refusals: Vec<String>,
+    /// True if the topic has its ACLs and configs, so that only consumers must wait.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_only_offsets: bool,
 }
 
 /// Offsets below the end of a stopped topic whose records only the source has.

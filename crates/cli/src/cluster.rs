@@ -142,7 +142,10 @@ impl Create {
         }
         let body = CreateCluster { name: self.name, configs: input.entries()?, cluster_id: self.cluster_id };
         let options = ChangeOptions { dry_run: self.dry_run, no_validate: self.no_validate };
-        let row = remote.client().create_cluster(&body, options).map_err(|failure| input.explain(failure))?;
+        let row = remote
+            .client()
+            .create_cluster(&body, options)
+            .map_err(|failure| input.explain(with_cluster_hint(failure)))?;
         input.warn(&row.warnings);
         let action = if self.dry_run { "Would register" } else { "Registered" };
         print_message(&format!("{action} cluster '{}' (Kafka cluster id {}).", row.name, row.cluster_id));
@@ -166,7 +169,7 @@ impl Update {
         let row = remote
             .client()
             .update_cluster(&self.name, &body, options)
-            .map_err(|failure| input.explain(failure))?;
+            .map_err(|failure| input.explain(with_cluster_hint(failure)))?;
         input.warn(&row.warnings);
         print_message(&format!(
             "{} cluster '{}'.",
@@ -221,4 +224,14 @@ fn capabilities(row: &ClusterRow) -> Vec<(&'static str, String)> {
         row.capabilities.iter().filter_map(|one| Some(format!("{}: {}", one.name, one.detail.as_ref()?)));
     fields.extend(missing.map(|line| ("Missing", line)));
     fields
+}
+
+/// Replaces the usual advice to choose another name, which does not help if the brokers are already registered.
+fn with_cluster_hint(failure: Failure) -> Failure {
+    match failure.error_code {
+        Some(api_model::error::EXISTS) => {
+            failure.hint("run 'lockstep cluster list' to see the registered clusters")
+        }
+        _ => failure,
+    }
 }

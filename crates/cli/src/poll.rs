@@ -3,6 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use api_model::text::printable;
+
 use crate::failure::Failure;
 use crate::output::print_message;
 use crate::terminal::progress::ProgressBar;
@@ -12,6 +14,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The polls of a large link then take a fifth of a node's core.
 const PAUSE_PER_POLL_TIME: u32 = 4;
+/// Work that ends within this time of its first stop needs no announcement, because its result says the same.
+const ANNOUNCE_AFTER: Duration = Duration::from_millis(500);
+/// The number of stopped topics can change with every poll.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Returns the pause after a poll that took this long.
 pub fn pause_after(poll_time: Duration) -> Duration {
@@ -72,5 +78,56 @@ impl Poller {
 
     pub fn remaining(&self) -> Duration {
         self.limit.saturating_sub(self.started.elapsed())
+    }
+}
+
+/// Prints which topics are writable while the work goes on.
+#[derive(Default)]
+pub struct Announcer {
+    announced: String,
+    due_at: Option<Instant>,
+}
+
+impl Announcer {
+    pub fn show(&mut self, notice: Option<&str>) {
+        if let Some(notice) = notice
+            && self.should_announce(notice, Instant::now())
+        {
+            print_message(&printable(notice));
+        }
+    }
+
+    fn should_announce(&mut self, notice: &str, now: Instant) -> bool {
+        let due_at = *self.due_at.get_or_insert(now + ANNOUNCE_AFTER);
+        let is_due = now >= due_at && notice != self.announced;
+        if is_due {
+            notice.clone_into(&mut self.announced);
+            self.due_at = Some(now + ANNOUNCE_INTERVAL);
+        }
+        is_due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_notice_appears_once_and_soon() {
+        let began = Instant::now();
+        let mut announcer = Announcer::default();
+        for (ms, notice, is_printed) in [
+            (0, "one", false),
+            (500, "two", true),
+            (600, "all", false),
+            (3_500, "all", true),
+            (60_000, "all", false),
+        ] {
+            assert_eq!(
+                announcer.should_announce(notice, began + Duration::from_millis(ms)),
+                is_printed,
+                "{ms}"
+            );
+        }
     }
 }

@@ -48,12 +48,8 @@ pub fn with_relative_time(text: &str, loss: &Loss) -> String {
 
 /// Returns false if a risk may keep producers from a stopped topic.
 pub fn is_writable(protection: Option<&Protection>) -> bool {
-    use ProblemKind::{AccessNotCopied, StopRemark, UnwritableConfig, WritesDenied};
-    let obstacles = [AccessNotCopied, StopRemark, UnwritableConfig, WritesDenied].map(ProblemKind::code);
     let mut risks = protection.into_iter().flat_map(|protection| &protection.risks);
-    // A pattern that stays expanded names its topics, and each of them has a literal grant.
-    let is_pattern = |risk: &Risk| risk.kind == AccessNotCopied.code() && risk.topic_count > 0;
-    !risks.any(|risk| obstacles.contains(&risk.kind.as_str()) && !is_pattern(risk))
+    !risks.any(Risk::may_prevent_writes)
 }
 
 /// Returns an assessment for the failover command, without the advice to run that command.

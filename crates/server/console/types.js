@@ -36,6 +36,7 @@
  * @property {string} state
  * @property {string | null} back_link
  * @property {boolean} [wave]
+ * @property {boolean} [stops_are_final]
  * @property {string | null} started_at
  * @property {string | null} ended_at
  */
@@ -48,6 +49,7 @@
  * @property {string | null} waiting_for
  * @property {number} topics_total
  * @property {number} topics_pending
+ * @property {string} [stop_notice]
  * @property {OutcomeGroup[]} outcomes
  * @property {Deletion[]} deletions
  * @property {Protection | null} protection

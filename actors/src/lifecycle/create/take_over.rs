@@ -161,14 +161,25 @@ pub(super) async fn delete(context: &LinkContext, set: &[SetUp]) -> SetResult {
         due.iter().map(|(set_up, _)| (&*set_up.mirror.name, set_up.readings.topic.topic_id)).collect();
     let gate = all_open(due.iter().map(|(set_up, _)| set_up.gate.clone()));
     let deleted = topics::delete_topics(context.clusters.destination(), &ids, Some(gate)).await;
-    let deleted = deleted.map_err(|error| SetUpWait::Deletion(Arc::new(error.into())))?;
-    for ((_, result), deleted) in due.into_iter().zip(deleted) {
+    let deleted = deleted.unwrap_or_else(|error| vec![Err(error.into()); ids.len()]);
+    for ((set_up, result), deleted) in due.into_iter().zip(deleted) {
         match deleted {
             Ok(()) | Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => {}
-            Err(error) => *result = Err(SetUpWait::Deletion(Arc::new(error)).into()),
+            Err(error) => *result = Err(deletion_wait(context, &set_up.mirror, error).into()),
         }
     }
     Ok(results)
+}
+
+fn deletion_wait(context: &LinkContext, mirror: &MirrorTopic, error: TopicAdminError) -> SetUpWait {
+    let is_stuck = Kind::of(mirror) == Kind::Restore && topics::is_deletion_refused(&error);
+    let error = Arc::new(error);
+    match context.applied_link() {
+        Some(link) if is_stuck => {
+            SetUpWait::RefusedRestore { error, link: link.name.clone(), cluster: link.destination.clone() }
+        }
+        _ => SetUpWait::Deletion(error),
+    }
 }
 
 fn has_recorded_id(mirror: &MirrorTopic, found: &TopicMetadata) -> bool {

@@ -70,6 +70,11 @@ pub async fn copies(context: &LinkContext, link: &Link, due: &BTreeMap<Arc<str>,
                     "grant DELETE on it, or delete it with Kafka's tools",
                 ));
             }
+            Err(error) if topics::is_deletion_refused(&error) => {
+                records.push(link.deletion_command(copy, DeletionStep::CancelDeleting));
+                problems.push(not_deleted(copy, ProblemKind::Failed, &error.to_string()));
+            }
+            // The request may still take effect, so the copy stays marked.
             Err(error) => problems.push(not_deleted(copy, ProblemKind::Failed, &error.to_string())),
         }
     }

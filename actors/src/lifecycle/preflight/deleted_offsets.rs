@@ -88,6 +88,7 @@ pub(super) fn plan(
     ranges: &[ResumeRange],
     (can_save, must_read): (bool, bool),
 ) -> Result<OffsetsPlan, PreflightError> {
+    let named = format!("topic '{topic}'");
     let groups = match groups {
         Ok(groups) => groups,
         Err(error) if must_read && may_pass(error) => {
@@ -100,7 +101,7 @@ pub(super) fn plan(
             return Err(PreflightError::Unreachable { cluster: cluster.to_owned(), message });
         }
         Err(error) => {
-            return Ok(OffsetsPlan { warning: Some(unread(cluster, topic, error)), kept: [].into() });
+            return Ok(OffsetsPlan { warning: Some(unread(cluster, &named, error)), kept: [].into() });
         }
     };
     let (mut kept, mut lost) =
@@ -110,8 +111,8 @@ pub(super) fn plan(
         lost.extend(std::mem::take(&mut kept).into_keys());
         cause = "Lockstep can save them only when every node is upgraded";
     }
-    let warning = loss(cluster, topic, &lost).map(|loss| format!("{loss}. {cause}"));
-    Ok(OffsetsPlan { kept, warning: with_denied(warning, cluster, topic, &groups.denied) })
+    let warning = loss(cluster, &named, &lost).map(|loss| format!("{loss}. {cause}"));
+    Ok(OffsetsPlan { kept, warning: with_denied(warning, cluster, &named, &groups.denied) })
 }
 
 /// Names the groups whose offsets have outlasted the records of an empty topic that a new mirror would use.
@@ -136,45 +137,49 @@ pub(super) async fn warn_of_stale(destination: &Client, plans: &mut [Result<Mirr
     }
 }
 
-/// Returns the warning for deleting a destination topic, unless no group has an offset in it.
-pub async fn deletion_warning(destination: &Client, cluster: &str, topic: &Arc<str>) -> Option<String> {
-    let topics = [topic.clone()].into();
-    let read = tokio::time::timeout(READ_TIMEOUT, groups_of_topics(destination, &topics)).await;
+/// Returns the warning for deleting destination topics, unless no group has an offset in them.
+pub async fn deletion_warning(
+    destination: &Client,
+    cluster: &str,
+    topics: &BTreeSet<Arc<str>>,
+) -> Option<String> {
+    let named = api_model::text::named("topic", topics.iter(), LISTED_MAX);
+    let read = tokio::time::timeout(READ_TIMEOUT, groups_of_topics(destination, topics)).await;
     match read.unwrap_or_else(|_| Err(timed_out())) {
         Ok(groups) => {
             let read =
                 groups.iter().filter(|(_, offsets)| !offsets.is_empty()).map(|(group, _)| group.clone());
-            with_denied(loss(cluster, topic, &read.collect::<Vec<_>>()), cluster, topic, &groups)
+            with_denied(loss(cluster, &named, &read.collect::<Vec<_>>()), cluster, &named, &groups)
         }
-        Err(error) => Some(unread(cluster, topic, &error)),
+        Err(error) => Some(unread(cluster, &named, &error)),
     }
 }
 
 /// Adds the groups that Lockstep may not describe to a warning.
-fn with_denied(warning: Option<String>, cluster: &str, topic: &str, groups: &Groups) -> Option<String> {
+fn with_denied(warning: Option<String>, cluster: &str, topics: &str, groups: &Groups) -> Option<String> {
     let denied = || groups.iter().filter(|(_, offsets)| offsets.is_empty()).map(|(group, _)| group);
     let more = denied().next().map(|_| {
         format!(
-            "deleting topic '{topic}' on {cluster} also deletes any offsets in it of {}, on which Lockstep lacks DESCRIBE",
+            "deleting {topics} on {cluster} also deletes any offsets there of {}, on which Lockstep lacks DESCRIBE",
             named_groups(denied())
         )
     });
     warning.into_iter().chain(more).reduce(|first, second| format!("{first}; {second}"))
 }
 
-fn loss(cluster: &str, topic: &str, groups: &[String]) -> Option<String> {
+fn loss(cluster: &str, topics: &str, groups: &[String]) -> Option<String> {
     (!groups.is_empty()).then(|| {
         format!(
-            "deleting topic '{topic}' on {cluster} also deletes the committed offsets of {}. A group that gets no \
+            "deleting {topics} on {cluster} also deletes the committed offsets of {}. A group that gets no \
              offset from a sync starts at its auto.offset.reset, which by default skips all unread records",
             named_groups(groups.iter())
         )
     })
 }
 
-fn unread(cluster: &str, topic: &str, error: &Problem) -> String {
+fn unread(cluster: &str, topics: &str, error: &Problem) -> String {
     format!(
-        "deleting topic '{topic}' on {cluster} also deletes its committed offsets, and the groups that have any \
+        "deleting {topics} on {cluster} also deletes the committed offsets there, and the groups that have any \
          could not be read: {}",
         error.detail
     )

@@ -6,6 +6,7 @@
 //! needs an operator makes it unavailable immediately.
 
 use catalog::events::{LinkReport, LinkState};
+use catalog::{Catalog, Link};
 use data_path::status::outages::Outage;
 use data_path::status::registry::LinkView;
 use kafka::Error;
@@ -86,6 +87,21 @@ impl LinkAvailability {
             destination_error: self.destination.outage_error().map(ToString::to_string),
             since_ms: 0,
         }
+    }
+
+    /// Says what to do if the link has failed because an address leads to another registered cluster.
+    pub fn moved_address(&self, catalog: &Catalog, link: &Link) -> Option<String> {
+        let (_, Error::WrongCluster { found, .. }) = self.state_and_cause().1? else { return None };
+        let other = catalog.clusters.values().find(|cluster| *cluster.cluster_id == **found)?;
+        // Whoever may see the link may not know the fleet's other clusters.
+        let label = match [&link.source_cluster_id, &link.destination_cluster_id].contains(&&other.cluster_id)
+        {
+            true => format!("the registered cluster '{}'", other.name),
+            false => "another registered cluster".to_owned(),
+        };
+        Some(format!(
+            "its address leads to {label}, so set its bootstrap.servers to an address that never moves"
+        ))
     }
 
     /// Returns the outages of the source and of the destination.

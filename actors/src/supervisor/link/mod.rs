@@ -455,6 +455,12 @@ impl LinkSupervisorState {
     fn publish_status(&self) {
         let status_registry = &self.node_context.status_registry;
         status_registry.log_outages(&self.link, &self.availability.outages());
-        status_registry.set_link(&self.link.id, Some(self.availability.view()));
+        let mut view = self.availability.view();
+        if let Some(message) = &mut view.error_message {
+            let cause =
+                self.availability.moved_address(&self.node_context.catalog.applied().catalog, &self.link);
+            message.extend(cause.map(|cause| format!("; {cause}")));
+        }
+        status_registry.set_link(&self.link.id, Some(view));
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api_model::ResetResult;
 use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
@@ -36,7 +37,7 @@ pub fn reset<'a>(
     catalog: &'a Catalog,
     link: &'a Link,
     group: &'a str,
-) -> BoxFuture<'a, Result<Vec<PositionUpdate>, PreflightError>> {
+) -> BoxFuture<'a, Result<(Vec<PositionUpdate>, ResetResult), PreflightError>> {
     Box::pin(async move {
         let settings = settings(link)?;
         let Some(source_group) = settings.at_source(group) else {
@@ -69,7 +70,7 @@ pub fn reset<'a>(
             // The owners move the positions that are missing or behind.
             targets.retain(|at, target| current.get(at).is_some_and(|found| found.offset >= target.offset));
             groups::commit(&connection, group, &targets, None).await.map_err(failed)?;
-            return Ok(Vec::new());
+            return Ok((Vec::new(), ResetResult { found_offsets: current.len(), removed_offsets: 0 }));
         }
         let partitions = |mirror: &Arc<MirrorTopic>| {
             let name = mirror.name.clone();
@@ -80,9 +81,10 @@ pub fn reset<'a>(
         let (connection, there) = fetch(&destination, group, original).await.map_err(failed)?;
         let absent = absent_at_source((&source, &destination), link, &mirrors, source_group, &there).await;
         let absent = absent.map_err(|message| unreachable(link, message))?;
+        let result = ResetResult { found_offsets: there.len(), removed_offsets: absent.len() };
         let reset = offset_rules::reset::plan(catalog, link, group, there, absent);
         groups::commit(&connection, group, &reset.commits, None).await.map_err(failed)?;
-        Ok(reset.updates)
+        Ok((reset.updates, result))
     })
 }
 

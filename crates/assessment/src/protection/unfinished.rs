@@ -30,7 +30,11 @@ pub fn row(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<Unfin
     if let more @ 1.. = steps.refusals().count() - refusals.len() {
         refusals.push(format!("the offsets of {more} more groups were refused"));
     }
-    Some(UnfinishedStop { waiting_for: waiting_for(steps), refusals })
+    Some(UnfinishedStop {
+        waiting_for: waiting_for(steps),
+        refusals,
+        lacks_only_offsets: !steps.concerns_producers(),
+    })
 }
 
 /// Completes the phrase "The topic waits for", if a step is pending.

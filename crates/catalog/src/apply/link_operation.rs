@@ -199,18 +199,18 @@ impl Catalog {
     /// Returns the reason why the operation cannot start now.
     pub fn check_operation_start(&self, link: &Link, kind: OperationKind) -> Result<(), CommandError> {
         if let Some(running) = link.running_operation() {
-            let cancel = if running.phase == Phase::Held { ", or cancel it" } else { "" };
             return Err(illegal(
                 link,
-                &format!("has a running {}: wait until it ends{cancel}", running.kind.name()),
+                &format!("has a running {}: wait until it ends{}", running.kind.name(), self.way_out(link)),
             ));
         }
         if let Some(other) = self.failing_back_over(link) {
             return Err(illegal(
                 link,
                 &format!(
-                    "is still receiving the topics of link '{}': wait until that operation ends",
-                    other.name
+                    "is still receiving the topics of link '{}': wait until that operation ends{}",
+                    other.name,
+                    self.way_out(other)
                 ),
             ));
         }
@@ -230,6 +230,26 @@ impl Catalog {
                 Err(illegal(link, "has no stopped mirror: promote it first, or fail it over"))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Names the alternative to waiting for the link's running operation, if it has one.
+    fn way_out(&self, link: &Link) -> String {
+        let Some(running) = link.running_operation() else { return String::new() };
+        if running.phase == Phase::Held {
+            return ", or cancel it".to_owned();
+        }
+        let Some(receiving) = running.receiving_link(link).and_then(|id| self.links.get(id)) else {
+            return String::new();
+        };
+        let mut pending = receiving.mirrors.values().filter(|mirror| mirror.is_pending_failback());
+        match pending.find(|mirror| mirror.first_failure().is_none()) {
+            Some(mirror) => format!(
+                ". It is setting up topic '{0}'; if that cannot finish, give the topic up with \
+                 'lockstep mirror delete {0} --link {1} --cluster {2}'",
+                mirror.name, receiving.name, receiving.destination
+            ),
+            None => String::new(),
         }
     }
 
@@ -332,10 +352,7 @@ impl Catalog {
         let latest = link.operations.latest.as_ref();
         let promotion = latest.filter(|latest| matches!(latest.kind, OperationKind::Promotion { .. }));
         let promotion = promotion.ok_or_else(|| illegal(link, "is not being promoted as a whole"))?;
-        let mirrors = promotion.topics.keys().filter_map(|name| link.mirrors.get(name));
-        let waiting: Vec<_> = mirrors
-            .filter(|mirror| mirror.stop.is_some() && !mirror.is_fenced() && !mirror.is_landing())
-            .collect();
+        let waiting: Vec<_> = promotion.cancellable_mirrors(link).collect();
         match promotion.phase {
             Phase::Cancelled { .. } => return Ok(Outcome::Unchanged),
             Phase::Held => {

@@ -284,6 +284,12 @@ impl LinkOperation {
         if self.kind == OperationKind::Revert { Some(&link.id) } else { self.back.as_ref() }
     }
 
+    /// Returns the mirrors of this promotion of `link` whose stops are not final yet.
+    pub fn cancellable_mirrors<'a>(&'a self, link: &'a Link) -> impl Iterator<Item = &'a Arc<MirrorTopic>> {
+        let mirrors = self.topics.keys().filter_map(|name| link.mirrors.get(name));
+        mirrors.filter(|mirror| mirror.stop.is_some() && !mirror.is_fenced() && !mirror.is_landing())
+    }
+
     pub fn is_running(&self) -> bool {
         matches!(self.phase, Phase::Held | Phase::Running)
     }

@@ -91,6 +91,11 @@ impl Unfinished {
         self.steps().next().is_none()
     }
 
+    /// Returns true if a step is missing that producers may need.
+    pub fn concerns_producers(&self) -> bool {
+        self.acls.is_some() || self.configs.is_some()
+    }
+
     pub fn has_pending(&self) -> bool {
         self.steps().any(|(_, refusal)| refusal.is_none())
     }

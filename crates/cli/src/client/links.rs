@@ -2,13 +2,12 @@
 
 use api_model::{
     AlterConfigs, AlteredConfigs, CreateLink, DoctorReport, GroupOffsets, LateOffsets, LinkConfigRow,
-    LinkRow, ResetGroup, SyncLateGroup, TaskRow,
+    LinkRow, ResetGroup, ResetResult, SyncLateGroup, TaskRow,
 };
 
 use super::paths::{self, ALL, LinkName, Query};
 use super::received::{Response, parse};
 use super::{CHECK_TIME_MAX, ChangeOptions, Client};
-use crate::failure::Failure;
 
 /// The treatment of the mirrors that have not stopped when their link is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,8 +76,9 @@ impl Client {
         parse(self.get(&format!("{}/consumer-offsets", link.own_path()))?)
     }
 
-    pub fn reset_group(&self, link: &LinkName, body: &ResetGroup) -> Result<(), Failure> {
-        self.post(&format!("{}/consumer-offsets:reset", link.own_path()), body).map(drop)
+    /// A node of an older version sends no result.
+    pub fn reset_group(&self, link: &LinkName, body: &ResetGroup) -> Response<Option<ResetResult>> {
+        parse(self.post(&format!("{}/consumer-offsets:reset?include_result=true", link.own_path()), body)?)
     }
 
     pub fn sync_late_group(

@@ -386,9 +386,8 @@ fn parse_response(status: StatusCode, text: &str, has_key: bool) -> Result<Reque
     }
 }
 
-const OTHER_CLUSTER_HINT: &str = "another Kafka cluster responds at this address, so a retry does not help. Check the \
-    address. If the cluster was rebuilt, register it again: docs/come-back.md has the steps under \"The source was \
-    rebuilt\" and \"The destination was rebuilt\"";
+const OTHER_CLUSTER_HINT: &str = "another Kafka cluster responds at this address, so a retry does not help. Run \
+    'lockstep cluster describe NAME' for the cause and its cure, which docs/come-back.md explains";
 
 /// Nodes report another cluster id with the code of a short outage, so only the message shows the difference.
 fn names_other_cluster(message: &str) -> bool {

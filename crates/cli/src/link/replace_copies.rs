@@ -37,6 +37,7 @@ impl Replace {
         output::show(remote.output, &plan.json, || {
             output::table(&["TOPIC", "SOURCE DELETED", "OLD COPY"], plan.copies.iter().map(row))
         })?;
+        output::warn(&plan.warnings);
         let replaceable = plan.copies.iter().filter(|copy| copy.kept_because.is_none());
         let names: Vec<String> = replaceable.map(|copy| copy.mirror_topic_name.clone()).collect();
         let topics = output::counted(names.len(), "topic");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api_model::states::GroupOffsetState;
 use api_model::text::{flag, printable};
-use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup};
+use api_model::{GroupOffsetRow, GroupOffsets, ResetGroup, ResetResult};
 use clap::Args;
 use serde_json::json;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
@@ -48,9 +48,8 @@ impl SyncOffsets {
             return super::late_offsets::run(remote, client, &link, group, dry_run);
         }
         for group in reset {
-            client.reset_group(&link, &ResetGroup { consumer_group_id: group.clone() })?;
-            let group = printable(&group);
-            print_message(&format!("Reset group '{group}'. Its offsets are synced from the source again."));
+            let result = client.reset_group(&link, &ResetGroup { consumer_group_id: group.clone() })?;
+            print_message(&reset_message(&printable(&group), result.body));
         }
         let deadline = Instant::now() + LIMIT;
         let mut targets = TargetOffsets::default();
@@ -73,6 +72,20 @@ impl SyncOffsets {
         drop(bar);
         output::show(remote.output, &json!(status), || table(&status.out_of_step))?;
         outcome(&name, &status)
+    }
+}
+
+fn reset_message(group: &str, result: Option<ResetResult>) -> String {
+    match result {
+        Some(ResetResult { found_offsets: 0, .. }) => format!(
+            "Nothing was reset: consumer group '{group}' has no committed offset in the link's running mirrors. If \
+             you expected any, check the group's name."
+        ),
+        Some(ResetResult { removed_offsets: removed @ 1.., .. }) => format!(
+            "Reset group '{group}', and removed {} that the source does not have.",
+            output::counted(removed, "offset")
+        ),
+        _ => format!("Reset group '{group}'. Its offsets are synced from the source again."),
     }
 }
 
@@ -286,5 +299,15 @@ mod tests {
             message.ends_with("30 s: 1; the source: away") && hint.contains("task list l'"),
             "{message}; {hint}"
         );
+    }
+
+    #[test]
+    fn a_reset_says_what_it_has_found() {
+        let message = |found_offsets, removed_offsets| {
+            reset_message("app", Some(ResetResult { found_offsets, removed_offsets }))
+        };
+        assert!(message(0, 0).starts_with("Nothing was reset"));
+        assert!(message(2, 1).contains("removed 1 offset "));
+        assert_eq!(message(2, 0), reset_message("app", None));
     }
 }

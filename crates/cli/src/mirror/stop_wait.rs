@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api_model::MirrorRow;
+use api_model::ProblemKind::{StepPending, StepRefused};
 use api_model::states::MirrorStatus;
 use api_model::text::printable;
 
@@ -11,7 +12,7 @@ use super::shared_lines::{Kind, OWN_LINES_MAX, TopicLine, share};
 use super::stop::{StartedStops, abbreviated_list, stopped_line, with_transition_errors};
 use super::{Client, Failure, print_message};
 use crate::client::LinkName;
-use crate::poll::{Awaited, Poller};
+use crate::poll::{Announcer, Awaited, Poller};
 use crate::protection;
 use crate::terminal::progress::{ProgressBar, QUIET_TIME, Share};
 
@@ -68,6 +69,8 @@ struct AwaitedStops<'a> {
     /// The number of failures that have been printed.
     failures: usize,
     writable: usize,
+    open: OpenTopics,
+    announcer: Announcer,
     reporting: Reporting,
     /// The reasons of the last report.
     reported: Vec<TopicLine>,
@@ -82,6 +85,9 @@ impl Awaited for AwaitedStops<'_> {
             let Some(reason) = self.waiting.get_mut(topic) else { continue };
             let row = client.mirror(link, topic);
             let is_writable = row.as_ref().is_ok_and(|row| accepts_writes(&row.body));
+            if let Ok(row) = &row {
+                self.open.record(&row.body);
+            }
             let mut progress = row.map(|row| StopProgress::from_row(row.body, self.reporting));
             if let Some(path) = reversed {
                 progress = StopProgress::reversed(
@@ -117,7 +123,10 @@ impl Awaited for AwaitedStops<'_> {
     fn show_progress(&mut self, bar: &mut ProgressBar) {
         if self.started.len() <= OWN_LINES_MAX {
             self.print_results();
+            // The result of a finished topic has just been printed.
+            self.open.lacks_offsets.retain(|topic, _| self.waiting.contains_key(topic));
         }
+        self.announcer.show(self.open.notice().as_deref());
         if Instant::now() >= self.next_report && self.reasons() != self.reported {
             self.reported = self.reasons();
             self.next_report = Instant::now() + REPORT_AFTER;
@@ -145,6 +154,8 @@ impl<'a> AwaitedStops<'a> {
             failed: Vec::new(),
             failures: 0,
             writable: 0,
+            open: OpenTopics::default(),
+            announcer: Announcer::default(),
             reporting,
             reported: Vec::new(),
             next_report: Instant::now() + if reporting.is_verbose { Duration::ZERO } else { QUIET_TIME },
@@ -190,6 +201,46 @@ impl<'a> AwaitedStops<'a> {
             }
         };
         Err(Failure::new(printable(&message)))
+    }
+}
+
+/// The topics that accept producers, although the command still waits.
+#[derive(Default)]
+struct OpenTopics {
+    cluster: String,
+    /// Each topic has the value true while its consumers must wait.
+    lacks_offsets: BTreeMap<String, bool>,
+}
+
+impl OpenTopics {
+    fn record(&mut self, row: &MirrorRow) {
+        let unfinished = row.unfinished_stop.as_ref();
+        let Some(assessed) = &row.protection else { return };
+        // The risk of an owed step does not say whether producers need that step.
+        let owed_steps = [StepPending.code(), StepRefused.code()];
+        let has_obstacle =
+            assessed.risks.iter().any(|risk| risk.may_prevent_writes() && !owed_steps.contains(&risk.code()));
+        if row.stop_result.is_some()
+            && !has_obstacle
+            && unfinished.is_none_or(|unfinished| unfinished.lacks_only_offsets)
+        {
+            self.cluster.clone_from(&row.destination_cluster);
+            self.lacks_offsets.insert(row.mirror_topic_name.clone(), unfinished.is_some());
+        }
+    }
+
+    fn notice(&self) -> Option<String> {
+        let topics: Vec<String> = self.lacks_offsets.keys().cloned().collect();
+        let subject = match &topics[..] {
+            [] => return None,
+            [only] => format!("Topic '{only}' is"),
+            _ => format!("{} topics ({}) are", topics.len(), abbreviated_list(&topics)),
+        };
+        let mut notice = format!("{subject} writable on '{}' now.", self.cluster);
+        if self.lacks_offsets.values().any(|lacks| *lacks) {
+            notice.push_str(" Consumers must still wait for their offsets.");
+        }
+        Some(notice)
     }
 }
 
@@ -308,6 +359,17 @@ mod tests {
         assert!(!accepts_writes(&row));
         row.protection = Some(assessed(last_known(0), &[]));
         assert!(accepts_writes(&row));
+
+        let notice = |unfinished_stop| {
+            let mut open = OpenTopics::default();
+            open.record(&MirrorRow { unfinished_stop, ..row.clone() });
+            open.notice()
+        };
+        let unfinished =
+            |lacks_only_offsets| Some(UnfinishedStop { lacks_only_offsets, ..Default::default() });
+        assert!(notice(None).unwrap().ends_with("' now."));
+        assert!(notice(unfinished(true)).unwrap().ends_with("wait for their offsets."));
+        assert_eq!(notice(unfinished(false)), None);
     }
 
     #[test]
@@ -335,8 +397,11 @@ mod tests {
     #[test]
     fn a_stopped_topic_is_not_done_while_it_lacks_a_step() {
         let progress = |waiting_for: Option<&str>, refusals| {
-            let unfinished =
-                UnfinishedStop { waiting_for: waiting_for.map(Into::into), refusals: vec!["no ACL".into()] };
+            let unfinished = UnfinishedStop {
+                waiting_for: waiting_for.map(Into::into),
+                refusals: vec!["no ACL".into()],
+                lacks_only_offsets: false,
+            };
             let row = MirrorRow {
                 mirror_status: MirrorStatus::Stopped,
                 unfinished_stop: Some(unfinished),

@@ -51,7 +51,7 @@ table! {
         "Correct the files and variables that the client configs refer to on these nodes, or put the right configs \
          into client.properties and apply them.";
     AddressOfOtherCluster in Connection: Error =>
-        "The address leads to another cluster. If the cluster has only moved, put its address in place of HOST:PORT.";
+        "The address leads to another cluster. Put an address that stays with this cluster in place of HOST:PORT.";
     UnreachableThroughRelay in Connection: Error =>
         "Check that the relay runs, that its --allow lists every broker, and that it can reach them.";
     BrokerUnreachable in Connection: Error =>

@@ -277,7 +277,7 @@ table! {
     RecoveryRecordNotWritten(Warning, None) in RecoveryRecordNotWritten:
         "The link cannot write its recovery record at the destination. Mirroring goes on.",
         "If all nodes are lost, a new node finds no record of the link, or an outdated one.",
-        "Grant Lockstep CREATE, READ, WRITE and DELETE on the topics with the prefix __lockstep-recovery-. To do \
+        "Remove the cause that the message names, for the topics with the prefix __lockstep-recovery-. To do \
          without the record, run 'lockstep link update LINK --config recovery.record.enable=false'.";
     NotChecked(Warning, Incomplete) in NotChecked:
         "Something that the protection depends on could not be checked. A cluster is unavailable, a task has \

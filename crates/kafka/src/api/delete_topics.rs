@@ -15,6 +15,19 @@ use crate::net::connection::{Api, Connection, Gate};
 
 /// The first version that has topic ids.
 const BY_ID_VERSION: i16 = 6;
+/// Kafka sends `TOPIC_DELETION_DISABLED` without a message.
+const DELETION_DISABLED: &str =
+    "the cluster has delete.topic.enable=false, and changing that takes a restart";
+/// Before version 3 of the request, this code stands for `TOPIC_DELETION_DISABLED`.
+const INVALID_REQUEST: ErrorCode = ErrorCode(42);
+const REFUSALS: [ErrorCode; 6] = [
+    ErrorCode::TOPIC_DELETION_DISABLED,
+    ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+    ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+    ErrorCode::POLICY_VIOLATION,
+    ErrorCode::INCONSISTENT_TOPIC_ID,
+    INVALID_REQUEST,
+];
 
 pub(crate) static DELETE_TOPICS: Api = api!(
     DeleteTopics,
@@ -84,9 +97,22 @@ pub async fn delete_topics(
         })?;
         let is_missing = reply.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
         let code = if is_missing { ErrorCode::UNKNOWN_TOPIC_ID.0 } else { reply.error_code };
-        *result = check_admin_result(code, reply.error_message.as_ref());
+        *result = match ErrorCode(code) {
+            code @ ErrorCode::TOPIC_DELETION_DISABLED => {
+                Err(TopicAdminError::Refused { code, message: DELETION_DISABLED.to_owned() })
+            }
+            _ => check_admin_result(code, reply.error_message.as_ref()),
+        };
     }
     Ok(results)
+}
+
+/// Returns true if the request has certainly deleted nothing, and a repetition fails too until an operator acts.
+pub fn is_deletion_refused(error: &TopicAdminError) -> bool {
+    match error {
+        TopicAdminError::Refused { code, .. } => REFUSALS.contains(code),
+        TopicAdminError::Failed(error) => matches!(error, Error::Unsupported { .. }),
+    }
 }
 
 async fn send(

@@ -44,6 +44,14 @@ pub fn create(
             check_name("cluster_id", &given)?;
             (given, None)
         };
+        if !api.catalog().catalog.clusters.contains_key(body.name.as_str())
+            && let Some(other) = rebuilt_cluster::registered_label(api, &cluster_id)
+        {
+            return Err(already_registered(format!(
+                "Kafka cluster '{cluster_id}' already exists as {other}; use that one, or correct the address of '{}'",
+                body.name
+            )));
+        }
         api.encrypt_secrets(&mut checked.configs, &BTreeMap::new(), validate_only).await?;
         let cluster =
             Cluster { name: body.name.into(), cluster_id: cluster_id.into(), configs: checked.configs };
@@ -55,6 +63,10 @@ pub fn create(
         row.body.warnings = checked.warnings;
         Ok(row)
     })
+}
+
+fn already_registered(message: String) -> ApiError {
+    ApiError { code: api_model::error::EXISTS, ..ApiError::conflict(message) }
 }
 
 /// Changes a cluster's configs.
@@ -92,6 +104,9 @@ pub fn update<'a>(
         if should_probe {
             let info = api.probe(&cluster.name, &checked.configs).await.map_err(ApiError::from_probe)?;
             if is_rebuilt && info.cluster_id != *cluster.cluster_id {
+                if rebuilt_cluster::registered_label(api, &info.cluster_id).is_some() {
+                    return Err(already_registered(rebuilt_cluster::explain(api, cluster, &info.cluster_id)));
+                }
                 let action = rebuilt_cluster::replacement(&applied.catalog, cluster, &info.cluster_id)?;
                 api.submit(action.clone(), true).await?;
                 replacement = Some(action);
@@ -100,7 +115,7 @@ pub fn update<'a>(
             } else if info.cluster_id != *cluster.cluster_id {
                 return Err(ApiError::invalid(
                     "bootstrap.servers",
-                    rebuilt_cluster::explain(cluster, &info.cluster_id),
+                    rebuilt_cluster::explain(api, cluster, &info.cluster_id),
                 ));
             }
             probed = Some(info.capabilities);
@@ -214,7 +229,9 @@ async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resourc
             probed = Some(info.capabilities);
             (ClusterState::Active, None)
         }
-        Ok(Ok(facts)) => (ClusterState::Failed, Some(rebuilt_cluster::explain(cluster, &facts.cluster_id))),
+        Ok(Ok(facts)) => {
+            (ClusterState::Failed, Some(rebuilt_cluster::explain(api, cluster, &facts.cluster_id)))
+        }
         Ok(Err(error)) => (ClusterState::Unavailable, Some(error.to_string())),
         Err(_) => {
             let route = relay_of(&cluster.configs)

@@ -6,7 +6,7 @@
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::group_offsets::report::{self, OffsetReport};
 use actors::sync::group_offsets::{late, reset};
-use api_model::LateOffsets;
+use api_model::{LateOffsets, ResetResult};
 use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
@@ -19,11 +19,11 @@ use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 
 /// Makes a group follow the source again after its own commits at the destination.
-pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResult<()> {
+pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResult<ResetResult> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     let positions = reset::reset(&api.clients, &applied.catalog, link, group);
-    let positions = within(CHECK_TIMEOUT, destination_of(link), positions).await?;
+    let (positions, result) = within(CHECK_TIMEOUT, destination_of(link), positions).await?;
     let mut ended = moved::acknowledge(link, group);
     ended.extend(revert::end_risks(link, |named| named == group));
     for changes in ended.chunks(RISK_CHANGES_MAX) {
@@ -37,7 +37,7 @@ pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResu
     if let Some(change) = note {
         api.record_change(change).await?;
     }
-    Ok(())
+    Ok(result)
 }
 
 /// Copies the offsets that a group has committed at the source since its topics were promoted.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::lifecycle::deleted_topics::is_gone;
+use actors::lifecycle::preflight::{PreflightError, deleted_offsets};
 use api_model::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 use assessment::protection::is_stop_final;
 use assessment::snapshot::FleetSnapshot;
@@ -17,6 +18,7 @@ use kafka::client::confirm::topics::Presence;
 use tokio::time::timeout;
 
 use super::PROBE_TIMEOUT;
+use crate::api::preflight::destination_of;
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 
@@ -37,6 +39,7 @@ pub async fn replace(
     let wanted = body.mirror_topic_names.map(BTreeSet::from_iter);
     let mut copies = Vec::new();
     let mut actions = Vec::new();
+    let mut newly_replaced = BTreeSet::new();
     for copy in superseded_copies(link) {
         if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&*copy.name)) {
             continue;
@@ -44,6 +47,9 @@ pub async fn replace(
         let kept_because = copy.reason_to_keep().map(str::to_owned);
         if kept_because.is_none() {
             actions.push(link.deletion_command(copy, DeletionStep::RequestReplacement));
+            if !copy.source_deletion.is_some_and(|deletion| deletion.is_replacement_requested) {
+                newly_replaced.insert(copy.name.clone());
+            }
         }
         copies.push(ReplacedCopy {
             mirror_topic_name: copy.name.to_string(),
@@ -56,6 +62,16 @@ pub async fn replace(
             "link '{name}' is paused, and deletes no copy: resume it first"
         )));
     }
+    let mut warnings = Vec::new();
+    // A client that waits repeats its dry run, which must not read all groups each time.
+    if !newly_replaced.is_empty() {
+        let destination =
+            api.clients.destination_for_changes(&applied.catalog, link).map_err(PreflightError::from)?;
+        let cluster = destination_of(link);
+        warnings.extend(
+            Box::pin(deleted_offsets::deletion_warning(&destination, &cluster, &newly_replaced)).await,
+        );
+    }
     if !validate_only {
         for actions in actions.chunks(SUBMITTED_AT_ONCE) {
             let submissions: Vec<_> =
@@ -67,6 +83,7 @@ pub async fn replace(
         |name: &String| link.mirrors.get(name.as_str()).is_some_and(|mirror| mirror.producer.is_some());
     Ok(ReplacedCopies {
         copies,
+        warnings,
         unmirrored: wanted.into_iter().flatten().filter(|name| !is_set_up(name)).collect(),
     })
 }

@@ -79,6 +79,9 @@ pub fn change<'a>(
             schema_sync::check_link(api, &applied.catalog, Some(link), &altered, options.should_probe)
                 .await?,
         );
+        if options.should_probe && !link.keeps_record() {
+            checked.warnings.extend(super::recovery::creation_warning(api, &applied.catalog, &altered).await);
+        }
         if link.keeps_record() && !altered.keeps_record() {
             super::recovery::check_not_taken(api, &applied.catalog, link).await?;
         }

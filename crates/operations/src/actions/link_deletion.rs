@@ -140,7 +140,7 @@ async fn check_destination(api: &Api, catalog: &Catalog, link: &Link, abandons: 
         Some(id) if !abandons && id != *cluster.cluster_id => format!(
             "the mirrors of link '{}' cannot be stopped: {}",
             link.name,
-            rebuilt_cluster::explain(cluster, &id)
+            rebuilt_cluster::explain(api, cluster, &id)
         ),
         _ => return Ok(()),
     };

@@ -149,6 +149,9 @@ pub fn create<'a>(
         selected
             .warnings
             .extend(schema_sync::check_link(api, &applied.catalog, None, &link, should_probe).await?);
+        if should_probe {
+            selected.warnings.extend(super::recovery::creation_warning(api, &applied.catalog, &link).await);
+        }
         new.configs.clone_from(&link.configs);
         let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
         row.body.warnings = [left_out, checked.warnings, selected.warnings].concat();
@@ -291,7 +294,10 @@ async fn registered_source(
     if should_probe {
         let info = api.probe(&source.name, &source.configs).await;
         let facts = info.map_err(|e| ApiError::invalid(validate::SOURCE_CLUSTER, e))?;
-        check_cluster_id(validate::SOURCE_CLUSTER, Some(&source.cluster_id), &facts.cluster_id)?;
+        if facts.cluster_id != *source.cluster_id {
+            let problem = rebuilt_cluster::explain(api, source, &facts.cluster_id);
+            return Err(ApiError::invalid(validate::SOURCE_CLUSTER, problem));
+        }
         probed = Some(facts.capabilities);
     }
     Ok(LinkSource { cluster_id: source.cluster_id.to_string(), name: Some(source.name.clone()), probed })

@@ -21,6 +21,7 @@ use consensus::Applied;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
+use super::giving_up;
 use super::mirrors::{find_mirror, row};
 use crate::api::Api;
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, within};
@@ -63,7 +64,7 @@ pub fn delete<'a>(
         let warnings = {
             let applied = api.catalog();
             let (link, mirror) = find_mirror(&applied.catalog, cluster, link, topic)?;
-            Box::pin(lost_offsets(api, &applied.catalog, link, mirror, options.delete_topic)).await
+            Box::pin(consequences(api, &applied.catalog, link, mirror, options.delete_topic)).await
         };
         let applied = api.catalog();
         let (link, mirror) = find_mirror(&applied.catalog, cluster, link, topic)?;
@@ -73,6 +74,7 @@ pub fn delete<'a>(
         }
         let delete = match options.abandon {
             true => Action::AbandonMirror { mirror: link.key(&mirror.name) },
+            false if mirror.is_reverting => giving_up::revert_command(link, mirror, api.clock.now_ms()),
             false => Action::DeleteMirror { mirror: link.key(&mirror.name) },
         };
         // The task continues if the client disconnects, or if the outcome of the deletion is in doubt.
@@ -81,6 +83,7 @@ pub fn delete<'a>(
         let note = options
             .delete_topic
             .then(|| Change::TopicDeletionRequested { link: LinkName::of(link), topic: mirror.name.clone() });
+        let note = note.or_else(|| mirror.is_reverting.then(|| giving_up::revert_note(link, mirror)));
         if let Err(error) = api.submit_with(delete, note, options.validate_only).await {
             if let Some(fencing) = fencing
                 && error.code != IN_DOUBT
@@ -90,7 +93,9 @@ pub fn delete<'a>(
             return Err(error);
         }
         let mut mirror_row = row(api, &applied.catalog, link, mirror).await.body;
-        if !options.validate_only && !warnings.is_empty() {
+        if !options.validate_only && mirror.is_pending_failback() {
+            tracing::warn!(link = %link.name, topic, ?warnings, "a topic's failback or revert was given up");
+        } else if !options.validate_only && !warnings.is_empty() {
             tracing::warn!(link = %link.name, topic, ?warnings, "the deletion of a mirror drops committed offsets");
         }
         mirror_row.warnings = warnings;
@@ -123,6 +128,27 @@ pub fn delete<'a>(
     })
 }
 
+/// Returns the warnings of the deletion.
+async fn consequences(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    mirror: &MirrorTopic,
+    deletes_topic: bool,
+) -> Vec<String> {
+    if !mirror.is_pending_failback() {
+        return lost_offsets(api, catalog, link, mirror, deletes_topic).await;
+    }
+    let has_former_topic = giving_up::has_former_topic(api, catalog, link, mirror).await;
+    let mut warnings = Vec::new();
+    // A topic that still exists has its committed offsets, so nobody needs the saved ones.
+    if !has_former_topic {
+        warnings = lost_offsets(api, catalog, link, mirror, deletes_topic).await;
+    }
+    warnings.push(giving_up::warning(link, mirror, has_former_topic));
+    warnings
+}
+
 /// Returns warnings that name the groups whose committed offsets the deletion loses.
 async fn lost_offsets(
     api: &Api,
@@ -144,7 +170,8 @@ async fn lost_offsets(
         && let Ok(destination) = api.clients.destination_for_changes(catalog, link)
     {
         let cluster = destination_of(link);
-        warnings.extend(deleted_offsets::deletion_warning(&destination, &cluster, &mirror.name).await);
+        let topics = [mirror.name.clone()].into();
+        warnings.extend(deleted_offsets::deletion_warning(&destination, &cluster, &topics).await);
     }
     warnings
 }

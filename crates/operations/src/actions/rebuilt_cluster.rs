@@ -1,6 +1,6 @@
 //! Recognises a registered cluster whose address now leads to another Kafka cluster, and names the way out.
 
-use catalog::{Action, Catalog, Cluster};
+use catalog::{Action, Catalog, Cluster, Link};
 use settings::link_keys::{ACL_SYNC_ENABLE, ACL_SYNC_MODE};
 
 use super::PROBE_TIMEOUT;
@@ -19,18 +19,51 @@ pub async fn problem(api: &Api, cluster: &Cluster) -> Option<String> {
     reported_id(api, cluster)
         .await
         .filter(|found| **found != *cluster.cluster_id)
-        .map(|id| explain(cluster, &id))
+        .map(|id| explain(api, cluster, &id))
 }
 
-pub fn explain(cluster: &Cluster, found: &str) -> String {
+/// Names the registered cluster with this Kafka cluster id, as far as the caller may know it.
+pub fn registered_label(api: &Api, cluster_id: &str) -> Option<String> {
+    let catalog = &api.catalog().catalog;
+    let name = &catalog.clusters.values().find(|cluster| *cluster.cluster_id == *cluster_id)?.name;
+    Some(match api.caller.has_cluster(catalog, name) {
+        true => format!("the registered cluster '{name}'"),
+        false => "another registered cluster".to_owned(),
+    })
+}
+
+/// Describes the cluster id `found` at the cluster's address, with only the cures that fit the catalog.
+pub fn explain(api: &Api, cluster: &Cluster, found: &str) -> String {
     let Cluster { name, cluster_id, .. } = cluster;
-    format!(
-        "the brokers belong to Kafka cluster '{found}', not '{cluster_id}'. If cluster '{name}' has moved, correct \
-         its address. If it is a rebuilt source, fail its links over, run 'lockstep cluster update {name} --rebuilt', \
-         and fail back. Otherwise delete each link to it with 'lockstep link delete LINK --abandon-mirrors' \
-         and each link from it with --failover-mirrors, run 'lockstep cluster delete {name}', and create the \
-         cluster, links and mirrors again"
-    )
+    let mismatch = format!("the brokers belong to Kafka cluster '{found}', not '{cluster_id}'");
+    if let Some(other) = registered_label(api, found) {
+        return format!(
+            "{mismatch}: this address of '{name}' leads to {other}. Give '{name}' an address that never moves, with \
+             'lockstep cluster update {name} --config bootstrap.servers=HOST:PORT'"
+        );
+    }
+    let cure = cure_after_rebuild(&api.catalog().catalog, cluster);
+    format!("{mismatch}. If cluster '{name}' has moved, correct its address. If it was rebuilt, {cure}")
+}
+
+/// Leaves out the standby links, which hold nothing that a rebuild could have lost.
+fn links_in_use(catalog: &Catalog) -> impl Iterator<Item = &Link> {
+    let links = catalog.links.values().map(|link| &**link);
+    links.filter(|link| !link.mirrors.is_empty() || link.auto_creates_mirrors())
+}
+
+fn cure_after_rebuild(catalog: &Catalog, cluster: &Cluster) -> String {
+    let name = &cluster.name;
+    let is_source = links_in_use(catalog).any(|link| link.source_cluster_id == cluster.cluster_id);
+    let is_destination = links_in_use(catalog).any(|link| link.destination == *name);
+    let accept = format!("run 'lockstep cluster update {name} --rebuilt'");
+    let abandon = "delete each link to it with 'lockstep link delete LINK --abandon-mirrors'";
+    match (is_source, is_destination) {
+        (false, false) => accept,
+        (true, false) => format!("fail its links over, {accept}, and fail back"),
+        (false, true) => format!("{abandon}, {accept}, and create those links and their mirrors again"),
+        (true, true) => format!("fail over each link from it, {abandon}, {accept}, and fail back"),
+    }
 }
 
 pub const DISOWNED_ACLS: &str = "the ACLs that links have copied from the former cluster now belong to their \
@@ -53,8 +86,12 @@ pub fn replacement(catalog: &Catalog, cluster: &Cluster, found: &str) -> ApiResu
     })
 }
 
-/// Returns the commands that remove a rebuilt cluster. Links from it are left out, because the caller may not see them.
-pub fn removal_commands(catalog: &Catalog, name: &str) -> Vec<String> {
+/// Returns the commands that accept a rebuilt source, or remove a rebuilt destination. Links from it are left out, because
+/// the caller may not see them.
+pub fn commands(catalog: &Catalog, name: &str) -> Vec<String> {
+    if links_in_use(catalog).all(|link| *link.destination != *name) {
+        return vec![lockstep("cluster update", name, " --rebuilt")];
+    }
     let flags = flag("cluster", name) + " --abandon-mirrors";
     let links = catalog.links.values().filter(|link| *link.destination == *name);
     links

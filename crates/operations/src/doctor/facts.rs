@@ -72,6 +72,8 @@ pub struct ClusterFacts {
     pub own_principals: BTreeSet<String>,
     /// Each node's result, or the reason why it has none, by node name.
     pub reach: BTreeMap<String, Result<Reach, String>>,
+    /// Names the other registered cluster that this node finds at the bootstrap address.
+    pub leads_to: Option<String>,
     pub relay: Option<RelayRow>,
     /// The addresses at which the nodes accept relays.
     pub relay_addresses: Vec<String>,

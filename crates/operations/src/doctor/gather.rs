@@ -40,6 +40,16 @@ pub async fn within<T, E: Display>(
     result.map_err(|error| error.to_string())
 }
 
+/// Names the registered cluster that responds in place of the client's own.
+async fn registered_at_address(api: &Api, client: &Client) -> Option<String> {
+    match tokio::time::timeout(IDENTITY_TIMEOUT, client.metadata(Some(&[]))).await {
+        Ok(Err(kafka::Error::WrongCluster { found, .. })) => {
+            crate::actions::rebuilt_cluster::registered_label(api, &found)
+        }
+        _ => None,
+    }
+}
+
 /// Checks the connections of all nodes, and reads Lockstep's principal and the cluster's capabilities.
 pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Client) -> ClusterFacts {
     let Some(found) = target.find(catalog) else { return ClusterFacts::default() };
@@ -50,6 +60,8 @@ pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Clie
     let (own, mut results, relay) =
         tokio::join!(reach::check(client), reach::ask_others(&api.fleet, catalog, target), relay);
     let is_reached = !own.brokers.is_empty();
+    let is_another_cluster = own.problems.iter().any(|problem| problem.cause == reach::Cause::WrongCluster);
+    let leads_to = if is_another_cluster { registered_at_address(api, client).await } else { None };
     results.push((api.fleet.node_id, Ok(own)));
     let deadline = Instant::now() + IDENTITY_TIMEOUT;
     let principal = within(deadline, client.principal()).await.ok().flatten();
@@ -70,6 +82,7 @@ pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Clie
             && principal.as_ref().and_then(|name| name.strip_prefix("User:")).is_some_and(is_public),
         principal,
         reach: results.into_iter().map(|(node, result)| (node_name(catalog, node), result)).collect(),
+        leads_to,
         relay,
         relay_addresses: catalog.relays.node_addresses.values().map(ToString::to_string).collect(),
         is_reached,

@@ -39,7 +39,9 @@ export function progress(at, rows) {
     return status && status !== 'STOPPED' ? { link: back, name: topic, isDone: /ACTIVE|PAUSED/.test(status) } : { link: at, name, isDone: false };
   });
   const done = items.filter(item => item.isDone).length;
+  const reversing = rows.filter((row, index) => !items[index].isDone && hasFinishedStop(topicOf(at, row.mirror_topic_name))).length;
   return [
+    reversing > 0 && h('p', h('strong', `Stopped on ${at.cluster}: ${count(reversing, 'topic')}. Clients need not wait for the reverse direction.`)),
     h('div.field', h('span', { role: 'status' }, `${number(done)} of ${number(items.length)} finished`), h('progress', { value: done, max: items.length })),
     h('ul.progress', items.toSorted((a, b) => a.isDone - b.isDone).slice(0, LISTED_MAX).map(progressRow)),
     items.length > LISTED_MAX && muted(`The link's page shows the other ${count(items.length - LISTED_MAX, 'topic')}.`),

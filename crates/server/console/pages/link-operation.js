@@ -33,6 +33,7 @@ export function operationButtons(link, successor) {
   const failOver = isMirroring && change('operator', 'Fail over link', () => failOverLink(link), 'danger');
   // The source can be lost during a promotion, so the failover stays available.
   const isPromoting = kind === 'PROMOTION' && link.operation?.state === 'RUNNING' && isMirroring;
+  if (isPromoting && link.operation?.stops_are_final) return failOver;
   if (isPromoting) return [change('operator', 'Cancel link promotion', () => cancelLinkPromotion(link)), failOver];
   if (stage === 'changing') return false;
   if (stage === 'outage') return failOver;

@@ -37,10 +37,11 @@ export const outcomes = row => [
 ];
 
 /** @param {Operation} row */
-export function progressBar({ operation, topics_total: total, topics_pending: pending, waiting_for }) {
+export function progressBar({ operation, topics_total: total, topics_pending: pending, waiting_for, stop_notice }) {
   return operation.state === 'RUNNING' && h('div.field',
     h('span', { role: 'status' }, `${number(total - pending)} of ${number(total)} finished`),
     h('progress', { value: total - pending, max: total, 'aria-label': 'Finished topics' }),
+    stop_notice && h('p', h('strong', stop_notice)),
     waiting_for && h('p', `Waits for: ${waiting_for}`));
 }
 

@@ -61,6 +61,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("health/slow_fill", &["mirror create"]),
     ("codes/src/doctor/table", &["link delete"]),
     ("/rebuilt_cluster", &["link delete"]),
+    ("/rebuilt_cluster", &["cluster update"]),
     ("/links.rs", &["cluster create"]),
 ];
 

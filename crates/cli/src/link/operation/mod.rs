@@ -278,13 +278,19 @@ impl<'a> Invocation<'a> {
 
     fn follow(mut self, mut row: Received<LinkOperationRow>) -> Result<(), Failure> {
         if let Some(limit) = self.flags.wait {
+            let at_interrupt = block::InterruptNotice::default();
+            at_interrupt.update(&self.link.name, &row);
             if let Some(notice) = block::notice(&self.link.name, &row.destination_cluster, &row.operation) {
-                block::print_at_interrupt(format!("The operation continues. {notice}"));
+                at_interrupt.print_at_interrupt();
                 print(&[notice]);
             }
             print(&self.report.warnings(&row));
             row = wait::follow(row, limit, ProgressBar::for_stop(self.flags.verbose), || {
-                self.client.operation(&self.link)
+                let latest = self.client.operation(&self.link)?;
+                if let Some(latest) = &latest {
+                    at_interrupt.update(&self.link.name, latest);
+                }
+                Ok(latest)
             })?;
         }
         let saved = self.ends.save(&self.link.name, &row);

@@ -96,6 +96,7 @@ impl Report {
     pub fn result(&mut self, row: &LinkOperationRow) -> Vec<String> {
         let mut lines = self.notices(row);
         lines.extend(row.outcomes.iter().map(|group| outcome(row, group)));
+        lines.extend(row.stop_notice.clone());
         lines.extend(row.waiting_for.iter().map(|what| format!("Waiting for {what}")));
         lines.extend(row.next_steps.iter().cloned());
         if row.operation.state == OperationState::Running && !row.awaits_preparation {

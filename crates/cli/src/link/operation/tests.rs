@@ -245,3 +245,17 @@ fn an_error_does_not_repeat_a_warning() {
     report.notices(&LinkOperationRow { warnings: vec!["Recover.".into()], ..row(1, "PLANNED").body });
     assert_eq!(error(&report), "no leader. See the warning above.");
 }
+
+#[test]
+fn a_final_promotion_names_its_writable_topics_and_advises_no_cancellation() {
+    let mut row = row(1, "RUNNING").body;
+    row.operation.blocks_writes = true;
+    let notice = block::InterruptNotice::default();
+    notice.update("east-west", &row);
+    assert!(notice.text().ends_with("--cancel"));
+    row.operation.stops_are_final = true;
+    row.stop_notice = Some("It is writable.".into());
+    notice.update("east-west", &row);
+    assert!(notice.text().contains("It is writable.") && !notice.text().contains("--cancel"));
+    assert_eq!(Report::new(false).result(&row)[0], "It is writable.");
+}

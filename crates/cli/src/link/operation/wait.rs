@@ -6,7 +6,7 @@ use api_model::{LinkOperationRow, OperationState, SchemaSyncState};
 
 use crate::client::Received;
 use crate::failure::Failure;
-use crate::poll::{Awaited, Poller};
+use crate::poll::{Announcer, Awaited, Poller};
 use crate::terminal::progress::{ProgressBar, Share};
 
 /// The time to wait for the release of the schema registry, once the mirrors have stopped.
@@ -22,9 +22,9 @@ pub fn follow(
     fetch: impl FnMut() -> Result<Option<Row>, Failure>,
 ) -> Result<Row, Failure> {
     let mut poller = Poller::start(limit);
-    let mut operation = AwaitedOperation { row, fetch };
+    let mut operation = AwaitedOperation { row, fetch, announcer: Announcer::default() };
     poller.follow(&mut operation, &mut bar)?;
-    let AwaitedOperation { mut row, mut fetch } = operation;
+    let AwaitedOperation { mut row, mut fetch, .. } = operation;
     let deadline = Instant::now() + RELEASE_WAIT.min(poller.remaining());
     while is_releasing(&row) && Instant::now() < deadline {
         poller.pause();
@@ -40,6 +40,7 @@ pub fn follow(
 struct AwaitedOperation<F> {
     row: Row,
     fetch: F,
+    announcer: Announcer,
 }
 
 impl<F: FnMut() -> Result<Option<Row>, Failure>> Awaited for AwaitedOperation<F> {
@@ -63,6 +64,7 @@ impl<F: FnMut() -> Result<Option<Row>, Failure>> Awaited for AwaitedOperation<F>
 
     fn show_progress(&mut self, bar: &mut ProgressBar) {
         let row = &self.row;
+        self.announcer.show(row.stop_notice.as_deref());
         let done = row.topics_total.saturating_sub(row.topics_pending);
         let reason = row.waiting_for.as_ref().map(|what| format!("; waiting for {what}")).unwrap_or_default();
         let share = Share { done: done as i64, total: row.topics_total as i64 };

@@ -2,6 +2,7 @@
 //!
 //! No record has a key, and each value starts with a byte for its kind. A claim continues with its generation and its time
 //! (8 bytes each). A fragment of a recovery record continues with its [`Version`] (32), its index (4) and its content.
+//! A record of zero bytes replaces a removed record in a topic that cannot be trimmed.
 
 use std::collections::BTreeMap;
 
@@ -121,6 +122,11 @@ impl Assembler {
         }
     }
 
+    /// Returns true if no fragment below `offset` can belong to a newer version than the one that was found.
+    pub fn is_newest_from(&self, offset: i64) -> bool {
+        self.newest.as_ref().is_some_and(|(version, _)| version.after_offset >= offset)
+    }
+
     pub fn finish(self) -> Result<StoredRecord, &'static str> {
         let (version, bytes) = self.newest.ok_or("it holds no complete record")?;
         if crc32c(&bytes) != version.crc {
@@ -153,6 +159,14 @@ mod tests {
         for late in [written(0, 9, b"old fleet"), written(1, 4, b"old manager"), written(1, 5, b"in doubt")] {
             assert_eq!(read(&[written(1, 5, b"new"), late].concat()), Ok(b"new".to_vec()));
         }
+    }
+
+    #[test]
+    fn a_late_write_at_the_end_of_the_log_does_not_end_the_search() {
+        let mut assembler = Assembler::default();
+        assembler.push(&written(0, 4, b"late")[0]);
+        assert!(!assembler.is_newest_from(5));
+        assert!(assembler.is_newest_from(4));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Keeps a link's recovery record, and the claims of the fleets that have recovered the link, in a topic at its
 //! destination (ADR 31). The record's bytes are opaque here.
 
+mod creation;
 mod error;
 mod layout;
 mod topic;
@@ -11,10 +12,12 @@ use catalog::ownership::{LinkOwnership, RECORD_PREFIX, Takeover};
 use catalog::{Link, LinkId};
 use futures_util::future::BoxFuture;
 use kafka::Client;
+use kafka::api::topics::is_deletion_refused;
 use kafka::net::connection::Gate;
 use tokio::time::{Instant, sleep};
 
 use crate::config::timeouts::RECOVERY_WAIT;
+use creation::can_trim;
 pub use error::StoreError;
 use layout::{Assembler, Version};
 pub use layout::{RECORD_BYTES_MAX, StoredRecord};
@@ -24,6 +27,8 @@ use topic::{CLAIMS, RECORDS, RecoveryTopic};
 /// A takeover repeats its last check for this long, so that a leader election does not cost another wait.
 const LAST_CHECK_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_WAIT: Duration = Duration::from_millis(500);
+/// The number of fragments with which a reader starts in a topic that still has the former records.
+const TAIL_FRAGMENTS: i64 = 4;
 
 type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
@@ -38,9 +43,31 @@ pub async fn list(client: &Client) -> Result<Vec<LinkId>, StoreError> {
 pub fn read<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, Option<StoredRecord>> {
     Box::pin(async move {
         let Some(topic) = RecoveryTopic::find(client, link).await? else { return Ok(None) };
-        let mut assembler: Option<Assembler> = None;
-        topic.scan(RECORDS, |_, value| assembler.get_or_insert_default().push(value)).await?;
-        assembler.map(Assembler::finish).transpose().map_err(|why| topic.damaged(why))
+        let offsets = topic.offsets(RECORDS).await?;
+        let mut length = if can_trim(client).await? { offsets.end } else { TAIL_FRAGMENTS };
+        loop {
+            let start = offsets.start.max(offsets.end - length);
+            let mut assembler: Option<Assembler> = None;
+            topic
+                .scan(RECORDS, start..offsets.end, |_, value| assembler.get_or_insert_default().push(value))
+                .await?;
+            if start == offsets.start || assembler.as_ref().is_some_and(|found| found.is_newest_from(start)) {
+                let record =
+                    assembler.map(Assembler::finish).transpose().map_err(|why| topic.damaged(why))?;
+                return Ok(record.filter(|record| !record.bytes.is_empty()));
+            }
+            length = length.saturating_mul(2);
+        }
+    })
+}
+
+/// Checks that the destination has or would create the link's recovery topic, without changing anything.
+pub fn check_creation<'a>(client: &'a Client, link: &'a LinkId) -> StoreFuture<'a, ()> {
+    Box::pin(async move {
+        if RecoveryTopic::find(client, link).await?.is_none() {
+            creation::plan(client, &topic_name(link)).await?;
+        }
+        Ok(())
     })
 }
 
@@ -65,37 +92,61 @@ pub fn write<'a>(
             None => RecoveryTopic::create(client, &link.id).await?,
         };
         let generation = link.ownership.generation;
+        // The log end is read before the claims, so that no version of a later generation has a lower one.
+        let former = topic.offsets(RECORDS).await?;
         let claimed = check_not_taken(&topic, generation).await?;
         if claimed < generation {
             // The claim was deleted with an earlier topic, and the old fleet may not have seen it.
             let claim = layout::encode_claim(Takeover { generation, at_ms: now_ms });
             topic.append(CLAIMS, &claim, now_ms, gate.clone()).await?;
         }
-        let former = topic.offsets(RECORDS).await?;
-        // This deletes nothing. It keeps a topic that cannot be trimmed from growing.
-        topic.trim_records(former.start).await?;
+        let trims = can_trim(client).await?;
+        if trims {
+            // This deletes nothing. It keeps a topic that Lockstep may not trim from growing.
+            topic.trim_records(former.start).await?;
+        }
         let mut start = i64::MAX;
         for fragment in Version::new(generation, former.end, now_ms, bytes).fragments(bytes) {
             start = start.min(topic.append(RECORDS, &fragment, now_ms, gate.clone()).await?);
         }
         check_not_taken(&topic, generation).await?;
-        topic.trim_records(start).await
+        if trims {
+            topic.trim_records(start).await?;
+        }
+        Ok(())
     })
 }
 
 /// Removes the record, unless it belongs to another fleet. A claim stays, because an old fleet may still return.
-pub fn remove<'a>(client: &'a Client, link: &'a Link) -> StoreFuture<'a, ()> {
+/// The topic also stays if the destination refuses its deletion.
+pub fn remove<'a>(client: &'a Client, link: &'a Link, now_ms: i64) -> StoreFuture<'a, ()> {
     Box::pin(async move {
         if link.is_taken() {
             return Ok(());
         }
         let Some(topic) = RecoveryTopic::find(client, &link.id).await? else { return Ok(()) };
-        match check_not_taken(&topic, link.ownership.generation).await {
-            Ok(0) => topic.delete().await,
-            Ok(_) => topic.trim_records(topic.offsets(RECORDS).await?.end).await,
-            Err(StoreError::Taken(_)) => Ok(()),
-            Err(error) => Err(error),
+        let generation = link.ownership.generation;
+        match check_not_taken(&topic, generation).await {
+            Ok(0) => match topic.delete().await {
+                Err(error) if is_deletion_refused(&error) => {
+                    tracing::warn!(link = %link.name, %error, "the recovery topic cannot be deleted, so Lockstep empties it");
+                }
+                deleted => return Ok(deleted?),
+            },
+            Ok(_) => {}
+            Err(StoreError::Taken(_)) => return Ok(()),
+            Err(error) => return Err(error),
         }
+        let end = topic.offsets(RECORDS).await?.end;
+        if can_trim(client).await? {
+            return topic.trim_records(end).await;
+        }
+        // As in a write, the claims are read after the log end.
+        check_not_taken(&topic, generation).await?;
+        for fragment in Version::new(generation, end, now_ms, &[]).fragments(&[]) {
+            topic.append(RECORDS, &fragment, now_ms, None).await?;
+        }
+        Ok(())
     })
 }
 
@@ -149,7 +200,8 @@ async fn winning_claim(topic: &RecoveryTopic<'_>) -> Result<Option<Claim>, Store
             winner = Some(Claim { takeover, offset });
         }
     };
-    topic.scan(CLAIMS, visit).await?;
+    let offsets = topic.offsets(CLAIMS).await?;
+    topic.scan(CLAIMS, offsets, visit).await?;
     Ok(winner)
 }
 

@@ -16,6 +16,7 @@ use kafka::record::records::{build_batch_in_place, put_record, put_varint, value
 use kafka::{Client, Connection, Error, ErrorCode, TopicMetadata};
 use tokio::time::timeout;
 
+use super::creation::{self, PARTITIONS, TopicPlan};
 use super::error::StoreError;
 use crate::clusters::log::error::ReadError;
 use crate::clusters::log::reader::CommittedRecordReader;
@@ -23,17 +24,6 @@ use crate::clusters::partition_leaders;
 
 pub(super) const RECORDS: i32 = 0;
 pub(super) const CLAIMS: i32 = 1;
-const PARTITIONS: i32 = 2;
-/// The brokers' default may be one replica, and the whole link waits while its claims have no leader.
-const REPLICAS: usize = 3;
-/// Only trims delete records. A broker frees whole segments, so those are small.
-const CONFIGS: [(&str, &str); 5] = [
-    ("cleanup.policy", "delete"),
-    ("retention.bytes", "-1"),
-    ("retention.ms", "-1"),
-    ("segment.bytes", "67108864"),
-    ("unclean.leader.election.enable", "false"),
-];
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest record arrives within this time at about 1 MB/s.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,14 +53,17 @@ impl<'a> RecoveryTopic<'a> {
         }
     }
 
-    /// Creates the topic, unless it exists. The client must have read metadata before.
+    /// Creates the topic, unless it exists.
     pub async fn create(client: &'a Client, link: &LinkId) -> Result<Self, StoreError> {
         let name = topic_name(link);
-        let replicas = client.listed_brokers().len().clamp(1, REPLICAS) as i16;
-        let configs = CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        match create_topics::create(client, &name, PARTITIONS, Some(replicas), &configs, false).await {
-            Ok(_) | Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => {}
-            Err(error) => return Err(error.into()),
+        if let Some(TopicPlan { replicas, configs, refused, .. }) = creation::plan(client, &name).await? {
+            match create_topics::create(client, &name, PARTITIONS, replicas, &configs, false).await {
+                Ok(_) | Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+            if !refused.is_empty() {
+                tracing::warn!(topic = name, left_out = ?refused.keys(), "the destination refuses some configs of a recovery topic");
+            }
         }
         let served = || async {
             let metadata = partition_leaders::topic(client, &name).await?;
@@ -81,8 +74,8 @@ impl<'a> RecoveryTopic<'a> {
         Ok(Self { client, name, metadata })
     }
 
-    pub async fn delete(&self) -> Result<(), StoreError> {
-        Ok(topics::delete_topic(self.client, &self.name, self.metadata.topic_id, None).await?)
+    pub async fn delete(&self) -> Result<(), TopicAdminError> {
+        topics::delete_topic(self.client, &self.name, self.metadata.topic_id, None).await
     }
 
     pub fn damaged(&self, why: &str) -> StoreError {
@@ -118,9 +111,13 @@ impl<'a> RecoveryTopic<'a> {
         Ok(ends.start_offset..ends.end_offset)
     }
 
-    /// Calls `visit` with the offset and the value of each record.
-    pub async fn scan(&self, partition: i32, mut visit: impl FnMut(i64, &[u8])) -> Result<(), StoreError> {
-        let offsets = self.offsets(partition).await?;
+    /// Calls `visit` with the offset and the value of each record in `offsets`.
+    pub async fn scan(
+        &self,
+        partition: i32,
+        offsets: Range<i64>,
+        mut visit: impl FnMut(i64, &[u8]),
+    ) -> Result<(), StoreError> {
         let at = TopicPartition { topic: self.name.as_str().into(), partition };
         let mut reader = CommittedRecordReader::new("destination", self.client, &self.metadata, at, offsets);
         let scan = async {

@@ -17,10 +17,11 @@ use api_model::{RecoverLink, RecoveryPlan, RecoveryRecords};
 use catalog::events::LinkName;
 use catalog::ownership::LinkOwnership;
 use catalog::{Action, Catalog, Cluster, Link};
-use data_path::clusters::recovery_store;
+use data_path::clusters::recovery_store::{self, StoreError};
 use futures_util::future::{BoxFuture, TryFutureExt};
 
 use self::records::{Found, Records};
+use crate::api::preflight::no_response;
 use crate::api::{Api, find_cluster};
 use crate::error::{ApiError, ApiResult};
 
@@ -28,6 +29,8 @@ use crate::error::{ApiError, ApiResult};
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(8);
 /// This covers a reading that waits for one silent broker. A failover may be waiting meanwhile.
 const CLAIMS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The check delays the protection of a new link, which reports a refusal later anyway.
+const CREATION_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub fn list<'a>(api: &'a Api, cluster: &'a str) -> BoxFuture<'a, ApiResult<RecoveryRecords>> {
     Box::pin(async move {
@@ -163,15 +166,51 @@ pub(super) fn remove<'a>(
                 .clients
                 .destination_for_changes(catalog, link)
                 .map_err(|error| PreflightError::from(error).to_string())?;
-            recovery_store::remove(&client, link).await.map_err(|error| error.to_string())
+            recovery_store::remove(&client, link, api.clock.now_ms()).await.map_err(|error| error.to_string())
         };
         let result = tokio::time::timeout(REMOVAL_TIMEOUT, removal).await;
         let why = result.unwrap_or_else(|_| Err("no response".into())).err()?;
-        Some(format!(
-            "an outdated recovery record may remain on '{}' ({why}); if topic '{}' exists and the link was never \
-             recovered, delete it with kafka-topics",
-            link.destination,
-            recovery_store::topic_name(&link.id)
-        ))
+        let topic = recovery_store::topic_name(&link.id);
+        let advice = match link.ownership.generation {
+            0 => format!(
+                "unless another fleet has recovered the link, delete topic '{topic}' with kafka-topics"
+            ),
+            _ => format!("keep topic '{topic}', because its claim shuts the link's former fleet out"),
+        };
+        Some(format!("an outdated recovery record may remain on '{}' ({why}); {advice}", link.destination))
+    })
+}
+
+/// Returns a warning if the link is to keep a record, and its destination does not accept the record's topic.
+pub(super) fn creation_warning<'a>(
+    api: &'a Api,
+    catalog: &'a Catalog,
+    link: &'a Link,
+) -> BoxFuture<'a, Option<String>> {
+    Box::pin(async move {
+        if !link.keeps_record() {
+            return None;
+        }
+        let check = async {
+            let records =
+                find_cluster(catalog, &link.destination).and_then(|cluster| Records::at(api, cluster));
+            let records = records.map_err(|error| StoreError::Unavailable(error.message))?;
+            recovery_store::check_creation(&records.client, &link.id).await
+        };
+        let result = tokio::time::timeout(CREATION_CHECK_TIMEOUT, check).await;
+        let result =
+            result.unwrap_or_else(|_| Err(StoreError::Unavailable(no_response(CREATION_CHECK_TIMEOUT))));
+        Some(match result.err()? {
+            StoreError::Refused(why) => format!(
+                "the link keeps no recovery record, and cannot be recovered after the loss of all nodes: {}. It reports \
+                 a risk until you remove that cause or set {} to false",
+                why.trim_end_matches('.'),
+                Link::RECOVERY_RECORD_KEY
+            ),
+            error => format!(
+                "Lockstep could not check whether '{}' accepts a recovery record: {error}",
+                link.destination
+            ),
+        })
     })
 }

@@ -45,12 +45,15 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
     for (problem, nodes) in nodes_by_problem {
         let verb = if problem.cause == Cause::Login { "log in to" } else { "reach" };
         let broker = problem.broker.as_ref().map(|(id, _)| format!("broker {id} of ")).unwrap_or_default();
-        let message = format!("{} cannot {verb} {broker}{label}: {}", named("node", nodes), problem.message);
+        let mut message =
+            format!("{} cannot {verb} {broker}{label}: {}", named("node", nodes), problem.message);
         let (diagnosis, command) = match (problem.cause, &problem.broker) {
             (Cause::Login | Cause::Settings, _) => {
                 (Diagnosis::ClientConfigsWrong, Some(update(" --config client.properties")))
             }
             (Cause::WrongCluster, None) => {
+                message
+                    .extend(cluster.leads_to.iter().map(|other| format!("; its address leads to {other}")));
                 (Diagnosis::AddressOfOtherCluster, Some(update(" --config bootstrap.servers=HOST:PORT")))
             }
             (Cause::Network, _) if cluster.relay.is_some() => {
@@ -74,13 +77,13 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
 
 /// Names the way out for a cluster that was rebuilt behind its address.
 pub fn rebuilt(catalog: &Catalog, cluster: &ClusterFacts) -> Vec<Finding> {
-    if !cluster.is_another_cluster() {
+    if !cluster.is_another_cluster() || cluster.leads_to.is_some() {
         return Vec::new();
     }
     let message =
         format!("{} may have been rebuilt, and no mirror can continue with a new cluster", cluster.label());
     let name = if cluster.bootstrap.is_some() { cluster.name.as_ref() } else { None };
-    let commands = name.map(|name| rebuilt_cluster::removal_commands(catalog, name)).unwrap_or_default();
+    let commands = name.map(|name| rebuilt_cluster::commands(catalog, name)).unwrap_or_default();
     vec![Diagnosis::ClusterRebuilt.finding(message).with_commands(commands)]
 }
 

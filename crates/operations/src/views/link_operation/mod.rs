@@ -3,6 +3,7 @@
 mod outcomes;
 mod plan;
 mod progress;
+mod stop_notice;
 
 use api_model::{OperationState, OperationSummary};
 use assessment::wording::rfc3339;
@@ -38,7 +39,11 @@ pub fn summary(catalog: &Catalog, link: &Link, operation: &LinkOperation) -> Ope
         }
         Phase::Ended { at_ms } => (OperationState::Done, Some(at_ms)),
     };
+    let is_released = matches!(operation.kind, OperationKind::Promotion { .. })
+        && matches!(operation.phase, Phase::Running | Phase::Ended { .. })
+        && state == OperationState::Running;
     OperationSummary {
+        stops_are_final: is_released && operation.cancellable_mirrors(link).next().is_none(),
         number: link.operations.number,
         kind: kind_row(operation.kind),
         state,

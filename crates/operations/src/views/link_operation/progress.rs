@@ -13,7 +13,7 @@ use catalog::write_blocks::BlockState;
 use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
-use super::{has_refusal, overwritten_name, source_name, summary};
+use super::{has_refusal, overwritten_name, source_name, stop_notice, summary};
 use crate::views::{preparation, stop_result};
 
 const HAS_ALL: &str = "the topic has all records that the source had";
@@ -112,6 +112,7 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
         },
         topics_total,
         topics_pending: counts.get(&TopicOutcome::Pending).copied().unwrap_or(0),
+        stop_notice: stop_notice::of(facts, operation, &summary, &stopped),
         awaits_preparation: counts.get(&TopicOutcome::Pending) == Some(&unprepared),
         outcomes: topics.groups(),
         deletions: Vec::new(),
@@ -255,12 +256,21 @@ fn waiting_for(Facts { catalog, link, snapshot }: Facts<'_>, operation: &LinkOpe
         mirrors
             .find_map(|mirror| Some(of_topic(&mirror.name, snapshot.waiting_for(&link.key(&mirror.name))?)))
     };
+    let setting_up = || {
+        let receiving = catalog.links.get(operation.receiving_link(link)?)?;
+        let mut mirrors = receiving.mirrors.values().filter(|mirror| mirror.producer.is_none());
+        mirrors.find_map(|mirror| {
+            let reason = snapshot.waiting_for(&receiving.key(&mirror.name))?;
+            Some(format!("the new mirror of {}", of_topic(&mirror.name, reason)))
+        })
+    };
     match block_error {
         Some(error) => Some(format!("a retry, because {}", error.detail)),
         None if operation.is_running() => remark()
             .or_else(|| last_schema_pass(catalog.schema_provider(link)))
             .or_else(stopping)
-            .or_else(pending_step),
+            .or_else(pending_step)
+            .or_else(setting_up),
         None => pending_step().or_else(|| Some("the write block to be removed".into())),
     }
 }

@@ -2,9 +2,12 @@
 //! `/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets`.
 
 use actors::sync::group_offsets::report::{CommitsBelowStart, InSyncOffset, OffsetReport, OutOfSyncOffset};
-use api_model::{GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsets, ResetGroup, SyncLateGroup};
+use api_model::{
+    GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsets, ResetGroup, ResetResult, SyncLateGroup,
+};
 use axum::Json;
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use offset_rules::plan::NO_OFFSET;
 use operations::actions::group_offsets;
 use operations::api::find_link;
@@ -66,6 +69,14 @@ pub async fn show(
     }))
 }
 
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct ResetQuery {
+    /// Responds with 200 and the numbers of the offsets that were found and removed.
+    #[serde(default)]
+    include_result: bool,
+}
+
 /// Makes a group follow the source again after its own commits at the destination.
 ///
 /// It also removes synced offsets that the source no longer has, and ends the report that the group was moved forward.
@@ -75,17 +86,24 @@ pub async fn show(
     path = "/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets:reset",
     operation_id = "resetConsumerOffsets",
     tag = "links",
-    params(LinkPath),
+    params(LinkPath, ResetQuery),
     request_body = ResetGroup,
-    responses((status = 204, description = "The group was reset. The link's offset sync task will copy its offsets from the source."))
+    responses(
+        (status = 200, description = "The result, if the request asks for it.", body = ResetResult),
+        (status = 204, description = "The group was reset. The link's offset sync task will copy its offsets from the source.")
+    )
 )]
 pub async fn reset(
     Authenticated(api): Authenticated,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ResetQuery>,
     ApiJson(body): ApiJson<ResetGroup>,
-) -> HttpResult<StatusCode> {
-    group_offsets::reset(&api, &cluster, &link, &body.consumer_group_id).await?;
-    Ok(StatusCode::NO_CONTENT)
+) -> HttpResult<Response> {
+    let result = group_offsets::reset(&api, &cluster, &link, &body.consumer_group_id).await?;
+    Ok(match query.include_result {
+        true => Json(result).into_response(),
+        false => StatusCode::NO_CONTENT.into_response(),
+    })
 }
 
 /// Copies the offsets that a group has committed at the source since its topics were promoted.

@@ -145,7 +145,10 @@ async fn a_cluster_is_probed_before_its_client_keys_change() {
     let refused = node.patch(EAST, set("bootstrap.servers", "west:9092")).await;
     let (status, code, message) = refused.error();
     assert_eq!((status, code), (400, 40_002));
-    assert!(message.starts_with(other) && message.contains("'lockstep cluster delete east'"), "{message}");
+    assert!(
+        message.starts_with(other) && message.contains("leads to the registered cluster 'west'"),
+        "{message}"
+    );
     let unreachable =
         "bootstrap.servers: cluster 'east' cannot be used: cannot connect to away:1: connection refused";
     assert_eq!(

@@ -17,7 +17,10 @@ mod group_offsets;
 mod link_clients;
 mod link_deletion;
 mod mirror_actions;
+mod moved_addresses;
 mod openapi;
+mod recovery;
+mod refused_deletions;
 mod relays;
 mod resources;
 mod schemas;
@@ -25,6 +28,7 @@ mod secrets;
 mod selection;
 mod unfinished;
 mod waves;
+mod writable;
 
 use std::sync::Arc;
 use std::time::Duration;

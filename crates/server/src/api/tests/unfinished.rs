@@ -23,6 +23,17 @@ async fn submit(node: &TestNode, action: Action) {
 
 /// Returns a node after a failover in which the ACLs and the offsets of thirty groups were refused.
 async fn with_refusals() -> TestNode {
+    let mut steps =
+        Unfinished { acls: Some(Owed::refused(Default::default(), ACL_REFUSAL)), ..Unfinished::default() };
+    for number in 0..30 {
+        steps
+            .groups
+            .insert(format!("g{number}"), Owed::refused(Default::default(), format!("g{number} is in use")));
+    }
+    failed_over_without(steps).await
+}
+
+async fn failed_over_without(steps: Unfinished) -> TestNode {
     let node = TestNode::with_mirror().await;
     node.mark_mirror_ready("orders").await;
     let owner = node.api.consensus.node_id();
@@ -32,13 +43,6 @@ async fn with_refusals() -> TestNode {
     let mirror = node.catalog().mirror(&key(&node)).expect("the mirror").clone();
     let producer = mirror.producer.expect("set up");
     let assignment_epoch = mirror.manager_assignment().expect("assigned").epoch;
-    let mut steps =
-        Unfinished { acls: Some(Owed::refused(Default::default(), ACL_REFUSAL)), ..Unfinished::default() };
-    for number in 0..30 {
-        steps
-            .groups
-            .insert(format!("g{number}"), Owed::refused(Default::default(), format!("g{number} is in use")));
-    }
     submit(&node, Action::RecordUnfinished { mirror: key(&node), producer, assignment_epoch, steps }).await;
     let ends =
         vec![StoppedPartition { records_end: 1, log_end: 1, source_end: Some(1) }; mirror.partitions.len()];
@@ -107,4 +111,18 @@ async fn a_repeated_stop_of_one_mirror_retries_its_steps() {
         assert_eq!(mirror["unfinished_stop"]["refusals"], json!([]));
         assert!(mirror["waiting_for"].to_string().contains("its ACLs"), "{mirror:#}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_is_announced_without_its_offsets_but_not_without_its_acls() {
+    let groups = [("app".to_owned(), Owed::pending(Default::default()))].into();
+    let node = failed_over_without(Unfinished { groups, ..Unfinished::default() }).await;
+    assert_eq!(
+        node.get(OPERATION).await.body["stop_notice"],
+        "The topic is writable on 'west' now. The consumers of topic 'orders' must still wait for their offsets."
+    );
+    let acls = Some(Owed::pending(Default::default()));
+    let node = failed_over_without(Unfinished { acls, ..Unfinished::default() }).await;
+    let row = node.get(OPERATION).await.body;
+    assert!(row["operation"]["state"] == "RUNNING" && row["stop_notice"].is_null(), "{row:#}");
 }

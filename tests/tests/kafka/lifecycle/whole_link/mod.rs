@@ -6,5 +6,6 @@ mod fixture;
 mod producer;
 mod read_only;
 mod refusals;
+mod refused_deletion;
 mod revert;
 mod round_trip;

@@ -1,0 +1,91 @@
+//! Tests that a link can be recovered from each kind of destination, or that its creation has said otherwise.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker::{ConfigRule, Profile};
+use data_path::clusters::link_clients::LinkClients;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::clusters::RECORDS;
+use super::refused_deletions::{OPERATION, assert_mentions, complete};
+use super::{AccessControl, Exporter, LINKS, MIRRORS, TestNode, router};
+
+const RECOVERY_RECORDS: &str = "/lockstep/v1/clusters/west/recovery-records";
+
+fn policy_against(configs: &'static [&'static str]) -> Profile {
+    Profile::default().with_config_rule(ConfigRule::AgainstPolicy(configs))
+}
+
+/// Returns a node with a link that keeps a record, and the warnings of the link's creation.
+async fn with_recorded_link(destination: Profile) -> (TestNode, Value) {
+    let node = TestNode::start().await;
+    node.west().set_profile(destination);
+    for name in ["east", "west"] {
+        assert_eq!(node.create_cluster(name).await.status, 201);
+    }
+    let configs = json!([{"name": "source.cluster", "value": "east"}, {"name": "recovery.record.enable", "value": "true"}]);
+    let created = node.post(&format!("{LINKS}?link_name=east-west"), json!({"configs": configs})).await;
+    assert_eq!(created.status, 201, "{created:?}");
+    (node, created.body["warnings"].clone())
+}
+
+/// Starts an empty node that reaches the clusters of `old`.
+async fn new_fleet(old: &TestNode) -> TestNode {
+    let mut new = TestNode::start().await;
+    new.clusters = old.clusters.clone();
+    new.api.clock = old.api.clock.clone();
+    new.api.clients = LinkClients::new(Arc::new(old.clusters.clone()));
+    new.router = router(new.api.clone(), AccessControl::open(), Exporter::gauges_only());
+    new.start_data_plane().await;
+    assert_eq!(new.create_cluster("west").await.status, 201);
+    new
+}
+
+async fn recover_and_fail_over(destination: Profile) {
+    let (old, warnings) = with_recorded_link(destination).await;
+    assert!(!warnings.to_string().contains("recovery record"), "{warnings}");
+    old.start_data_plane().await;
+    old.create_mirror("orders").await;
+    let end = || old.west().with(|state| Some(state.partition("orders", 1)?.log.end()));
+    old.wait_for(MIRRORS, |_| end() == Some(RECORDS)).await;
+    sleep(Duration::from_secs(5)).await;
+
+    let new = new_fleet(&old).await;
+    let recover = format!("{RECOVERY_RECORDS}:recover");
+    let plan = new.post(&format!("{recover}?validate_only=true"), json!({"link": "east-west"})).await.body;
+    let recovered = new.post(&recover, json!({"link": "east-west", "consent": plan["consent"]})).await.body;
+    assert_eq!(recovered["recovered"], true, "{recovered:#}");
+    assert_mentions(&complete(&new, OPERATION, "failover", json!({})).await["outcomes"], "STOPPED");
+    old.wait_for(LINKS, |_| old.link().is_taken()).await;
+    assert!(new.delete(&format!("{LINKS}/east-west")).await.status < 300);
+    assert_eq!(new.get(RECOVERY_RECORDS).await.body["records"], json!([]));
+}
+
+#[test]
+fn a_link_is_recovered_under_each_profile() {
+    for name in Profile::NAMES {
+        println!("profile {name}");
+        // Each runtime takes its two fleets with it.
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        runtime.block_on(recover_and_fail_over(Profile::named(name).unwrap()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_link_is_recovered_under_a_topic_policy() {
+    recover_and_fail_over(policy_against(&["unclean.*", "segment.bytes"])).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_link_says_that_it_keeps_no_record_where_one_would_expire() {
+    let clamped = ConfigRule::Clamped { name: "retention.ms", min: 1_000, max: 86_400_000 };
+    for profile in [policy_against(&["retention.ms"]), Profile::default().with_config_rule(clamped)] {
+        let (node, warnings) = with_recorded_link(profile).await;
+        assert_mentions(&warnings, "keeps no recovery record");
+        assert_mentions(&warnings, "retention.ms=-1");
+        assert_eq!(node.west().with(|state| state.topics().count()), 0);
+    }
+}
