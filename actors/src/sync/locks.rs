@@ -10,7 +10,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::acls::authorizers::LinkRules;
+use super::acls::authorizers::{KnownRules, LinkRules};
 use super::acls::patterns::ReadyMirrors;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
@@ -30,6 +30,8 @@ pub struct SyncLocks {
     taken_over: Mutex<u64>,
     commit_ledger: Mutex<Ledger>,
     commits_in_doubt_until: Mutex<Option<Instant>>,
+    /// The source's rules as the probes of its lists have found them, from fewer ACLs than the sync reads.
+    pub(crate) probed_rules: KnownRules,
     pub(crate) ready_for_acls: ReadyMirrors,
     pub(crate) authorizers: LinkRules,
     /// The remark about the share groups that the source last listed. A failover cannot ask the source.
@@ -46,6 +48,7 @@ impl SyncLocks {
             taken_over: Mutex::default(),
             commit_ledger: Mutex::default(),
             commits_in_doubt_until: Mutex::default(),
+            probed_rules: KnownRules::default(),
             ready_for_acls: ReadyMirrors::default(),
             authorizers: LinkRules::default(),
             share_group_remark: Mutex::default(),

@@ -7,6 +7,7 @@
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
+//! - [`visibility`] proves that the source's lists of topics and groups are complete.
 //! - [`problems`] turns failed requests into problems, and merges those of a round.
 //! - [`runner`] runs the rounds of these tasks, and [`duty`] names the node of each.
 //! - `permit` builds the gate of every write.
@@ -29,6 +30,7 @@ pub mod runner;
 pub mod set_up_wait;
 pub mod stop_set;
 pub mod topic_configs;
+pub mod visibility;
 pub mod wait;
 
 use std::collections::BTreeMap;

@@ -9,6 +9,7 @@
 //! - `read_only` decides whom a read-only mirror denies.
 //! - `write_block` decides the steps of a write block.
 //! - `denied_writes` finds the mirrors that a DENY leaves unwritable after their stop.
+//! - `visibility` chooses the probes that show whether a list of topics or groups is complete.
 //! - `deletion` divides a deletion into requests.
 //! - `scope` decides which ACLs to request from the brokers.
 //! - `link` plans one round of a whole link.
@@ -57,4 +58,5 @@ pub mod settings;
 pub mod staging;
 pub mod stop;
 pub mod upstream;
+pub mod visibility;
 pub mod write_block;

@@ -7,6 +7,7 @@
 //! response of an older node without it.
 
 mod activity;
+mod aspects;
 mod clients;
 mod doctor;
 pub mod error;
@@ -49,6 +50,7 @@ pub use activity::{
     LagSum, LinkHistory, LinkLag, LinkLags, LinkSample, LinkTopics, NodeThrottle, TopicSummary,
     UnmirroredTopic, UnmirroredTopics,
 };
+pub use aspects::{Aspect, AspectState, Aspects};
 pub use clients::{AclResource, ClientComparison, ClientDifference, ClientDifferenceKind};
 pub use doctor::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 pub use events::{EventRow, TransitionErrorRow};

@@ -79,6 +79,8 @@ kinds! {
     RecoveryRecordNotWritten = "RECOVERY_RECORD_NOT_WRITTEN",
     NotChecked = "NOT_CHECKED",
     LossNotChecked = "LOSS_NOT_CHECKED",
+    TopicsHidden = "TOPICS_HIDDEN",
+    GroupsHidden = "GROUPS_HIDDEN",
     Behind = "BEHIND",
     RefusedConfig = "REFUSED_CONFIG",
     StepRefused = "STOP_STEP_REFUSED",

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Loss, SchemaSyncRow};
+use super::{Aspects, Loss, SchemaSyncRow};
 
 /// What a failover would lose, and what else would go wrong. For a STOPPED mirror, what its stop has lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -12,6 +12,10 @@ pub struct Protection {
     /// The loss as a sentence.
     pub summary: String,
     pub loss: Loss,
+    /// Present for a link and for the plan of a stop.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub aspects: Option<Box<Aspects>>,
     /// The time since the source had the synced group offsets. A failover repeats the work of that time. Only a running
     /// link with `failover.consistency=ordered` has it, or one with `transactional` that is not consistent, and only while it
     /// is known.
@@ -65,7 +69,7 @@ impl Cut {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum ProtectionLevel {
-    /// The loss is known, and every risk is a notice.
+    /// Every aspect is checked or off, the loss is known, and every risk is a notice.
     Protected,
     /// A risk is a warning.
     Partial,

@@ -8,6 +8,7 @@ use api_model::{ErrorRow, LagRow, LeftOutConfig, Problem};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use data_path::status::copy_work::CopyWork;
 use data_path::status::group_states::GroupStates;
+use data_path::status::readings::Ages;
 use data_path::status::registry::LinkView;
 use peers::tls::Trust;
 use relay::hub::HubStatus;
@@ -96,6 +97,9 @@ pub struct ObservedLink {
     /// The findings of the offset sync. An older node does not send them.
     #[serde(default)]
     pub group_states: Option<GroupStates>,
+    /// The node's recent readings. An older node sends none.
+    #[serde(default, skip_serializing_if = "Ages::is_empty")]
+    pub readings: Ages,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +123,9 @@ pub struct ObservedMirror {
     pub waiting_for: Option<String>,
     /// `None` if this node has not checked the topic's configs.
     pub configs_left_out: Option<Vec<LeftOutConfig>>,
+    /// The node's recent readings. An older node sends none.
+    #[serde(default, skip_serializing_if = "Ages::is_empty")]
+    pub readings: Ages,
 }
 
 /// The merged status responses of the fleet's nodes.

@@ -72,6 +72,13 @@ impl<'a> Routes<'a> {
         self.arriving_at(&link.source_cluster_id).filter(move |other| !other.is_reverse_of(link))
     }
 
+    /// Returns true if the link is upstream of another.
+    pub fn is_upstream(self, link: &Link) -> bool {
+        let mut others = self.catalog.links.values();
+        others
+            .any(|other| other.source_cluster_id == link.destination_cluster_id && !other.is_reverse_of(link))
+    }
+
     pub fn role(self, link: &Link) -> Role<'a> {
         if let Some(taken) = self.opposite(link).find(|other| other.is_taken()) {
             return Role::Orphaned(taken);

@@ -1,6 +1,9 @@
 //! Formats a node's assessment of a link, a mirror topic or a stop. A node of an older version sends none.
 
-use api_model::{LinkRow, Loss, LostMajority, ProblemKind, Protection, Risk, RiskSeverity, SchemaSyncState};
+use api_model::{
+    Aspect, AspectState, LinkRow, Loss, LostMajority, ProblemKind, Protection, ProtectionLevel, Risk,
+    RiskSeverity, SchemaSyncState,
+};
 
 use super::output::{self, counted, or_unknown};
 use super::{terminal, times};
@@ -161,6 +164,43 @@ pub fn fields(protection: Option<&Protection>) -> Vec<Field> {
         fields.extend(protection.notes.iter().map(|note| ("Note", note.clone())));
     }
     fields
+}
+
+/// Works like [`fields`], with a checklist of the aspects in place of the lines that it would repeat.
+pub fn fields_with_checklist(protection: Option<&Protection>) -> Vec<Field> {
+    let running = protection.filter(|assessed| assessed.level != ProtectionLevel::Unprotected);
+    let Some((assessed, aspects)) = running.and_then(|assessed| Some((assessed, assessed.aspects.as_ref()?)))
+    else {
+        return fields(protection);
+    };
+    let mut schemas = checklist_item(&aspects.schemas);
+    schemas.extend(schemas_field(protection).map(|(_, sync)| format!("; {sync}")));
+    let mut fields = vec![
+        ("Protection", headline(assessed)),
+        ("- Topics", checklist_item(&aspects.topics)),
+        ("- Records", checklist_item(&aspects.records)),
+        ("- Offsets", checklist_item(&aspects.offsets)),
+        ("- Access", checklist_item(&aspects.access)),
+        ("- Configs", checklist_item(&aspects.configs)),
+        ("- Schemas", schemas),
+    ];
+    fields.extend(cut_field(protection));
+    let unchecked = [ProblemKind::NotChecked, ProblemKind::LossNotChecked].map(ProblemKind::code);
+    let is_in_checklist = |risk: &Risk| {
+        let is_cause = aspects.named().iter().any(|(_, aspect)| aspect.cause.as_ref() == Some(&risk.message));
+        risk.code() == ProblemKind::SyncOff.code() || (is_cause && unchecked.contains(&risk.code()))
+    };
+    fields.extend(risk_fields(assessed.risks.iter().filter(|risk| !is_in_checklist(risk))));
+    fields
+}
+
+fn checklist_item(aspect: &Aspect) -> String {
+    let cause = aspect.cause.as_deref().unwrap_or_default();
+    match (aspect.state, aspect.age_ms) {
+        (AspectState::Checked, Some(age_ms)) => format!("checked {} s ago", age_ms / 1_000),
+        (AspectState::Off, _) => format!("off: {cause}"),
+        _ => format!("UNKNOWN: {cause}"),
+    }
 }
 
 /// Works like [`fields`], but has only the [`exceptions`].

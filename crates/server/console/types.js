@@ -5,7 +5,8 @@
  * @typedef {ReturnType<typeof import('./api.js').linkAt>} LinkAddress
  * @typedef {{ name: string, value: string | null }} Config
  * @typedef {{ kind: string, severity: string, message: string }} Risk
- * @typedef {{ level: string, risks: Risk[], notes?: string[], schemas?: SchemaSync }} Protection
+ * @typedef {{ state: string, age_ms?: number, cause?: string }} Aspect
+ * @typedef {{ level: string, aspects?: Record<string, Aspect>, risks: Risk[], notes?: string[], schemas?: SchemaSync }} Protection
  * @typedef {{ kind: string, subject: string, version: number | null, id: number | null, detail: string }} SchemaConflict
  * @typedef {{ task_name: string, state: string, errors: { error_message: string }[], remarks?: string[] }} Task
  * @typedef {{ outcome: string, message: string, topics: string[] }} OutcomeGroup

@@ -29,6 +29,7 @@ use consensus::SubmitError;
 use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
 use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::readings::{Check, Reading};
 use data_path::support::concurrency::together;
 use kafka::{Client, Metadata};
 use settings::filters::{EVERY_TOPIC, Filters};
@@ -81,6 +82,7 @@ impl LinkTask for AutoCreate {
         if filters != self.filters {
             self.filters = filters;
             self.attempts.clear();
+            context.registry.readings.withdraw(&link.id, Check::TopicList);
             self.interval = Duration::ZERO;
         }
         if self.filters.is_some() {
@@ -101,6 +103,13 @@ impl LinkTask for AutoCreate {
         }
         let Some(filters) = self.filters.clone() else { return Vec::new() };
         let found = self.create_mirrors(context, link, &filters).await;
+        let readings = &context.registry.readings;
+        match self.source_topics.listed_at {
+            Some(at) if !filters.is_empty() && !problems::has_link_error(&found) => {
+                readings.set(&link.id, Check::TopicList, Reading::new(at, self.interval));
+            }
+            _ => readings.withdraw(&link.id, Check::TopicList),
+        }
         self.interval = self.attempts.values().map(|attempt| attempt.wait).fold(self.interval, Duration::min);
         problems::merge(found)
     }

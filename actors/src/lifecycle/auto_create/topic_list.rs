@@ -23,6 +23,8 @@ const NAMES_PER_REQUEST: usize = 1_000;
 pub struct TopicList {
     /// The latest result for a large source, and the time until which it is reused.
     large: Option<(Result<Metadata, Error>, Instant)>,
+    /// The time at which the source was asked for the latest result.
+    pub listed_at: Option<Instant>,
 }
 
 impl TopicList {
@@ -40,11 +42,15 @@ impl TopicList {
         shared: &SharedMetadata,
     ) -> Result<Metadata, Error> {
         match &self.large {
-            Some(_) if filters.has_only_literal_names() => return Self::read_once(source, filters).await,
+            Some(_) if filters.has_only_literal_names() => {
+                self.listed_at = Some(Instant::now());
+                return Self::read_once(source, filters).await;
+            }
             Some((listed, until)) if Instant::now() < *until => return listed.clone(),
             _ => {}
         }
         let began = Instant::now();
+        self.listed_at = Some(began);
         let mut listed = source.metadata(None).await;
         let lifetime = match &mut listed {
             Ok(metadata) => {

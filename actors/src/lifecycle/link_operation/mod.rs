@@ -33,6 +33,7 @@ use crate::lifecycle::preflight::failback;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{self, LinkTask, Schedule};
+use crate::sync::visibility::List;
 
 /// The task's remark says what the operation waits for.
 pub const TASK: &str = "LinkOperation";
@@ -192,7 +193,14 @@ async fn list_unmirrored(
     }
     let selecting = Link { operations: Default::default(), risks: Default::default(), ..link.clone() };
     let clients = (context.clusters.source(), context.clusters.destination());
-    match unseen_topics(clients, (catalog, &selecting), Instant::now() + LIST_TIMEOUT).await {
+    let deadline = Instant::now() + LIST_TIMEOUT;
+    let (unseen, probed) = tokio::join!(
+        unseen_topics(clients, (catalog, &selecting), deadline),
+        tokio::time::timeout_at(deadline, List::Topics.confirm(context, &selecting, 0)),
+    );
+    let is_probed = matches!(probed, Ok(Some(_)));
+    match unseen {
+        None if !is_probed => None,
         Some(change) if change.kind == RiskKind::NotChecked => None,
         change => Some(change.and_then(|change| change.observed).unwrap_or_default().topics),
     }

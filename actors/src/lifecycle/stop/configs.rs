@@ -4,6 +4,7 @@
 //! stores the source's values in case the source is unavailable at the stop.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use catalog::MirrorTopic;
 use catalog::unfinished::{Owed, OwedConfig, OwedConfigs};
@@ -14,10 +15,12 @@ use data_path::config::topic::left_out::{Reason, UNSUPPORTED_VERSION};
 use data_path::config::topic::{self, Changes, HELD, held_keys, held_values};
 use data_path::status::problem::stored::RECORDED_CONFIGS;
 use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::readings::{Check, Reading};
 use data_path::support::concurrency::together;
 use kafka::api::topics::{self, ConfigSource, ConfigValue};
 use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
+use tokio::time::Instant;
 
 use super::loss::source_limit;
 use super::stopping::is_promotion;
@@ -53,7 +56,12 @@ fn changes(
 /// Gives each topic its configs as an ordinary topic. A promotion also copies the synced configs for the last time.
 pub(super) async fn write(set: &StopSet<'_>) -> ByTopic<StepOutcome> {
     let follows_source = set.mirrors.iter().any(|mirror| is_promotion(mirror));
+    let began = Instant::now();
     let checked = at_stop::check(set, source_limit(set).await, follows_source).await;
+    let reading = Some(Reading::new(began, Duration::ZERO));
+    let read = checked.values().flatten().filter(|topic| topic.held_at_source.is_some());
+    let readings = read.map(|topic| (&topic.mirror.name, reading));
+    set.context.registry.readings.set_mirrors(&set.context.link, Check::Configs, readings);
     // The changes start together, so they share their requests.
     let mut releases = Vec::new();
     for (name, checked) in checked {

@@ -20,6 +20,7 @@
 //! - `loss` finds out what the topics lack, with `log_starts` for their starts and `last_records` for their ends.
 //! - `origin` adds what the end of a chain lacks beyond its own source.
 //! - `configs` restores the configs that were held while mirroring.
+//! - `evidence` finds what nobody has checked for a topic.
 //! - `record` stores the results, and [`reports`] ensures that they arrive before a restarted loop fences again.
 //! - `finish` is the task that retries what a stopped topic is still owed.
 
@@ -27,6 +28,7 @@ mod before_fence;
 pub mod catch_up;
 mod configs;
 mod confirm;
+pub(crate) mod evidence;
 pub mod fence;
 pub(crate) mod final_stops;
 pub(crate) mod finish;

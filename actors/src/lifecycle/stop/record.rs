@@ -10,9 +10,9 @@ use catalog::writers::FenceDecision;
 use catalog::{Action, Feature, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind};
 
-use super::assignment_epoch;
 use super::reports::StopReports;
 use super::stopping::{Step, Stopping, is_promotion};
+use super::{assignment_epoch, evidence};
 use crate::sync::context::LinkContext;
 use crate::sync::stop_set::{ByTopic, StepOutcome};
 use crate::sync::wait::Wait;
@@ -22,7 +22,8 @@ pub(super) async fn stops(
     reports: &StopReports,
     topics: &mut [Stopping],
 ) -> ByTopic<StepOutcome> {
-    let mut findings = context.catalog.risk_commands(&context.link, topics.iter().flat_map(risks).collect());
+    let changes = topics.iter().flat_map(|topic| [risks(topic), evidence::risks(context, topic)].concat());
+    let mut findings = context.catalog.risk_commands(&context.link, changes.collect());
     findings.extend(last_positions(context, topics));
     submit(context, findings).await;
     let owed = topics.iter().map(|topic| (topic.mirror.clone(), unfinished(topic))).collect();

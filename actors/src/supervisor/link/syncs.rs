@@ -16,6 +16,7 @@ use crate::lifecycle::link_operation::OperationTask;
 use crate::lifecycle::link_operation::registry_mirrors::RegistryMirrorRemoval;
 use crate::lifecycle::link_operation::source_activity::SourceWatch;
 use crate::lifecycle::link_operation::write_blocks::WriteBlockTask;
+use crate::lifecycle::stop::evidence::UpstreamWatch;
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::schemas::{self, SchemaTask};
@@ -31,6 +32,7 @@ use crate::sync::recovery::RecordWriter;
 use crate::sync::restored_offsets::OffsetRestore;
 use crate::sync::runner::{self, LinkTask};
 use crate::sync::topic_configs;
+use crate::sync::visibility::{List, ListProbe};
 
 impl LinkContext {
     pub(super) fn new(
@@ -71,6 +73,9 @@ impl LinkContext {
             self.rounds(|_| WriteBlockTask::default()),
             self.rounds(|_| RegistryMirrorRemoval::default()),
             self.rounds(|_| SourceWatch::default()),
+            self.rounds(|_| ListProbe::new(List::Topics)),
+            self.rounds(|_| ListProbe::new(List::Groups)),
+            self.rounds(|_| UpstreamWatch),
         ]
     }
 

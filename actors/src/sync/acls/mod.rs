@@ -41,7 +41,7 @@ mod fake_kafka;
 pub mod patterns;
 pub mod prerequisites;
 pub mod preview;
-mod read;
+pub(super) mod read;
 mod read_back;
 pub mod read_only;
 pub mod recovery_topics;

@@ -48,6 +48,8 @@ pub struct AclSyncState {
     patterns: PatternUpkeep,
     /// True if the previous round compared the clusters, and found nothing to create or remove.
     pub is_settled: bool,
+    /// The start of a round that has compared the clusters and sent its changes.
+    pub compared_at: Option<Instant>,
 }
 
 impl AclSyncState {
@@ -86,6 +88,7 @@ impl AclSync {
         // Read and write under the same lease generation. A node that has stalled may have very stale data.
         let lease_generation = self.context.clusters.lease().current_generation();
         let as_of_ms = self.context.clusters.now_ms();
+        let began = Instant::now();
         let own = self.all_own_principals(settings).await?;
         let scopes = self.scopes(settings);
         let mut snapshot =
@@ -140,6 +143,7 @@ impl AclSync {
         }
         .apply(&plan)
         .await?;
+        sync_state.compared_at = Some(began);
         if is_complete {
             self.refresh_timestamp(as_of_ms).await;
         }

@@ -9,7 +9,8 @@ use access_rules::settings::AclSettings;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::config::link_size::LinkSize;
-use data_path::status::problem::Problem;
+use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::readings::{Check, Reading};
 use settings::link_keys::ACL_SYNC_MS;
 
 use super::round::AclSyncState;
@@ -87,7 +88,12 @@ impl LinkTask for AclTask {
         let is_urgent = may_be_open
             && self.link_of_last_round.as_ref().is_some_and(|before| mirrors::has_new_mirror(link, before));
         let is_turning = self.link_of_last_round.as_ref().is_some_and(|before| is_turning(link, before));
-        if is_urgent || is_turning || catalog.is_finishing_revert(link) {
+        // A node that has just become the manager has no reading yet.
+        let is_new_manager = self
+            .link_of_last_round
+            .as_ref()
+            .is_some_and(|before| before.manager.node() != link.manager.node());
+        if is_urgent || is_turning || is_new_manager || catalog.is_finishing_revert(link) {
             Schedule::Every(NEW_MIRROR_INTERVAL)
         } else {
             self.usual_schedule(link, settings.interval)
@@ -99,6 +105,7 @@ impl LinkTask for AclTask {
         let mut found = Vec::new();
         self.link_of_last_round = Some(link.clone());
         let Some(settings) = AclSettings::of(&link.configs) else {
+            context.registry.readings.withdraw(&link.id, Check::Acls);
             sync.report_access(&AccessFindings::default(), &mut found).await;
             if let Err(error) = sync.recheck_denied_writes().await {
                 tracing::debug!(error = %error.detail, "cannot check whether a DENY still refuses writes");
@@ -114,6 +121,17 @@ impl LinkTask for AclTask {
         }
         self.state.is_settled &= !problems::has_link_error(&found);
         self.slowdown = LinkSize::slowdown(link, ACL_SYNC_MS.name);
+        // The other kinds of error are results of the comparison.
+        let has_failed = found
+            .iter()
+            .any(|problem| matches!(problem.kind, ProblemKind::NotAuthorized | ProblemKind::Failed));
+        let readings = &context.registry.readings;
+        match self.state.compared_at.take() {
+            Some(at) if !has_failed => {
+                readings.set(&link.id, Check::Acls, Reading::new(at, settings.interval * self.slowdown));
+            }
+            _ => readings.withdraw(&link.id, Check::Acls),
+        }
         problems::merge(found)
     }
 }

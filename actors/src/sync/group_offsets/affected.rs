@@ -71,11 +71,14 @@ pub async fn forecast(
     [active, missing].concat()
 }
 
-async fn within<T>(deadline: Instant, read: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+pub(super) async fn within<T>(
+    deadline: Instant,
+    read: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
     timeout_at(deadline, read).await.unwrap_or_else(|_| Err("the brokers did not respond in time".into()))
 }
 
-fn not_checked(mirror: &MirrorTopic, question: &str, why: &str) -> RiskChange {
+pub(super) fn not_checked(mirror: &MirrorTopic, question: &str, why: &str) -> RiskChange {
     let risk = ObservedRisk::new(format!("it is not known which groups {question}: {why}"));
     RiskChange::of_mirror(mirror, RiskKind::NotChecked, Some(risk))
 }

@@ -75,6 +75,12 @@ impl GroupCache {
         self.full_round_at = None;
     }
 
+    /// Returns the time of the oldest read on which the round that began at `began` has relied.
+    pub fn oldest_read(&self, began: Instant) -> Option<Instant> {
+        let at_source = began.checked_sub(self.scan.delay_max()).unwrap_or(began);
+        Some(self.full_round_at?.min(at_source))
+    }
+
     /// Forgets what is outdated, including the groups of the source topics `to_read`. Returns true for a full round.
     pub fn begin_round(&mut self, to_read: &Topics, now: Instant) -> bool {
         let is_full = self.full_round_at.is_none_or(|at| now - at >= RECHECK_INTERVAL * self.slowdown.max(1));

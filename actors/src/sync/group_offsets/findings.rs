@@ -127,9 +127,11 @@ impl Findings {
             self.problems.push(Problem::of_link(ProblemKind::Remark, obsolete::abandoned_remark(groups)));
         }
         let errors = problems::by_subject(found.errors.clone());
-        for Problem { subject, detail, .. } in errors.values() {
+        for Problem { kind, subject, detail } in errors.values() {
             let remark = format!("cannot check the synced offsets that the source does not list: {detail}");
-            self.problems.push(Problem::new(ProblemKind::Remark, subject.clone(), remark));
+            // After a refusal, the group may still commit at the source.
+            let kind = if *kind == ProblemKind::NotAuthorized { *kind } else { ProblemKind::Remark };
+            self.problems.push(Problem::new(kind, subject.clone(), remark));
         }
         // A failed read ends no risk that it concerns.
         let has_failed = |mirror: &MirrorTopic| {

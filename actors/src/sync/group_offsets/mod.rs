@@ -29,6 +29,7 @@
 //! - `findings`: the remarks and risks of a round.
 //! - [`at_stop`]: the steps of a stop.
 //! - `affected`: finds the groups that a stop affects.
+//! - [`ahead`]: finds other clients' commits for the plan of a failover.
 //! - `maintenance`: the work between rounds.
 //! - `legacy_marks`: replaces the commit metadata of earlier versions.
 //! - [`report`]: compares the offsets of both clusters on request.
@@ -38,6 +39,7 @@
 //! - `revert`: undoes the commits that groups have made at the destination since a stop.
 
 mod affected;
+pub mod ahead;
 pub mod at_stop;
 mod back;
 mod cache;

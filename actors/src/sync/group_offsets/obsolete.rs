@@ -10,9 +10,11 @@ use std::time::Duration;
 
 use catalog::positions::SavedPosition;
 use catalog::{Link, MirrorTopic};
-use data_path::status::problem::Problem;
+use data_path::status::problem::{Problem, ProblemKind};
+use kafka::api::acls::ResourceType;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
+use kafka::authorizer::Resource;
 use offset_rules::kept::list;
 use offset_rules::ledger::fingerprint;
 use offset_rules::plan::{Author, original};
@@ -64,6 +66,8 @@ pub struct ObsoleteOffsets {
     pub abandoned: BTreeMap<String, GroupOffsets>,
     /// The reads that failed. The result is incomplete if there are any.
     pub errors: Vec<Problem>,
+    /// The groups that the source has refused by name.
+    pub hidden: Vec<Resource>,
     checked: Option<(Wanted, Instant)>,
 }
 
@@ -102,8 +106,11 @@ impl ObsoleteOffsets {
         // A listing omits a group whose coordinator is moving, and one that Lockstep may no longer describe.
         let source = (Side::Source, context.clusters.group_source());
         let (at_source, source_errors) = read::named_groups(source, &wanted, &mut BTreeMap::new()).await;
+        let refused = source_errors.iter().filter(|error| error.kind == ProblemKind::NotAuthorized);
+        let refused = refused.filter_map(|error| error.subject.name());
+        let hidden = refused.map(|group| Resource::literal(ResourceType::Group, group)).collect();
         errors.extend(source_errors);
-        *self = Self { errors, checked: Some((candidates, Instant::now())), ..Self::default() };
+        *self = Self { errors, hidden, checked: Some((candidates, Instant::now())), ..Self::default() };
         for (group, offsets) in own {
             let Some(at_source) = settings.at_source(&group).and_then(|id| at_source.get(id)) else {
                 continue;

@@ -179,7 +179,10 @@ pub fn compare<'a>(
                 &mut differences,
             );
         }
+        let unconfirmed = confirm_obsolete(&source, link, &settings, &mut differences.rows).await;
+        let hidden = link.risks.get(&RiskKind::GroupsHidden).map(|risk| &risk.observed.detail);
         let remarks = [
+            hidden.map(|detail| format!("some groups may not have been compared, because {detail}")),
             share_groups::remark(&groups.share_groups),
             moved_remark(&mirrors),
             opposite.remark(),
@@ -195,7 +198,8 @@ pub fn compare<'a>(
                 format!("not all offsets that only the destination has were checked: {}", error.message())
             }),
         ];
-        let errors = problems::merge([topic_errors, groups.errors, errors, opposite.errors].concat());
+        let errors =
+            problems::merge([topic_errors, groups.errors, errors, unconfirmed, opposite.errors].concat());
         let mut errors = Problem::limit(errors, LISTED_MAX);
         errors.sort_by(|one, other| one.subject.cmp(&other.subject));
         let mut rows = differences.rows;
@@ -214,6 +218,34 @@ pub fn compare<'a>(
             remarks: remarks.into_iter().flatten().collect(),
         })
     })
+}
+
+/// Keeps an obsolete offset only if the source confirms by name that it is gone. Returns the errors of that read.
+async fn confirm_obsolete(
+    source: &kafka::Client,
+    link: &Link,
+    settings: &OffsetSettings,
+    rows: &mut Vec<OutOfSyncOffset>,
+) -> Vec<Problem> {
+    let original = |row: &OutOfSyncOffset| {
+        let group = settings.at_source(&row.group).filter(|_| row.state == OffsetState::Obsolete)?;
+        Some((group.to_owned(), plan::original(link, &row.mirror)?))
+    };
+    let mut wanted = Wanted::new();
+    for (group, at) in rows.iter().filter_map(original) {
+        wanted.entry(group).or_default().insert(at);
+    }
+    let (found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
+    rows.retain_mut(|row| {
+        let Some((group, at)) = original(row) else { return true };
+        let Some(offsets) = found.get(&group) else { return false };
+        if let Some(position) = offsets.get(&at) {
+            row.wanted = Some(position.offset);
+            row.state = OffsetState::Pending;
+        }
+        row.wanted != row.found
+    });
+    errors
 }
 
 fn moved_remark(mirrors: &[&Arc<MirrorTopic>]) -> Option<String> {

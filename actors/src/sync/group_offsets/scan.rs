@@ -68,8 +68,8 @@ impl GroupScan {
             Some(current) => current,
             None => {
                 let listing = coordinators::list_within(requests, metadata, is_selected).await;
-                let lifetime = Duration::from_secs((listing.total / LISTED_PER_SECOND) as u64).min(ROTATION);
-                (listing, Instant::now() + lifetime)
+                let until = Instant::now() + lifetime(&listing);
+                (listing, until)
             }
         };
         self.take_turns(Instant::now());
@@ -89,6 +89,12 @@ impl GroupScan {
         found
     }
 
+    /// Returns the time for which a change in some group can stay unseen by this scan.
+    pub fn delay_max(&self) -> Duration {
+        let listed = self.listing.as_ref().map_or(Duration::ZERO, |(listing, _)| lifetime(listing));
+        if self.unrelated.groups.len() > TURN_GROUPS_MIN { ROTATION } else { listed }
+    }
+
     /// Forgets the unrelated groups whose turn it is, so that they are read again if they still exist.
     fn take_turns(&mut self, now: Instant) {
         let groups = &mut self.unrelated.groups;
@@ -102,6 +108,10 @@ impl GroupScan {
         }
         self.last_turn = Some((due.pop().unwrap_or_default(), now));
     }
+}
+
+fn lifetime(listing: &Listing) -> Duration {
+    Duration::from_secs((listing.total / LISTED_PER_SECOND) as u64).min(ROTATION)
 }
 
 #[cfg(test)]

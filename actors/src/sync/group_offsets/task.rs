@@ -8,6 +8,7 @@ use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use data_path::status::readings::{Check, Reading};
 use offset_rules::revert;
 use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_SYNC_MS;
@@ -74,6 +75,8 @@ struct State {
     /// The number of the link's mirrors that were set up when the last round began.
     ready_mirrors: Option<usize>,
     period_min: Duration,
+    /// The number of mirrors that the last round has synced, and that this node still syncs.
+    synced_mirrors: usize,
     cache: GroupCache,
     back: BackSync,
     opposite: OppositeWatch,
@@ -99,17 +102,28 @@ impl LinkTask for OffsetSync {
                 context.has_duty(Duty::LinkTasks, catalog, link) && !findings::clear_risks(link).is_empty();
             return if has_risks { Schedule::CleanUp(CLEAN_UP_INTERVAL) } else { Schedule::Off };
         };
-        match &self.state {
-            Some(state) if state.has_rules(&settings, self.keeps_marks(catalog)) => {
-                let mut period = round_period(effective_interval(settings.interval, link), state.took)
-                    .max(large_link_period(state.cache.slowdown));
+        let keeps_marks = self.keeps_marks(catalog);
+        match &mut self.state {
+            Some(state) if state.has_rules(&settings, keeps_marks) => {
+                let mut period = round_period(effective_interval(settings.interval, link), state.took);
+                // A new mirror is not protected until a round has read its groups.
+                let synced =
+                    link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, context.node)).count();
+                state.synced_mirrors = state.synced_mirrors.min(synced);
+                if synced > state.synced_mirrors {
+                    period = period.min(HURRIED_PERIOD_MIN);
+                }
+                period = period.max(large_link_period(state.cache.slowdown));
                 // The groups of reverted topics have no offset until a round has run.
                 if catalog.is_finishing_revert(link) {
                     period = period.min(HURRIED_PERIOD_MIN);
                 }
                 Schedule::Every(period.max(state.period_min))
             }
-            _ => Schedule::Now,
+            _ => {
+                context.registry.readings.withdraw(&link.id, Check::Offsets);
+                Schedule::Now
+            }
         }
     }
 
@@ -133,12 +147,17 @@ impl LinkTask for OffsetSync {
         let RoundOutcome { found, blocker } = state.both_directions(link_context, &context, link).await;
         state.took = begun.elapsed();
 
+        let reading = state.cache.oldest_read(begun).map(|at| Reading::new(at, state.settings.interval));
         let Findings { mut problems, states, risks, .. } = found;
         marks.has_round_replaced = !keeps_marks;
         problems::add_first_remarks(&mut problems, marks.remaining.values().cloned());
         context.locks.group_sync_error().send_replace(blocker);
         link_context.registry.set_group_states(&link.id, states);
         record_risks(link_context, risks).await;
+        // A round without a lease has committed nothing.
+        if context.clusters.lease().current_generation().is_some() {
+            state.synced_mirrors = publish(link_context, link, reading, &problems);
+        }
         if context.locks.commit_ledger().has_urgent_update() {
             maintenance::save(link_context).await;
         }
@@ -166,6 +185,7 @@ impl State {
             took: Duration::ZERO,
             ready_mirrors: None,
             period_min: Duration::ZERO,
+            synced_mirrors: 0,
             cache,
             back: BackSync::default(),
             opposite: OppositeWatch::default(),
@@ -187,9 +207,6 @@ impl State {
         let sent_back = self.back.run(context, (link, settings), &mirrors).await;
         let RoundOutcome { mut found, blocker } =
             round(context, &mirrors, settings, &mut self.cache, self.keeps_marks).await;
-        let spares_other_topics = |error: &Problem| {
-            error.kind == ProblemKind::GroupInUse || matches!(error.subject, Subject::Topic(_))
-        };
         if sent_back.is_complete() && found.errors().all(spares_other_topics) {
             let failed = problems::by_topic(&found.problems);
             for mirror in mirrors.iter().filter(|mirror| !failed.contains_key(&mirror.name)) {
@@ -203,6 +220,24 @@ impl State {
         }
         RoundOutcome { found, blocker }
     }
+}
+
+fn spares_other_topics(error: &Problem) -> bool {
+    error.kind == ProblemKind::GroupInUse || matches!(error.subject, Subject::Topic(_))
+}
+
+/// Gives the reading to the round's mirrors that no error concerns. Returns the number of all its mirrors.
+fn publish(context: &LinkContext, link: &Link, reading: Option<Reading>, found: &[Problem]) -> usize {
+    let is_read = found.iter().filter(|problem| problem.is_error()).all(spares_other_topics);
+    let failed = problems::by_topic(found);
+    let mut readings = Vec::new();
+    for mirror in link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, context.node)) {
+        let is_covered = is_read && !failed.contains_key(&mirror.name);
+        readings.push((&mirror.name, if is_covered { reading } else { None }));
+    }
+    let count = readings.len();
+    context.registry.readings.set_mirrors(&link.id, Check::Offsets, readings);
+    count
 }
 
 /// Returns the time from the start of one round to the start of the next.

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use catalog::{Catalog, Feature, Link, MirrorTopic};
 use consensus::Applied;
+use data_path::config::link::LinkSettings;
 use data_path::status::problem::Problem;
+use data_path::status::readings::{Check, Reading};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use settings::link_keys::TOPIC_CONFIG_SYNC_MS;
 use tokio::time::{Instant, timeout};
 
 use super::check::TopicChecker;
@@ -30,8 +33,16 @@ const PAUSE: Duration = Duration::from_millis(250);
 const SOURCE_LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns the interval between two checks, which is also the default interval of the sync.
-pub(super) fn default_interval(link: &Link) -> Duration {
+fn default_interval(link: &Link) -> Duration {
     (INTERVAL_PER_MIRROR * link.mirrors.len() as u32).clamp(CHECK_INTERVAL, INTERVAL_MAX)
+}
+
+/// Returns the pause between two rounds of the sync.
+pub(super) fn sync_interval(link: &Link) -> Duration {
+    match TOPIC_CONFIG_SYNC_MS.configured(&link.configs) {
+        Some(_) => LinkSettings::from_configs(&link.configs).topic_config_sync,
+        None => default_interval(link),
+    }
 }
 
 pub(super) struct ConfigChecks<'a> {
@@ -71,7 +82,8 @@ impl LinkTask for ConfigChecks<'_> {
         let is_sync_late = self.last_sync.lock().elapsed() >= 2 * default_interval(link);
         let mut mirrors = Vec::new();
         for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, context.node)) {
-            let is_new = mirror.facts.destination.is_none() && self.tried.insert(mirror.name.clone());
+            let is_unread = mirror.facts.destination.is_none() || !self.sync.has_reading(mirror);
+            let is_new = is_unread && self.tried.insert(mirror.name.clone());
             if is_new || (is_due && (is_sync_late || !self.sync.syncs(link, mirror))) {
                 mirrors.push(mirror);
             }
@@ -91,6 +103,10 @@ impl LinkTask for ConfigChecks<'_> {
 }
 
 impl ConfigSync {
+    fn has_reading(&self, mirror: &MirrorTopic) -> bool {
+        self.context.registry.readings.covering(&self.context.link, &mirror.name, Check::Configs).is_some()
+    }
+
     async fn check(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) {
         let checker = TopicChecker {
             clusters: &self.context.clusters,
@@ -103,6 +119,7 @@ impl ConfigSync {
         if mirrors.is_empty() {
             return;
         }
+        let began = Instant::now();
         let sources = match self.context.clusters.metadata().source_error {
             None => {
                 timeout(SOURCE_LIMIT, checker.read_sources(&mirrors, &keys)).await.ok().and_then(Result::ok)
@@ -121,6 +138,12 @@ impl ConfigSync {
             records.extend(read.source.map(|(configs, _)| round.record_held_at_source(read.mirror, configs)));
         }
         join_all(records).await;
+        // Only a round renews the reading of a mirror that it syncs, so a sync that hangs still shows.
+        let compared = topics.iter().filter(|read| read.source.is_some());
+        let due = compared.filter(|read| !self.has_reading(read.mirror) || !self.syncs(link, read.mirror));
+        let reading = Some(Reading::new(began, sync_interval(link).max(default_interval(link))));
+        let readings = Vec::from_iter(due.map(|read| (&read.mirror.name, reading)));
+        self.context.registry.readings.set_mirrors(&link.id, Check::Configs, readings);
     }
 }
 

@@ -28,6 +28,7 @@ use data_path::clusters::temporary_cleanup_policy;
 use data_path::clusters::topic_configs::alter::{self, Altered};
 use data_path::config::topic::{self, Changes, POLICY, left_out, overrides, same};
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use data_path::status::readings::{Check, Reading};
 use data_path::status::registry::TOPIC_CONFIGS_TASK;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::metric_table::TOPIC_CONFIG_UPDATES;
@@ -36,6 +37,7 @@ use kafka::Error;
 use kafka::api::topics::ConfigValue;
 use settings::link_keys;
 use settings::topic::ALWAYS;
+use tokio::time::Instant;
 
 use self::check::TopicChecker;
 use self::findings::NextStep;
@@ -66,8 +68,17 @@ impl ConfigSync {
         let managed: Vec<&Arc<MirrorTopic>> =
             link.mirrors.values().filter(|mirror| self.syncs(link, mirror)).collect();
         let mut errors = Vec::new();
-        for chunk in managed.chunks(TOPICS_PER_REQUEST) {
-            errors.extend(self.sync(link, chunk).await.errors);
+        let chunks = managed.chunks(TOPICS_PER_REQUEST);
+        let chunk_count = chunks.len() as u32;
+        for chunk in chunks {
+            let began = Instant::now();
+            let outcome = self.sync(link, chunk).await;
+            // The other chunks and the pause come before these mirrors are read again.
+            let interval = between_rounds::sync_interval(link) + began.elapsed() * chunk_count;
+            let reading = Some(Reading::new(began, interval));
+            let readings = outcome.left_out.keys().map(|topic| (topic, reading));
+            self.context.registry.readings.set_mirrors(&link.id, Check::Configs, readings);
+            errors.extend(outcome.errors);
         }
         problems::merge(errors)
     }

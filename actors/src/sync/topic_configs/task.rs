@@ -7,10 +7,8 @@ use std::time::Duration;
 use catalog::{Catalog, Link};
 use consensus::Applied;
 use data_path::clusters::temporary_cleanup_policy::needs_delete;
-use data_path::config::link::LinkSettings;
 use data_path::status::problem::Problem;
 use parking_lot::Mutex;
-use settings::link_keys::TOPIC_CONFIG_SYNC_MS;
 use tokio::time::Instant;
 
 use super::between_rounds::{self, ConfigChecks};
@@ -59,10 +57,7 @@ impl LinkTask for Rounds<'_> {
     const LISTED_MAX: usize = usize::MAX;
 
     fn schedule(&mut self, _: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
-        let interval = match TOPIC_CONFIG_SYNC_MS.configured(&link.configs) {
-            Some(_) => LinkSettings::from_configs(&link.configs).topic_config_sync,
-            None => between_rounds::default_interval(link),
-        };
+        let interval = between_rounds::sync_interval(link);
         // A partition that waits for its cleanup policy may run on another node, and cannot request a round there.
         let is_awaited = self.trimming(link) != self.trimming;
         Schedule::After(if is_awaited { interval.min(URGENT_PAUSE) } else { interval })

@@ -106,7 +106,8 @@ pub(super) fn growing(Facts { catalog, link, snapshot }: Facts<'_>) -> Option<Fi
 /// Returns the age of the link's ordered offsets if it is known, and the risk of old ones.
 pub(super) fn offsets_age(Facts { link, snapshot, .. }: Facts<'_>) -> (Option<i64>, Option<Finding>) {
     let states = snapshot.links.get(&link.id).and_then(|observed| observed.group_states.as_ref());
-    if !link.orders_offsets() {
+    // The offsets of a hidden group can have any age.
+    if !link.orders_offsets() || super::link::hidden_groups(link).is_some() {
         return (None, None);
     }
     let Some(states) = states else { return (None, None) };

@@ -108,6 +108,9 @@ fn without_mirror(topic: Option<&std::sync::Arc<str>>) -> String {
 }
 
 fn unmirrored(findings: &[Finding]) -> Option<String> {
+    if let Some(hidden) = findings.iter().find(|finding| finding.kind == ProblemKind::TopicsHidden) {
+        return Some(hidden.detail.clone());
+    }
     let found = findings
         .iter()
         .find(|finding| finding.is(TopicNotMirrored) && finding.kind != ProblemKind::SourceTopicDeleted)?;

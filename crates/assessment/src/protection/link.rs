@@ -19,6 +19,8 @@ use settings::link_keys::{
 use super::finding::Finding;
 use super::{Facts, tasks};
 
+pub(super) const NOT_SEEN: &str = "no node has checked the link's clusters yet";
+
 type Configs = BTreeMap<String, String>;
 
 /// Returns the risks of the link's selection of topics and of its tasks.
@@ -29,6 +31,9 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
             kind,
             RiskKind::TopicNotMirrored
                 | RiskKind::TopicSkipped
+                | RiskKind::TopicsHidden
+                | RiskKind::GroupsHidden
+                | RiskKind::UpstreamRisk
                 | RiskKind::NotConsistent
                 | RiskKind::GroupWithoutOffset
                 | RiskKind::ShareGroupsNotSynced
@@ -48,6 +53,7 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
     }
     // Nothing updates these risks after the last stop, so only the stop's result shows them then.
     if link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped) {
+        found.extend(hidden_groups(link));
         found.extend(unsynced_offsets(link));
         found.extend(tasks::share_groups(facts));
         found.extend(tasks::skipping_groups(facts));
@@ -86,10 +92,19 @@ pub(super) fn unsynced_offsets(link: &Link) -> Option<Finding> {
     Some(if risk.observed.is_chosen { finding.elsewhere() } else { finding })
 }
 
+pub(super) fn hidden_groups(link: &Link) -> Option<Finding> {
+    let risk = link.risks.get(&RiskKind::GroupsHidden)?;
+    OFFSET_SYNC_ENABLE.is_enabled(&link.configs).then(|| Finding::recorded(RiskKind::GroupsHidden, risk))
+}
+
+fn hidden_topics(link: &Link) -> Option<Finding> {
+    Some(Finding::recorded(RiskKind::TopicsHidden, link.risks.get(&RiskKind::TopicsHidden)?))
+}
+
 /// Returns what keeps the nodes from checking any mirror of the link.
 pub(super) fn not_checked(Facts { catalog, link, snapshot }: Facts<'_>) -> impl Iterator<Item = Finding> {
     let outage = match snapshot.link_view(link) {
-        None => Some(Finding::new(NotChecked, "no node has checked the link's clusters yet").independent()),
+        None => Some(Finding::new(NotChecked, NOT_SEEN).independent()),
         Some((_, view)) if view.state == LinkState::Active => None,
         Some((_, view)) if !view.source_available => {
             Some(Finding::new(SourceUnavailable, "the source is unavailable"))
@@ -116,22 +131,28 @@ pub(super) fn on_other_link(link: &Link) -> Option<String> {
     selects_topics.then(|| risk.observed.detail.to_string())
 }
 
+/// Returns the risk of a link that creates no mirrors, if it is in use and was meant to create them.
+pub(super) fn ended_auto_create(Facts { catalog, link, .. }: Facts<'_>) -> Option<Finding> {
+    // The reverse link of a wave leaves new topics to the link that goes on.
+    if link.operations.latest.as_ref().is_none_or(|latest| latest.is_wave)
+        && catalog.routes().opposite(link).any(Link::auto_creates_mirrors)
+    {
+        return None;
+    }
+    let is_in_use = link.mirrors.values().any(|mirror| mirror.stop.is_none());
+    let detail = format!(
+        "an operation on the whole link has ended auto-create; unless a failback is running, turn {AUTO_CREATE_ENABLE} \
+         off and on again"
+    );
+    let ended = Finding::new(LossNotChecked, detail).independent();
+    (is_in_use && AUTO_CREATE_ENABLE.is_enabled(&link.configs)).then_some(ended)
+}
+
 /// Returns the topics that the link's filters select and that have no mirror.
-fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
+fn unmirrored(facts: Facts<'_>) -> Vec<Finding> {
+    let Facts { catalog, link, .. } = facts;
     if !link.auto_creates_mirrors() {
-        // The reverse link of a wave leaves new topics to the link that goes on.
-        if link.operations.latest.as_ref().is_none_or(|latest| latest.is_wave)
-            && catalog.routes().opposite(link).any(Link::auto_creates_mirrors)
-        {
-            return Vec::new();
-        }
-        let is_in_use = link.mirrors.values().any(|mirror| mirror.stop.is_none());
-        let detail = format!(
-            "an operation on the whole link has ended auto-create; unless a failback is running, turn {AUTO_CREATE_ENABLE} \
-             off and on again"
-        );
-        let ended = Finding::new(LossNotChecked, detail).independent();
-        return Vec::from_iter((is_in_use && AUTO_CREATE_ENABLE.is_enabled(&link.configs)).then_some(ended));
+        return Vec::from_iter(ended_auto_create(facts));
     }
     let filters = topic_filters(&link.configs);
     let mirrored: BTreeSet<&str> = link.mirrors_with_source().map(|mirror| &*mirror.source_topic).collect();
@@ -140,6 +161,7 @@ fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
     found.extend(still_unmirrored(link, RiskKind::TopicNotMirrored, lacks_mirror));
     found.extend(skipped(catalog, link, lacks_mirror));
     found.retain(|finding| finding.topics.count > 0);
+    found.extend(hidden_topics(link));
     if link.is_paused() {
         let detail = "the paused link does not look for new topics";
         found.push(Finding::new(AutoCreatePaused, detail));
@@ -172,6 +194,7 @@ pub(super) fn skipped_by(Facts { catalog, link, .. }: Facts<'_>, operation: &Lin
         )
     };
     found.extend((once.topics.count > 0).then_some(once));
+    found.extend(hidden_topics(link));
     found
 }
 

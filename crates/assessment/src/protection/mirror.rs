@@ -40,8 +40,6 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
         ));
     } else if mirror.producer.is_none() {
         found.push(Finding::new(MirrorNotReady, "the mirror is not set up, so it cannot be failed over"));
-    } else if mirror.facts.destination.is_none() {
-        found.push(Finding::new(NotChecked, "the mirror's configs and replicas have not been checked yet"));
     }
     if mirror.status == MirrorStatus::Paused || link.is_paused() {
         found.push(Finding::new(Paused, "mirroring is paused"));

@@ -3,6 +3,7 @@
 //! The functions are pure. Health, the API's rows, `doctor`, dry runs, stop results and metrics render their result
 //! and decide nothing about it.
 //!
+//! - `aspects` says what the nodes have checked. Nothing is PROTECTED without that.
 //! - `loss` counts the missing offsets.
 //! - `mirror`, `link`, `tasks`, `applications` and `schemas` find the risks, and `finding` merges similar ones.
 //! - `upstream` adds the links that fill the source topics.
@@ -12,6 +13,7 @@
 //! - `row` puts the assessment into words.
 
 mod applications;
+mod aspects;
 mod causes;
 mod cut;
 mod deleted_topics;
@@ -28,14 +30,15 @@ mod upstream;
 
 use std::collections::BTreeSet;
 
+use api_model::{Aspects, ProblemKind, SchemaSyncRow};
 pub use api_model::{Cut, Loss, ProtectionLevel, RiskSeverity};
-use api_model::{ProblemKind, SchemaSyncRow};
 use catalog::link_operation::LinkOperation;
 use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 pub use codes::problems::Effect;
 
+use self::aspects::Evidence;
 pub use self::cut::{RESTART_ADVICE, lands_on_cut};
 pub use self::finding::Finding;
 pub use self::loss::{lags_without_foreign_records, last_known_lag, left_out_offsets};
@@ -62,6 +65,8 @@ pub struct Assessment {
     pub findings: Vec<Finding>,
     pub cut: Option<Cut>,
     pub schemas: Option<SchemaSyncRow>,
+    /// `None` for the result of a stop, which has recorded each missing reading as a risk.
+    aspects: Option<Aspects>,
     offsets_age_ms: Option<i64>,
     scope: Scope,
 }
@@ -153,8 +158,16 @@ pub fn of_link_stop(
     }
     let cut = cut::result(facts, &findings);
     let schemas = facts.schema_row(usize::MAX);
-    Assessment { loss, findings, schemas, cut: None, offsets_age_ms: None, scope: Scope::StoppedLink }
-        .with_cut(cut)
+    Assessment {
+        loss,
+        findings,
+        schemas,
+        cut: None,
+        aspects: None,
+        offsets_age_ms: None,
+        scope: Scope::StoppedLink,
+    }
+    .with_cut(cut)
 }
 
 impl Facts<'_> {
@@ -210,6 +223,9 @@ impl Facts<'_> {
         assessed.findings.extend(tasks::share_groups(self));
         assessed.findings.extend(schemas::of_running(self));
         assessed.findings.extend(link::not_checked(self));
+        assessed.findings.extend(link::hidden_groups(self.link));
+        let evidence = Evidence { facts: self, mirrors: &[mirror], findings: &mut assessed.findings };
+        assessed.aspects = Some(evidence.aspects(&assessed.loss, false));
         assessed
     }
 
@@ -300,7 +316,8 @@ impl Facts<'_> {
             // Topics without a mirror are named, but they are no loss of the selected mirrors.
             findings = findings.into_iter().map(Finding::elsewhere).collect();
         }
-        let mut loss = if hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
+        let may_lack_topics = hides_loss(&findings);
+        let mut loss = Loss::NONE;
         for mirror in mirrors {
             let own = match completed_stop(mirror) {
                 Some(stop) => {
@@ -333,7 +350,17 @@ impl Facts<'_> {
         if running > 0 {
             findings.extend(old_offsets);
             findings.extend(link::not_checked(self));
-        } else {
+        }
+        let known = findings.len();
+        let running_mirrors = Vec::from_iter(mirrors.iter().copied().filter(|mirror| is_running(mirror)));
+        let evidence = Evidence { facts: self, mirrors: &running_mirrors, findings: &mut findings };
+        let mut aspects = evidence.aspects(&loss, is_whole_link);
+        // Ordered offsets wait for the mirrors, so they can be older than the last round.
+        aspects.offsets.age_ms = aspects.offsets.age_ms.map(|read_ms| read_ms.max(age_ms.unwrap_or(0)));
+        if may_lack_topics || hides_loss(&findings[known..]) {
+            loss.offsets = None;
+        }
+        if running == 0 {
             // A loss of 0 would read as an all-clear.
             loss = Loss { ms: None, ..loss.at_least() };
             findings.retain(|finding| finding.kind != ProblemKind::SyncOff);
@@ -342,7 +369,7 @@ impl Facts<'_> {
         let cut = if has_verdict { cut::of_link(self, &findings, lands) } else { None };
         let schemas = self.schema_row(usize::MAX);
         let offsets_age_ms = if running > 0 { age_ms } else { None };
-        Assessment { loss, findings, schemas, cut: None, offsets_age_ms, scope }
+        Assessment { loss, findings, schemas, cut: None, aspects: Some(aspects), offsets_age_ms, scope }
             .with_cut(cut)
             .with_causes(self.link)
     }
@@ -360,7 +387,9 @@ impl Assessment {
     /// Everything else that this fleet knows of the link is out of date, and its advice would be wrong.
     fn of_taken_link() -> Self {
         let finding = Finding::new(ProblemKind::LinkTaken, "another fleet has recovered the link");
-        Self::of_topic(Loss { ms: None, ..Loss::NONE }, vec![finding], Scope::Forecast(StopKind::FailOver))
+        let aspects = Some(aspects::all_unknown(&finding.detail));
+        let loss = Loss { ms: None, ..Loss::NONE };
+        Self { aspects, ..Self::of_topic(loss, vec![finding], Scope::Forecast(StopKind::FailOver)) }
     }
 
     fn of_topic(loss: Loss, findings: Vec<Finding>, scope: Scope) -> Self {
@@ -369,6 +398,7 @@ impl Assessment {
             findings,
             cut: None,
             schemas: None,
+            aspects: None,
             offsets_age_ms: None,
             scope,
         }
@@ -422,12 +452,14 @@ impl Assessment {
     }
 
     pub fn level(&self) -> ProtectionLevel {
+        let is_unchecked = self.has(RiskKind::NotChecked) || self.has(RiskKind::GroupsHidden);
         match self.findings.iter().map(|finding| finding.severity()).max() {
             _ if !matches!(self.scope, Scope::Forecast(_)) => ProtectionLevel::Unprotected,
             Some(RiskSeverity::Error) => ProtectionLevel::AtRisk,
-            _ if self.loss.offsets.is_none() || self.has(RiskKind::NotChecked) => ProtectionLevel::Unknown,
+            _ if self.loss.offsets.is_none() || is_unchecked => ProtectionLevel::Unknown,
             Some(RiskSeverity::Warning) => ProtectionLevel::Partial,
-            Some(RiskSeverity::Notice) | None => ProtectionLevel::Protected,
+            _ if self.aspects.as_ref().is_some_and(aspects::are_known) => ProtectionLevel::Protected,
+            _ => ProtectionLevel::Unknown,
         }
     }
 }

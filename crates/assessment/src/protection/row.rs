@@ -7,6 +7,9 @@ use codes::placeholders::with_topic;
 
 use super::{Assessment, Effect, Finding, Scope, finding};
 
+/// The summary leaves younger offsets to the aspects.
+const OFFSETS_NAMED_FROM_MS: i64 = 10_000;
+
 impl Assessment {
     /// Returns the number of missing records or offsets, followed by what that number does not count.
     pub fn describe_loss(&self) -> String {
@@ -38,9 +41,8 @@ impl Assessment {
         };
         let mut text = format!("{start} {}", self.describe_loss());
         text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));
-        text.extend(
-            self.offsets_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)),
-        );
+        let notable_age_ms = self.offsets_age_ms.filter(|ms| *ms >= OFFSETS_NAMED_FROM_MS);
+        text.extend(notable_age_ms.map(|ms| format!("; the synced group offsets are {} s old", ms / 1_000)));
         text
     }
 
@@ -51,7 +53,7 @@ impl Assessment {
 
     /// Works like [`Self::to_row`] for a single mirror, whose findings name no topic.
     pub fn to_mirror_row(&self, link: &Link, topic: &str) -> Protection {
-        let mut row = self.to_row(link);
+        let mut row = Protection { aspects: None, ..self.to_row(link) };
         for risk in &mut row.risks {
             risk.fix = with_topic(&risk.fix, topic);
         }
@@ -67,6 +69,7 @@ impl Assessment {
             level: self.level(),
             summary: self.summary(link),
             loss: self.loss.clone(),
+            aspects: self.aspects.clone().map(Box::new),
             offsets_age_ms: self.offsets_age_ms,
             cut: self.cut.clone(),
             schemas: self.schemas.clone(),

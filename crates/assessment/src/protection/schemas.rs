@@ -144,7 +144,7 @@ fn advice(detail: impl Into<String>) -> Finding {
 }
 
 /// Returns the reason why the schemas of running mirrors may not be arriving.
-fn not_current(Facts { catalog, link, snapshot }: Facts<'_>, provider: &Link) -> Option<Finding> {
+pub(super) fn not_current(Facts { catalog, link, snapshot }: Facts<'_>, provider: &Link) -> Option<Finding> {
     if catalog.opposite_schema_sync(provider).is_some() {
         return None;
     }

@@ -11,7 +11,6 @@ use api_model::{Problem, Subject};
 use catalog::risks::RiskKind;
 use catalog::{Link, MirrorTopic};
 use settings::idle_syncs::IdleSyncs;
-use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::finding::Finding;
 use super::{Facts, completed_stop, mirror};
@@ -37,16 +36,6 @@ pub(super) fn of_link(facts: Facts<'_>) -> Vec<Finding> {
         without_filters(link).into_values().map(|warning| Finding::new(SyncWithoutFilters, warning)),
     );
     found.extend(task_errors(facts, |_| true));
-    let Some(observed) = running(facts) else { return found };
-    for (task, is_on, kind) in [
-        (auto_create::TASK, link.auto_creates_mirrors(), LossNotChecked),
-        (group_offsets::TASK, OFFSET_SYNC_ENABLE.is_enabled(&link.configs), NotChecked),
-        (acls::TASK, ACL_SYNC_ENABLE.is_enabled(&link.configs), NotChecked),
-    ] {
-        if is_on && !observed.reported_tasks.contains(task) {
-            found.push(Finding::new(kind, format!("the task {task} has not completed a round yet")));
-        }
-    }
     found
 }
 

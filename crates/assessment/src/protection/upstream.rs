@@ -8,7 +8,9 @@ use catalog::stop::StopKind;
 use catalog::{Feature, Link, LinkId, MirrorTopic};
 use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
-use super::{Assessment, Facts, Finding, Loss, ProtectionLevel, RiskSeverity, applications, completed_stop};
+use super::{
+    Assessment, Facts, Finding, Loss, ProtectionLevel, RiskSeverity, applications, aspects, completed_stop,
+};
 
 impl Facts<'_> {
     /// Adds each upstream link of the running `mirrors` to their assessment.
@@ -27,10 +29,13 @@ impl Facts<'_> {
             let facts = Facts { link, ..self };
             let upstream = match hops[..] {
                 // A list of mirrors must not assess the whole upstream link for each of its rows.
-                [only] if mirrors.len() == 1 => facts.of_one_hop(only, false),
+                [only] if mirrors.len() == 1 && self.link.mirrors.len() > 1 => facts.of_one_hop(only, false),
                 _ => facts.of_one_link(&hops, StopKind::FailOver),
             };
             assessed.findings.extend(self.risk(link, &upstream));
+            if let Some((own, upstream)) = assessed.aspects.as_mut().zip(upstream.aspects.as_ref()) {
+                aspects::add_upstream(own, &link.name, upstream);
+            }
             assessed.loss = behind(assessed.loss.clone(), upstream.loss);
             let (age_ms, _) = applications::offsets_age(facts);
             assessed.offsets_age_ms =

@@ -155,7 +155,7 @@ impl Action {
             }
             Self::ClearOverrides { .. } => Feature::OverridesCleared.level(),
             Self::RecordRisks { changes, .. }
-                if changes.iter().any(|change| change.kind >= RiskKind::GroupOffsetNotReverted) =>
+                if changes.iter().any(|change| change.kind >= RiskKind::FIRST_OF_LEVEL_21) =>
             {
                 Feature::Routes.level()
             }

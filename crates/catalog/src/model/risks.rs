@@ -111,7 +111,17 @@ pub enum RiskKind {
     /// A revert has kept offsets that a test may have committed. Only [`crate::Feature::Routes`] allows this kind.
     GroupOffsetNotReverted,
     /// A source topic is itself a mirror, whose link is not protected.
+    /// An upstream link records it for the topics that its syncs have not read, so that a stop downstream knows them.
     UpstreamRisk,
+    /// The source may leave selected topics out of its list. Only [`crate::Feature::Routes`] allows this kind.
+    TopicsHidden,
+    /// The source may leave selected groups out of its list. Only [`crate::Feature::Routes`] allows this kind.
+    GroupsHidden,
+}
+
+impl RiskKind {
+    /// Version 0.3.0 cannot decode this kind and the later ones, so a recovery record leaves them out.
+    pub const FIRST_OF_LEVEL_21: Self = Self::GroupOffsetNotReverted;
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

@@ -72,6 +72,7 @@ impl LinkRecord {
         }
         recorded.configs.retain(|name, value| keeps(name, value));
         recorded.risks.remove(&RiskKind::RecoveryRecordNotWritten);
+        recorded.risks.retain(|kind, _| *kind < RiskKind::FIRST_OF_LEVEL_21);
         let rest = of_catalog(catalog, &recorded, keeps);
         Self { link: recorded, rest }
     }
@@ -124,7 +125,7 @@ fn of_mirror(original: &MirrorTopic) -> MirrorTopic {
         deletion.is_replacement_requested = false;
         deletion.is_deleting = false;
     }
-    mirror.risks.remove(&RiskKind::GroupOffsetNotReverted);
+    mirror.risks.retain(|kind, _| *kind < RiskKind::FIRST_OF_LEVEL_21);
     keep_only_a_final_stop(&mut mirror);
     // A revision orders the commands of one fleet. Another fleet needs to know only whether there was any.
     if mirror.facts.revision > 1 {

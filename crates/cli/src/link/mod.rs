@@ -365,7 +365,7 @@ fn describe(remote: &Remote, client: &Client, link: &LinkName) -> Result<(), Fai
     output::show(remote.output, &json, || {
         let counts = row.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
         let counts: Vec<String> = counts.collect();
-        let mut fields = super::protection::fields(row.protection.as_ref());
+        let mut fields = super::protection::fields_with_checklist(row.protection.as_ref());
         fields.extend(copy_progress::field(&row));
         fields.extend([
             ("Name", row.link_name.clone()),

@@ -46,8 +46,8 @@ pub const PROTECTION_LEVELS: Family = Family {
         },
         Code {
             name: "PROTECTED",
-            meaning: "The loss is exact, and any risk is only a NOTICE, such as the effect of a setting that \
-                you chose.",
+            meaning: "Every aspect that is on was checked recently, the loss is exact, and any risk is only a \
+                NOTICE, such as the effect of a setting that you chose.",
             consequence: "A failover loses the stated lag.",
             fix: NO_ACTION,
         },

@@ -107,7 +107,7 @@ pub fn kind_of(risk: RiskKind) -> ProblemKind {
         HeldForReaders LateStart RepartitionPurged NotChecked Behind RefusedConfig ActiveAtSource
         OffsetsNotOrdered OffsetsOld NotConsistent CutOld RecordsLeftOut SchemasNotSynced SchemaConflict
         SchemaRegistryNotWritable AccessNotCopied OutdatedAcls TopicSkipped RecoveryRecordNotWritten
-        GroupOffsetNotReverted UpstreamRisk
+        GroupOffsetNotReverted UpstreamRisk TopicsHidden GroupsHidden
     }
 }
 

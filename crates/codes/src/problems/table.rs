@@ -288,6 +288,15 @@ table! {
         "The source's topics or log starts were not checked.",
         "More may be missing than the loss counts.",
         "Run 'lockstep doctor --link LINK' if this lasts.";
+    TopicsHidden(Warning, HidesLoss) in TopicsHidden:
+        "The filters select topics that Lockstep may not describe at the source.",
+        "The brokers leave such a topic out of their list, so it gets no mirror.",
+        "Grant Lockstep DESCRIBE on them and remove any DENY, or narrow auto.create.mirror.topics.filters.";
+    GroupsHidden(Warning, Incomplete) in GroupsHidden:
+        "The filters select groups that Lockstep may not describe at the source.",
+        "The offsets of such a group are not synced, so its consumers can skip or repeat records after a move.",
+        "Grant Lockstep DESCRIBE on them and remove any DENY, or narrow consumer.offset.group.filters. After a \
+         promotion, also run 'lockstep link sync-offsets LINK --late GROUP' for each group.";
     Behind(Warning, None) in Behind:
         "A mirror is more than a minute behind its source.",
         "A failover loses the records of that time.",

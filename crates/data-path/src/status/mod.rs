@@ -15,6 +15,7 @@ pub mod outages;
 pub mod partition;
 pub mod problem;
 pub(crate) mod progress;
+pub mod readings;
 pub mod registry;
 pub(crate) mod source_ends;
 pub mod task_rounds;

@@ -18,6 +18,7 @@ use crate::status::outages;
 use crate::status::outages::Outage;
 use crate::status::problem::{Problem, ProblemKind, Subject};
 use crate::status::progress;
+use crate::status::readings::Readings;
 
 pub use crate::status::partition::{
     FilledCounts, FillerKind, LateGap, PartitionState, PartitionStats, PartitionView,
@@ -80,6 +81,7 @@ pub struct StatusRegistry {
     lease: Arc<dyn LeaseStatus>,
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
+    pub readings: Readings,
 }
 
 type PipelineStatus = (Arc<dyn CreditStatus>, Arc<dyn PacerStatus>);
@@ -104,7 +106,13 @@ impl StatusRegistry {
     }
 
     pub fn new(clock: runtime::clock::WallClock, lease: Arc<dyn LeaseStatus>) -> Self {
-        Self { clock, lease, inner: Mutex::default(), outages: Mutex::default() }
+        Self {
+            clock,
+            lease,
+            inner: Mutex::default(),
+            outages: Mutex::default(),
+            readings: Readings::default(),
+        }
     }
 
     /// Returns the status rows of a mirror topic's partitions on this node, in partition order.
@@ -233,6 +241,7 @@ impl StatusRegistry {
                 inner.links.insert(link.clone(), LinkView { since_ms, ..view })
             }
             None => {
+                self.readings.forget_link(link);
                 inner.tasks.remove(link);
                 inner.group_states.remove(link);
                 inner.links.remove(link)
@@ -361,6 +370,7 @@ impl StatusRegistry {
 
     /// Removes what only a topic's manager reports, such as its wait reason, unless `keep` returns true.
     pub fn retain_topics(&self, link: &LinkId, keep: impl Fn(&Arc<str>) -> bool) {
+        self.readings.retain_topics(link, &keep);
         let mut inner = self.inner.lock();
         inner.waiting.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic));
         inner.add_partition_errors.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic));

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use actors::lifecycle::auto_create::forecast::unseen_topics;
 use actors::sync::acls::{denied_writes, patterns};
+use actors::sync::group_offsets::ahead::{self, GroupsAhead};
+use actors::sync::visibility::List;
 use actors::sync::{group_offsets, topic_configs};
 use api_model::states::PartitionState;
 use assessment::snapshot::FleetSnapshot;
@@ -91,7 +93,19 @@ pub async fn gather(
     };
     let asks_source = has_source && kind == StopKind::Promote;
     let expanded = Box::pin(expanded_patterns(api, catalog, link, &running, asks_source, limit));
-    let (mut observed, expanded) = tokio::join!(biased; observed, expanded);
+    let ahead = async {
+        // A promotion compares the groups itself.
+        let (StopKind::FailOver, Ok((source, destination))) = (kind, api.clients.both(catalog, link)) else {
+            return GroupsAhead::default();
+        };
+        let source = has_source.then_some(&source);
+        Box::pin(ahead::forecast(source, &destination, catalog, link, &running, Instant::now() + limit)).await
+    };
+    let (mut observed, expanded, ahead) = tokio::join!(biased; observed, expanded, ahead);
+    if let Some(seen) = snapshot.links.get_mut(&link.id) {
+        seen.group_states.get_or_insert_default().skipping.extend(ahead.skipping);
+    }
+    observed.risks.extend(ahead.risks);
     observed.risks.extend(expanded);
     (observed.add_to(link, &mut snapshot, api.clock.now_ms()), snapshot)
 }
@@ -157,6 +171,9 @@ pub async fn observe(
         observed.risks.extend(
             group_offsets::at_stop::forecast((&source, &destination), link, mirrors, kind, deadline).await,
         );
+    }
+    for list in [List::Groups, List::Topics] {
+        observed.risks.extend(list.forecast(&source, link, deadline).await);
     }
     observed
 }

@@ -5,6 +5,7 @@ use assessment::snapshot::{ObservedLink, ObservedMirror, StatusRequest, StatusRe
 use assessment::{health, measures};
 use catalog::{LinkId, MirrorKey};
 use data_path::status::copy_work::CopyWork;
+use data_path::status::readings::Check;
 use data_path::status::registry::StatusRegistry;
 
 use crate::views;
@@ -14,6 +15,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
     let link = |id: &LinkId| {
         let mut observed = ObservedLink::from(registry.link(id)?);
         observed.group_states = Some(registry.group_states(id));
+        observed.readings = registry.readings.link_ages(id);
         for task in registry.tasks(id) {
             observed.set_task(task.name, task.problems);
         }
@@ -21,6 +23,11 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
     };
     let mirror = |key: &MirrorKey| {
         let views = registry.partitions(key);
+        let mut readings = registry.readings.mirror_ages(key);
+        let measured = views.iter().filter(|view| view.lag.is_some());
+        if let Some(oldest_ms) = measured.filter_map(|view| view.last_known_ms).min() {
+            readings.insert(Check::Records, (registry.now_ms() - oldest_ms).max(0));
+        }
         let copy = views.iter().filter_map(|view| view.progress.copy).reduce(CopyWork::plus);
         let behind_transactions =
             views.iter().filter(|view| view.progress.awaits_transaction).map(|view| view.partition).collect();
@@ -37,6 +44,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
             healthy_ends: healthy.iter().map(|view| view.mirror_end_offset).collect(),
             behind_transactions,
             copy,
+            readings,
             waiting_for: registry.shown_wait(key),
             configs_left_out: registry
                 .left_out(key)

@@ -11,8 +11,8 @@ import { icon } from '../ui/widgets.js';
  * @type {Record<string, RegExp | undefined>}
  */
 const SUBJECTS = {
-  unmirrored: /^(AutoCreateMirror|TOPIC_NOT_MIRRORED)$/,
-  groups: /^(ConsumerOffsetSync$|GROUP_)/,
+  unmirrored: /^(AutoCreateMirror|TOPIC_NOT_MIRRORED|TOPICS_HIDDEN)$/,
+  groups: /^(ConsumerOffsetSync$|GROUPS?_)/,
   acls: /^(AclSync|ACCESS_NOT_COPIED|WRITES_DENIED)$/,
   schemas: /^(SchemaSync$|SCHEMA)/,
 };

@@ -10,6 +10,7 @@ import { compact, count, duration, rate } from '../ui/format.js';
 import { card, change, loaded, lossSentence, pageHeader, problemNotices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
+import { besideChecklist, checklist } from './link-checklist.js';
 import { tabMarks } from './link-marks.js';
 import { operationButtons, operationCard } from './link-operation.js';
 import { schemasTab } from './link-schemas.js';
@@ -52,10 +53,10 @@ export function linkPage(at, tab = 'topics') {
   const tabs = TABS.filter(([name]) => name !== 'schemas' || name === current || link.data?.protection.schemas);
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label, tabMarks(name, link.data));
   return [header, loaded(link, row => [
-    h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor))),
+    h('section.card.recovery', lossSentence(link.fresh?.protection), h('div.buttons', operationButtons(row, successor)), checklist(link.fresh?.protection)),
     copyCard(link.fresh?.copy_progress),
     operationCard(row),
-    h('div.stack', problemNotices(row)),
+    h('div.stack', problemNotices(besideChecklist(row))),
     loaded(history, charts),
     card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, tabs.map(tabLink)), h('div', { key: current }, view(described, { ...row, successor }, topics))]),
   ])];

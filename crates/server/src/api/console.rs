@@ -49,6 +49,7 @@ const FILES: &[(&str, &str)] = files![
     "pages/doctor.js",
     "pages/events.js",
     "pages/fleet.js",
+    "pages/link-checklist.js",
     "pages/link-filters.js",
     "pages/link-marks.js",
     "pages/link-operation.js",

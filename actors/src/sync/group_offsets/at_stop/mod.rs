@@ -12,11 +12,12 @@ use std::sync::Arc;
 
 use catalog::Feature;
 use catalog::restored_offsets::RestoredOffset;
-use catalog::risks::{RiskChange, RiskKind};
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::{StopKind, StoppedPartition};
 use catalog::unfinished::{OwedOffset, Unfinished};
 use data_path::clusters::log::topic_partition;
 use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::readings::Check;
 use futures_util::FutureExt;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
@@ -34,6 +35,7 @@ use super::obsolete::ObsoleteOffsets;
 use super::read::{self, Side};
 use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
+use crate::sync::visibility::{self, List};
 use crate::sync::wait::Wait;
 
 pub use super::affected::forecast;
@@ -180,7 +182,9 @@ async fn last_read(
         return SourceOffsets::none();
     }
     let started = Instant::now();
-    found.risks.extend(affected::consumer_risks(attempt.source(), settings, set.mirrors).await);
+    let consumers = affected::consumer_risks(attempt.source(), settings, set.mirrors);
+    let (consumers, ()) = tokio::join!(consumers, confirm_list(set));
+    found.risks.extend(consumers);
     for mirror in set.mirrors {
         // Positions on a stopped topic are not meant to reach the source.
         found.risks.push(RiskChange::of_mirror(mirror, RiskKind::GroupNotSyncedBack, None));
@@ -193,6 +197,16 @@ async fn last_read(
         SourceOffsets::failed("the source did not respond".into())
     } else {
         attempt.read_source(settings).await
+    }
+}
+
+/// Probes the source's list of groups. A failover is urgent, so it relies on a recent probe if there is one.
+async fn confirm_list(set: &StopSet<'_>) {
+    let Some(link) = set.context.applied_link() else { return };
+    let is_recent = set.context.registry.readings.link_ages(&link.id).contains_key(&Check::GroupProbe);
+    if is_promotion(set) || !is_recent {
+        // If this leaves the link without a recent reading, the stop records that as a risk.
+        let _ = tokio::time::timeout(set.limit, List::Groups.confirm(set.context, &link, set.attempt)).await;
     }
 }
 
@@ -285,6 +299,12 @@ async fn add_risks(
     let check = Box::pin(obsolete.update(&attempt.context, settings, &read, &source.positions));
     if tokio::time::timeout(set.limit, check).await.is_ok() {
         found.add_obsolete(&obsolete, &read);
+        if let Some(detail) = visibility::describe(&obsolete.hidden) {
+            let kind =
+                if attempt.supports(Feature::Routes) { RiskKind::GroupsHidden } else { RiskKind::NotChecked };
+            let risk = Some(ObservedRisk::new(detail));
+            found.risks.extend(read.iter().map(|mirror| RiskChange::of_mirror(mirror, kind, risk.clone())));
+        }
     }
 }
 

@@ -102,6 +102,7 @@ fn with_schemas(state: &str, error: Option<&str>) -> Received<LinkOperationRow> 
         level: ProtectionLevel::Unprotected,
         summary: String::new(),
         loss: Loss::NONE,
+        aspects: None,
         offsets_age_ms: None,
         cut: None,
         schemas: Some(sync),

@@ -51,8 +51,10 @@ fn check_views(kind: ProblemKind, count: usize) {
     if is_in_result {
         assert_eq!(result.loss.offsets.is_none(), row.effect == Effect::HidesLoss);
         let topic = stop_result::of(&world.catalog, &world.link, &world.link.mirrors["t0"]).unwrap();
-        let is_about_other_topics =
-            matches!(kind, ChainNotMirrored | MirrorDeleted | PossibleSuccessor | TopicSkipped);
+        let is_about_other_topics = matches!(
+            kind,
+            ChainNotMirrored | MirrorDeleted | PossibleSuccessor | TopicSkipped | TopicsHidden
+        );
         assert_eq!(topic.complete, row.effect == Effect::None || is_about_other_topics);
     }
 }
@@ -117,6 +119,7 @@ fn check_risk(view: &Protection, row: Row, count: usize, is_expected: bool) {
             | SyncOff
             | PossibleApplicationState
             | LossNotChecked
+            | TopicsHidden
             | OffsetsOld
             | SchemaSyncOff
     ) || view.schemas.is_some();

@@ -69,6 +69,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             | SourceTopicRecreated
             | AutoCreatePaused
             | AutoCreateFailed
+            | TopicsHidden
     ) {
         world.set(Link::AUTO_CREATE_KEY, "true");
         world.set(Link::AUTO_CREATE_FILTERS_KEY, settings::filters::EVERY_TOPIC);
@@ -95,6 +96,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
         | LateStart
         | RepartitionPurged
         | NotChecked
+        | GroupsHidden
         | RefusedConfig
         | UncountedLoss
         | ActiveAtSource
@@ -106,7 +108,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
         | SchemasNotSynced
         | SchemaRegistryNotWritable
         | AccessNotCopied => record_on_mirrors(world, kind),
-        OutdatedAcls => record_on_link(world, kind, ObservedRisk::new("why")),
+        OutdatedAcls | TopicsHidden => record_on_link(world, kind, ObservedRisk::new("why")),
         TopicNotMirrored | TopicSkipped => record_on_link(
             world,
             kind,

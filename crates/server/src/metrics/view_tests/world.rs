@@ -12,6 +12,7 @@ use catalog::stop::{Stop, StopKind, StoppedPartition};
 use catalog::topic_checks::TopicFacts;
 use catalog::writers::{FenceDecision, Writers};
 use catalog::{Assignment, Catalog, Link, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
+use data_path::status::readings::Check;
 use operations::doctor::checks;
 use operations::doctor::facts::{LinkFacts, Scope};
 use operations::views::{self, link_operation};
@@ -56,6 +57,9 @@ impl World {
         }
         let mut observed =
             ObservedLink { state: "ACTIVE".into(), source_available: true, ..Default::default() };
+        observed.readings = [Check::TopicList, Check::TopicProbe, Check::GroupProbe, Check::Acls]
+            .map(|check| (check, 0))
+            .into();
         observed.set_task(OFFSET_SYNC, Vec::new());
         observed.set_task(AUTO_CREATE, Vec::new());
         let report =
@@ -119,9 +123,11 @@ impl World {
         let sent = serde_json::to_vec(&self.observed).unwrap();
         let mut snapshot = FleetSnapshot::default();
         let mut status = StatusResponse::default();
+        let readings = [Check::Records, Check::Offsets, Check::Configs].map(|check| (check, 0)).into();
+        let report = ObservedMirror { readings, ..self.report.clone() };
         for link in self.catalog.routes().upstream(&self.link).chain([&self.link]) {
             status.links.push((link.id.clone(), serde_json::from_slice(&sent).unwrap()));
-            status.mirrors.extend(link.mirrors.keys().map(|name| (link.key(name), self.report.clone())));
+            status.mirrors.extend(link.mirrors.keys().map(|name| (link.key(name), report.clone())));
             snapshot.link_owners.insert(link.id.clone(), link_owners(link));
         }
         snapshot.add(NODE, None, status);

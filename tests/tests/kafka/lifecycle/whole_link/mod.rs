@@ -3,6 +3,7 @@
 mod client_access;
 mod cut_over;
 mod fixture;
+mod hidden_names;
 mod producer;
 mod read_only;
 mod refusals;

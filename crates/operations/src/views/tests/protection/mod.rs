@@ -1,5 +1,6 @@
 //! Tests the assessment that follows from given facts.
 
+mod aspects;
 mod cuts;
 mod high_offsets;
 mod recreated_topics;
@@ -36,6 +37,8 @@ struct Case {
     link: Link,
     view: Value,
     report: Value,
+    /// The node sends these for the link and for each mirror.
+    readings: Value,
 }
 
 impl Case {
@@ -68,6 +71,9 @@ impl Case {
             link,
             view,
             report: json!({"healthy": [0], "healthy_lags": [[0, 0]]}),
+            readings: json!({
+                "topic_list": 1, "topic_probe": 2, "records": 3, "offsets": 5, "group_probe": 4, "acls": 6, "configs": 7,
+            }),
         }
     }
 
@@ -100,9 +106,12 @@ impl Case {
     }
 
     fn snapshot(&self) -> FleetSnapshot {
+        let [mut view, mut report] = [self.view.clone(), self.report.clone()];
+        view["readings"] = self.readings.clone();
+        report["readings"] = self.readings.clone();
         let mirrors: Vec<_> =
-            self.link.mirrors.keys().map(|name| json!([self.link.key(name), self.report])).collect();
-        let response = json!({"links": [[self.link.id, self.view]], "mirrors": mirrors});
+            self.link.mirrors.keys().map(|name| json!([self.link.key(name), report])).collect();
+        let response = json!({"links": [[self.link.id, view]], "mirrors": mirrors});
         let mut snapshot = FleetSnapshot::default();
         snapshot.add(NODE, None, serde_json::from_value::<StatusResponse>(response).unwrap());
         snapshot
@@ -234,7 +243,7 @@ fn a_sync_without_filters_names_the_missing_key() {
 #[test]
 fn what_was_not_checked_is_unknown() {
     let mut case = Case::new(&["a"], &AUTO_CREATE);
-    case.view["tasks"] = json!({});
+    case.readings = json!({});
     case.check(Unknown, "OK", None);
     let mut case = Case::new(&["a"], &[]);
     case.first().facts = Arc::default();
@@ -412,7 +421,9 @@ fn ordered_offsets_show_their_age() {
     let mut case =
         Case::new(&["a"], &[(Link::OFFSET_SYNC_KEY, "true"), (Link::CONSISTENCY_KEY, "ordered"), filters]);
     case.view["group_states"] = json!({"age_ms": 2_100});
-    assert!(case.check(Protected, "OK", Some(0)).summary.ends_with("offsets are 2 s old"));
+    assert_eq!(case.check(Protected, "OK", Some(0)).aspects.unwrap().offsets.age_ms.unwrap() / 1_000, 2);
+    case.view["group_states"]["age_ms"] = json!(12_000);
+    assert!(case.check(Protected, "OK", Some(0)).summary.ends_with("offsets are 12 s old"));
     case.view["group_states"] = json!({"age_ms": BEHIND_FROM_MS});
     assert_eq!(case.check(Partial, "OK", Some(0)).risks[0].kind, "OFFSETS_OLD");
     case.view["group_states"] = json!({"age_ms": 1, "is_age_unknown": true});

@@ -1,0 +1,104 @@
+//! Reads the destination's groups for the plan of a failover. The sync of a large link can take 80 s to notice that
+//! another client has committed there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{Catalog, Link, MirrorTopic};
+use kafka::Client;
+use offset_rules::ledger::{fingerprint, recorded_author};
+use offset_rules::plan::{Author, Positions, original};
+use offset_rules::settings::OffsetSettings;
+use tokio::time::{Instant, timeout_at};
+
+use super::affected::{first_error, not_checked, within};
+use super::findings::GroupsByTopic;
+use super::read::{self, Side, Wanted};
+use super::scan::GroupScan;
+
+const NOT_COMPARED: &str = "another client has replaced synced offsets at the destination, so these groups would \
+     continue from its commits, and may skip records";
+
+#[derive(Default)]
+pub struct GroupsAhead {
+    /// The groups whose offset at the destination is above the source's.
+    pub skipping: BTreeSet<String>,
+    pub risks: Vec<RiskChange>,
+}
+
+/// Returns by `deadline`. `source` is `None` if that cluster is known to be unavailable.
+pub async fn forecast(
+    source: Option<&Client>,
+    destination: &Client,
+    catalog: &Catalog,
+    link: &Link,
+    mirrors: &[&MirrorTopic],
+    deadline: Instant,
+) -> GroupsAhead {
+    let mut ahead = GroupsAhead::default();
+    let Some(settings) = OffsetSettings::of(&link.configs) else { return ahead };
+    // A group that is synced back is meant to commit at the destination.
+    let is_selected =
+        |group: &str| settings.at_source(group).is_some() && !settings.sends_back(catalog, link, group);
+    let read = async {
+        let brokers = destination.metadata(Some(&[])).await.map_err(|error| error.to_string())?;
+        let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
+        let groups =
+            GroupScan::default().read(Side::Destination, (destination, &brokers), is_selected, topics).await;
+        Ok((groups.positions, first_error(groups.errors)))
+    };
+    let (mut found, result) = within(deadline, read).await.unwrap_or_else(|why| (Positions::new(), Err(why)));
+    if let Err(why) = result {
+        let unchecked =
+            mirrors.iter().map(|mirror| not_checked(mirror, "are ahead at the destination", &why));
+        ahead.risks.extend(unchecked);
+    }
+    let mut wanted = Wanted::new();
+    for (group, offsets) in &mut found {
+        offsets.retain(|at, position| {
+            let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
+            recorded_author(position, record) != Author::Lockstep
+        });
+        if let Some(id) = settings.at_source(group).filter(|_| !offsets.is_empty()) {
+            wanted.insert(id.to_owned(), offsets.keys().filter_map(|at| original(link, at)).collect());
+        }
+    }
+    // The source is read second, so that a commit of the sync in between cannot look like one that is ahead.
+    let at_source = read_source(source, &wanted, deadline).await;
+    let mut not_compared = GroupsByTopic::new();
+    for (group, offsets) in &found {
+        let of_source = settings.at_source(group).and_then(|id| at_source.get(id));
+        for (at, position) in offsets {
+            let Some(mirror) = link.mirrors.get(&at.topic) else { continue };
+            if let Some(of_source) = of_source {
+                let start = mirror.start_offset(at.partition as usize);
+                let synced = original(link, at).and_then(|original| of_source.get(&original));
+                if synced.is_some_and(|synced| position.offset > synced.offset.max(start)) {
+                    ahead.skipping.insert(group.clone());
+                }
+            } else if position.has_leader_epoch {
+                // Only consumers commit a leader epoch. A group that was never synced belongs to the destination.
+                let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
+                if record.is_some_and(|record| {
+                    record.fingerprint.is_own() && record.fingerprint != fingerprint(position)
+                }) {
+                    not_compared.entry(at.topic.clone()).or_default().insert(group.clone());
+                }
+            }
+        }
+    }
+    ahead.risks.extend(mirrors.iter().filter_map(|mirror| {
+        let groups = not_compared.get(&mirror.name)?.iter().collect();
+        let risk = ObservedRisk { groups, ..ObservedRisk::new(NOT_COMPARED) };
+        Some(RiskChange::of_mirror(mirror, RiskKind::GroupOffsetObsolete, Some(risk)))
+    }));
+    ahead
+}
+
+/// Returns the groups that could be read in time.
+async fn read_source(source: Option<&Client>, wanted: &Wanted, deadline: Instant) -> Positions {
+    let Some(source) = source else { return Positions::new() };
+    let mut coordinators = BTreeMap::new();
+    let read = read::named_groups((Side::Source, source), wanted, &mut coordinators);
+    timeout_at(deadline, read).await.map(|(found, _)| found).unwrap_or_default()
+}

@@ -1,0 +1,173 @@
+//! Proves that the source's lists have all the topics and groups that a link selects (ADR 33).
+//!
+//! A permitted probe leaves a reading. A refused one becomes a risk in the catalog, which a failover still knows when
+//! the source is lost.
+
+mod probe;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api_model::limits::SUMMARY_NAMES_MAX;
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{Catalog, Feature, Link, MirrorStatus};
+use consensus::Applied;
+use data_path::config::auto_create::filters_of;
+use data_path::status::problem::Problem;
+use data_path::status::readings::{Check, Reading};
+use kafka::Client;
+use kafka::api::acls::ResourceType;
+use kafka::authorizer::Resource;
+use offset_rules::settings::OffsetSettings;
+use settings::filters::Filters;
+use tokio::time::{Instant, timeout_at};
+
+use self::probe::Probe;
+use crate::sync::acls::authorizers::KnownRules;
+use crate::sync::context::LinkContext;
+use crate::sync::duty::Duty;
+use crate::sync::runner::{LinkTask, Schedule};
+
+/// With this pause, a revoked grant shows about as soon as the risks of the other tasks.
+const PAUSE: Duration = Duration::from_secs(10);
+/// The pause grows, so that the source lists at most 500 ACLs a second on average.
+const PAUSE_PER_ACL: Duration = Duration::from_millis(2);
+/// The pause before a failed probe is repeated at the next broker.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// A list of the source from which a link selects.
+#[derive(Clone, Copy)]
+pub enum List {
+    Topics,
+    Groups,
+}
+
+impl List {
+    /// Returns `None` if the link selects nothing from the list.
+    fn filters(self, link: &Link) -> Option<Filters> {
+        let filters = match self {
+            Self::Topics => filters_of(link)?,
+            Self::Groups => OffsetSettings::of(&link.configs)?.filters,
+        };
+        (!filters.is_empty()).then_some(filters)
+    }
+
+    fn kind(self) -> ResourceType {
+        match self {
+            Self::Topics => ResourceType::Topic,
+            Self::Groups => ResourceType::Group,
+        }
+    }
+
+    fn check(self) -> Check {
+        match self {
+            Self::Topics => Check::TopicProbe,
+            Self::Groups => Check::GroupProbe,
+        }
+    }
+
+    fn risk(self, hidden: &[Resource]) -> RiskChange {
+        let kind = match self {
+            Self::Topics => RiskKind::TopicsHidden,
+            Self::Groups => RiskKind::GroupsHidden,
+        };
+        RiskChange::of_link(kind, describe(hidden).map(ObservedRisk::new))
+    }
+
+    /// Probes the list for a dry run. Without a response by `deadline`, the task's last result stands.
+    pub async fn forecast(self, source: &Client, link: &Link, deadline: Instant) -> Option<RiskChange> {
+        let filters = self.filters(link)?;
+        let probe = Probe { source, rules: &KnownRules::default(), broker: 0 };
+        let probed = timeout_at(deadline, Box::pin(probe.run(self.kind(), &filters))).await.ok()?.ok()?;
+        Some(self.risk(&probed.hidden))
+    }
+
+    /// Probes the list at the broker with this index, and publishes the result. Returns the pause before the next
+    /// probe, or `None` if it has left neither a reading nor a risk.
+    pub(crate) async fn confirm(self, context: &LinkContext, link: &Link, broker: usize) -> Option<Duration> {
+        let result = Box::pin(self.try_confirm(context, link, broker)).await;
+        if let Err(cause) = &result
+            && !context.clusters.has_outage()
+        {
+            tracing::info!(link = %link.name, %cause, "cannot confirm that the source's list is complete");
+        }
+        result.ok()
+    }
+
+    async fn try_confirm(
+        self,
+        context: &LinkContext,
+        link: &Link,
+        broker: usize,
+    ) -> Result<Duration, String> {
+        let Some(filters) = self.filters(link) else { return Ok(PAUSE) };
+        let began = Instant::now();
+        let probe =
+            Probe { source: context.clusters.group_source(), rules: &context.locks.probed_rules, broker };
+        let probed = probe.run(self.kind(), &filters).await.map_err(|error| error.to_string())?;
+        let pause = PAUSE + PAUSE_PER_ACL * probed.acls_listed as u32;
+        match probed.hidden.is_empty() {
+            true => context.registry.readings.set(&link.id, self.check(), Reading::new(began, pause)),
+            false => context.registry.readings.withdraw(&link.id, self.check()),
+        }
+        if !context.catalog.applied().catalog.supports(Feature::Routes) {
+            return describe(&probed.hidden).map_or(Ok(pause), Err);
+        }
+        let risks = vec![self.risk(&probed.hidden)];
+        context.catalog.record_risks(&link.id, risks).await.map_err(|error| error.to_string())?;
+        Ok(pause)
+    }
+}
+
+pub(crate) fn describe(hidden: &[Resource]) -> Option<String> {
+    hidden.first()?;
+    let mut named = Vec::from_iter(hidden.iter().take(SUMMARY_NAMES_MAX).map(Resource::to_string)).join(", ");
+    if hidden.len() > SUMMARY_NAMES_MAX {
+        named.push_str(&format!(" and {} more", hidden.len() - SUMMARY_NAMES_MAX));
+    }
+    Some(format!("Lockstep may not describe {named} at the source"))
+}
+
+/// Repeats the probe of one list on one node of the link.
+pub(crate) struct ListProbe {
+    list: List,
+    filters: Option<Filters>,
+    pause: Duration,
+    failures: usize,
+}
+
+impl ListProbe {
+    pub fn new(list: List) -> Self {
+        Self { list, filters: None, pause: Duration::ZERO, failures: 0 }
+    }
+}
+
+impl LinkTask for ListProbe {
+    const NAME: &'static str = "ListProbe";
+    const IS_LISTED: bool = false;
+
+    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+        let is_needed = match self.list {
+            List::Topics => true,
+            List::Groups => link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped),
+        };
+        let is_due = is_needed && !link.is_paused() && context.has_duty(Duty::LinkTasks, catalog, link);
+        let Some(filters) = is_due.then(|| self.list.filters(link)).flatten() else {
+            self.pause = Duration::ZERO;
+            return Schedule::Off;
+        };
+        if self.filters.as_ref() != Some(&filters) {
+            context.registry.readings.withdraw(&link.id, self.list.check());
+            self.filters = Some(filters);
+            self.pause = Duration::ZERO;
+        }
+        Schedule::After(self.pause)
+    }
+
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+        let pause = self.list.confirm(context, link, self.failures).await;
+        self.failures += usize::from(pause.is_none());
+        self.pause = pause.unwrap_or(RETRY_PAUSE);
+        Vec::new()
+    }
+}

@@ -1,0 +1,127 @@
+//! Asks the source for the names that [`access_rules::visibility`] chooses. No request creates or changes anything.
+
+use std::collections::BTreeSet;
+
+use access_rules::visibility::probes;
+use kafka::api::acls::{self, Acl, AclQuery, Operation, Permission, ResourceType};
+use kafka::api::authorized;
+use kafka::api::groups::{self, OffsetQuery};
+use kafka::authorizer::Resource;
+use kafka::authorizer::inquiry::Usage;
+use kafka::{Client, Connection, Error, ErrorCode};
+use settings::filters::Filters;
+
+use crate::sync::acls::authorizers::KnownRules;
+use crate::sync::acls::read::connect;
+use crate::sync::group_offsets::read::GROUP_ID_NOT_FOUND;
+
+/// This many names make a request of about 125 KB at most.
+const NAMES_PER_REQUEST: usize = 500;
+/// A list that exceeds its size limit has cost the broker at least as much as this many ACLs.
+const TOO_MANY_ACLS: usize = 100_000;
+
+#[derive(Default)]
+pub struct Probed {
+    /// The selected names and patterns that Lockstep may not describe.
+    pub hidden: Vec<Resource>,
+    /// The number of ACLs that the broker had to list.
+    pub acls_listed: usize,
+}
+
+pub struct Probe<'a> {
+    pub source: &'a Client,
+    pub rules: &'a KnownRules,
+    /// The index of the broker to ask.
+    pub broker: usize,
+}
+
+impl Probe<'_> {
+    pub async fn run(&self, kind: ResourceType, filters: &Filters) -> Result<Probed, Error> {
+        let mut probed = Probed::default();
+        let mut acls = BTreeSet::new();
+        let mut may_be_open = false;
+        let (mut connection, _) = connect(self.source, self.broker).await?;
+        if !filters.has_only_literal_names() {
+            match self.read_acls(&connection, kind, &mut acls).await {
+                Ok(has_all) => may_be_open = has_all,
+                Err(Error::ListTooLarge { .. }) => {
+                    probed.acls_listed = TOO_MANY_ACLS;
+                    (connection, _) = connect(self.source, self.broker).await?;
+                }
+                // The cluster has no ACLs, or does not show them.
+                Err(Error::Unsupported { .. }) => {}
+                Err(error) if error.code().is_some_and(|code| !code.is_retriable()) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        probed.acls_listed += acls.len();
+        let probes = probes(kind, filters, &acls, may_be_open);
+        let names: Vec<&str> = probes.keys().map(String::as_str).collect();
+        let refused = match kind {
+            ResourceType::Topic => refused_topics(&connection, &names).await?,
+            _ => refused_groups(&connection, &names).await?,
+        };
+        probed.hidden = refused.into_iter().map(|name| probes[name].clone()).collect();
+        Ok(probed)
+    }
+
+    /// Reads the ACLs that can hide a name. Returns true if any ACL can, because the cluster may be open.
+    async fn read_acls(
+        &self,
+        connection: &Connection,
+        kind: ResourceType,
+        acls: &mut BTreeSet<Acl>,
+    ) -> Result<bool, Error> {
+        // A broker logs each request that it refuses, but not this question.
+        if authorized::on_cluster(connection)
+            .await
+            .is_some_and(|allowed| !allowed.allows(Operation::Describe))
+        {
+            return Ok(false);
+        }
+        let all = AclQuery { resource_type: Some(kind), ..AclQuery::default() };
+        let denies = AclQuery { permission: Some(Permission::Deny), ..all.clone() };
+        *acls = acls::describe_matching(connection, &denies).await?.acls;
+        let rules = self.rules.current(self.source, acls, Usage::Reading).await?;
+        if !rules.may_be_open() || rules.is_super_user == Some(true) {
+            return Ok(false);
+        }
+        *acls = acls::describe_matching(connection, &all).await?.acls;
+        Ok(true)
+    }
+}
+
+async fn refused_topics<'a>(connection: &Connection, names: &[&'a str]) -> Result<Vec<&'a str>, Error> {
+    let mut refused = Vec::new();
+    for some in names.chunks(NAMES_PER_REQUEST) {
+        let (metadata, _) = authorized::on_topics(connection, some).await?;
+        for name in some {
+            if matches!(metadata.topics.get(*name), None | Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED))) {
+                refused.push(*name);
+            }
+        }
+    }
+    Ok(refused)
+}
+
+/// A broker checks the permission before it looks for the group, so it need not be the coordinator. FindCoordinator
+/// would make a new cluster create its offsets topic.
+async fn refused_groups<'a>(connection: &Connection, names: &[&'a str]) -> Result<Vec<&'a str>, Error> {
+    let mut refused = Vec::new();
+    let size = if groups::reads_many_groups(connection) { NAMES_PER_REQUEST } else { 1 };
+    for some in names.chunks(size) {
+        let queries =
+            Vec::from_iter(some.iter().map(|group| OffsetQuery { group, partitions: Some(Vec::new()) }));
+        let mut found = groups::offsets(connection, &queries, false).await?;
+        for name in some {
+            match found.remove(*name).and_then(Result::err) {
+                Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => refused.push(*name),
+                Some(code) if !code.is_retriable() && code != GROUP_ID_NOT_FOUND => {
+                    return Err(Error::Broker { what: format!("OffsetFetch of group '{name}'"), code });
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(refused)
+}

@@ -1,0 +1,109 @@
+//! Tests the evidence that a running link collects, and what a stop does without it.
+
+use std::time::Duration;
+
+use broker::{Caller, Fault};
+use kafka_protocol::messages::ListGroupsRequest;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::clusters::Network;
+use super::{LINKS, MIRRORS, TestNode};
+
+const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
+const HOUR_MS: &str = "3600000";
+
+/// Returns a node whose link syncs the group `app` and the configs at this interval.
+async fn protecting(interval_ms: &str) -> TestNode {
+    let node = TestNode::with_mirror().await;
+    node.east().commit("app", "orders", 0, 3);
+    node.sync_groups().await;
+    let keys = ["consumer.offset.sync.ms", "topic.config.sync.ms"];
+    let data = keys.map(|name| json!({"name": name, "value": interval_ms}));
+    let altered = node.put(&format!("{LINKS}/east-west/configs:alter"), json!({"data": data})).await;
+    assert!(altered.status < 300, "{altered:?}");
+    node.start_data_plane().await;
+    node.wait_for(LINK, is_protected).await;
+    assert_eq!(node.west().committed("app", "orders", 0), Some(3));
+    node
+}
+
+fn is_protected(link: &Value) -> bool {
+    link["protection"]["level"] == "PROTECTED"
+}
+
+async fn fail_over(node: &TestNode, mirrors: &str) -> Value {
+    let reply = node.post(&format!("{mirrors}:failover"), json!({"mirror_topic_names": ["orders"]})).await;
+    assert_eq!(reply.status, 200, "{reply:?}");
+    let path = format!("{mirrors}/orders");
+    node.wait_for(&path, |mirror| mirror["mirror_status"] == "STOPPED").await["stop_result"].take()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_healthy_link_stays_protected_at_any_interval() {
+    for interval_ms in ["1000", HOUR_MS] {
+        let node = protecting(interval_ms).await;
+        for _ in 0..60 {
+            sleep(Duration::from_secs(2)).await;
+            let link = node.get(LINK).await.body;
+            assert!(is_protected(&link), "{link:#}");
+        }
+        let age_ms = node.get(LINK).await.body["protection"]["aspects"]["offsets"]["age_ms"].as_i64();
+        assert_eq!(age_ms >= Some(120_000), interval_ms == HOUR_MS, "{age_ms:?}");
+        let result = fail_over(&node, MIRRORS).await;
+        assert_eq!(result["complete"], true, "{result:#}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_is_not_complete_if_the_offsets_were_not_read_recently() {
+    let node = protecting("1000").await;
+    node.post(&format!("{MIRRORS}:pause"), json!({"mirror_topic_names": ["orders"]})).await;
+    sleep(Duration::from_secs(100)).await;
+    let protection = node.get(LINK).await.body["protection"].take();
+    assert_eq!(protection["aspects"]["offsets"], json!({"state": "UNKNOWN", "cause": "mirroring is paused"}));
+    let result = fail_over(&node, MIRRORS).await;
+    assert_eq!(result["complete"], false);
+    assert!(result["summary"].to_string().contains("no recent check of the group offsets"), "{result:#}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_chain_is_complete_only_if_the_upstream_link_has_read_the_offsets() {
+    const SOUTH: &str = "/kafka/v3/clusters/south/links";
+    for is_read in [true, false] {
+        let node = protecting("1000").await;
+        node.create_cluster("south").await;
+        let link =
+            json!({"configs": [{"name": "source.cluster", "value": "west"}], "selection": {"groups": ["*"]}});
+        assert_eq!(node.post(&format!("{SOUTH}?link_name=onwards"), link).await.status, 201);
+        let mirrors = format!("{SOUTH}/onwards/mirrors");
+        node.post(&mirrors, json!({"source_topic_name": "orders"})).await;
+        node.wait_for(&format!("{SOUTH}/onwards"), is_protected).await;
+        if !is_read {
+            node.east().interceptors().add(|_: &Caller, _: &ListGroupsRequest| Fault::Drop);
+        }
+        sleep(Duration::from_secs(10)).await;
+        let result = fail_over(&node, &mirrors).await;
+        assert_eq!(result["complete"], is_read, "{result:#}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_of_a_failover_finds_a_commit_that_the_sync_has_not_seen() {
+    const PLAN: &str = "/lockstep/v1/clusters/west/links/east-west/operation:failover?validate_only=true";
+    let node = protecting(HOUR_MS).await;
+    let skipping = async || {
+        let plan = node.post(PLAN, json!({})).await.body;
+        let mut risks = plan["protection"]["risks"].as_array().expect("risks").iter();
+        risks.find(|risk| risk["code"] == "GROUP_OFFSET_OBSOLETE").map(|risk| risk["groups"].clone())
+    };
+    sleep(Duration::from_secs(30)).await;
+    node.west().commit("local", "orders", 0, 7);
+    assert_eq!(skipping().await, None);
+    node.west().commit("app", "orders", 0, 7);
+    assert!(is_protected(&node.get(LINK).await.body));
+    for network in [Network::Open, Network::Silent] {
+        node.east().set_network(network);
+        assert_eq!(skipping().await, Some(json!(["app"])));
+    }
+}

@@ -1,0 +1,90 @@
+//! Tests that a list which the source has filtered by Lockstep's permissions gives no all-clear.
+
+use anyhow::{Result, ensure};
+use serde_json::Value;
+use tests::kafka::{acls, groups};
+use tests::load::create_topic;
+use tests::support::scenario::Scenario;
+use tests::wait_until;
+
+use super::fixture::{FORWARD, Fixture, LIMIT, LOCKSTEP_ACLS, PARTITIONS, text};
+
+const ORDERS: &str = "orders";
+const ON_GROUPS: &str = "ALLOW User:bob DESCRIBE GROUP LITERAL * *";
+const ON_CLUSTER: &str = "ALLOW User:bob DESCRIBE CLUSTER LITERAL kafka-cluster *";
+
+#[test]
+fn a_link_that_may_not_see_everything_is_not_protected() {
+    Scenario::share("hidden-names", |scenario| {
+        let fixture = Fixture::start(scenario.directory(), 1, false)?;
+        let east = fixture.east.cluster.bootstrap();
+        acls::create(&east, &["ALLOW User:bob ALL TOPIC PREFIXED ord *"])?;
+        start_link(&fixture)?;
+        let hidden = wait_unknown(&fixture, &[("topics", "all topics"), ("offsets", "all groups")])?;
+        ensure!(hidden["offsets_age_ms"].is_null() && hidden["loss"]["offsets"].is_null(), "{hidden:#}");
+        let described = fixture.cli(&["link", "describe", FORWARD.name])?;
+        ensure!(described.contains("UNKNOWN: Lockstep may not describe all groups"), "{described}");
+
+        // The cure is a grant or a narrower filter.
+        acls::create(&east, &[ON_GROUPS, ON_CLUSTER])?;
+        fixture.cli(&["link", "update", FORWARD.name, "--topics", "ord*"])?;
+        wait_unknown(&fixture, &[])?;
+
+        let deny = ["DENY User:bob DESCRIBE TOPIC PREFIXED orders-eu *"];
+        acls::create(&east, &["DENY User:alice ALL TOPIC LITERAL orders-us *", deny[0]])?;
+        wait_unknown(&fixture, &[("topics", "describe the topic prefix 'orders-eu' at")])?;
+        acls::delete(&east, &[deny[0], ON_GROUPS, ON_CLUSTER])?;
+        wait_unknown(&fixture, &[("offsets", "all groups")])?;
+
+        // The group has left the list, but nobody has deleted it.
+        let path = "/lockstep/v1/clusters/west/links/east-west/consumer-offsets";
+        let compared = fixture.fleet.any()?.get_json(path)?.to_string();
+        ensure!(!compared.contains("OBSOLETE") && compared.contains("may not describe"), "{compared}");
+
+        fixture.cli(&["link", "promote", FORWARD.name, "--yes", "--wait"])?;
+        let result = &fixture.json(&["mirror", "describe", ORDERS, "--link", FORWARD.name])?["stop_result"];
+        ensure!(result["complete"] == false && text(&result["summary"]).contains("all groups"), "{result:#}");
+        Ok(())
+    });
+}
+
+#[test]
+fn another_users_grant_hides_a_topic_of_an_open_cluster() {
+    Scenario::share("hidden-in-open", |scenario| {
+        let fixture = Fixture::start(scenario.directory(), 1, true)?;
+        start_link(&fixture)?;
+        wait_unknown(&fixture, &[])?;
+        acls::create(&fixture.east.cluster.bootstrap(), &["ALLOW User:alice READ TOPIC LITERAL wages *"])?;
+        wait_unknown(&fixture, &[("topics", "topic 'wages'")]).map(drop)
+    });
+}
+
+fn start_link(fixture: &Fixture) -> Result<()> {
+    let east = fixture.east.cluster.bootstrap();
+    acls::create(&fixture.west.cluster.bootstrap(), &LOCKSTEP_ACLS)?;
+    for kafka in [&fixture.east, &fixture.west] {
+        fixture.register_with_login(kafka)?;
+    }
+    create_topic(&east, ORDERS, PARTITIONS, &[])?;
+    groups::commit_offsets(&east, "billing", ORDERS, &[(0, 0)])?;
+    let create = ["link", "create", FORWARD.name, "--source", "east", "--destination", "west", "--all"];
+    fixture.cli(&[&create[..], &["--config", "acl.sync.enable=false"]].concat())?;
+    fixture.wait_active(FORWARD, &[ORDERS])
+}
+
+/// Waits until exactly these aspects are unknown, each with a cause that contains the text.
+fn wait_unknown(fixture: &Fixture, expected: &[(&str, &str)]) -> Result<Value> {
+    wait_until(&format!("the unknown aspects are {expected:?}"), LIMIT, || {
+        let protection = fixture.link(FORWARD)?["protection"].take();
+        ensure!((protection["level"] == "PROTECTED") == expected.is_empty(), "{protection:#}");
+        let aspects = protection["aspects"].as_object().into_iter().flat_map(|aspects| aspects.values());
+        ensure!(
+            aspects.filter(|aspect| aspect["state"] == "UNKNOWN").count() == expected.len(),
+            "{protection:#}"
+        );
+        for (name, cause) in expected {
+            ensure!(text(&protection["aspects"][name]["cause"]).contains(cause), "{protection:#}");
+        }
+        Ok(protection)
+    })
+}
