@@ -34,7 +34,7 @@ pub struct SyncLocks {
     pub(crate) probed_rules: KnownRules,
     pub(crate) ready_for_acls: ReadyMirrors,
     pub(crate) authorizers: LinkRules,
-    /// The remark about the share groups that the source last listed. A failover cannot ask the source.
+    /// The remark about the share groups that the last round could not sync. A failover cannot ask the source.
     pub(crate) share_group_remark: Mutex<Option<String>>,
 }
 

@@ -12,6 +12,7 @@ open_enums! {
     ClientDifferenceKind {
         LoginMissing = "LOGIN_MISSING",
         QuotaMissing = "QUOTA_MISSING",
+        GroupConfigMissing = "GROUP_CONFIG_MISSING",
         AccessLost = "ACCESS_LOST",
         WriteLost = "WRITE_LOST",
         AccessReturns = "ACCESS_RETURNS",
@@ -23,7 +24,8 @@ open_enums! {
 /// The comparison of the two clusters as their clients see them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClientComparison {
-    /// The subjects that were compared in full: `SCRAM users`, `quotas` and, if the link syncs ACLs, `access`.
+    /// The subjects that were compared in full: `SCRAM users`, `quotas`, `access` if the link syncs ACLs, and
+    /// `group configs` if it selects groups of Kafka 4.
     pub compared: Vec<String>,
     /// What could not be compared and why, as sentences.
     pub not_checked: Vec<String>,
@@ -33,7 +35,7 @@ pub struct ClientComparison {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClientDifference {
     pub kind: ClientDifferenceKind,
-    /// `User:*` stands for any user. It is null for a quota that names no user.
+    /// `User:*` stands for any user. It is null for a group config, and for a quota that names no user.
     #[schema(required = true)]
     pub principal: Option<String>,
     /// The address from which the access differs, or `*`.

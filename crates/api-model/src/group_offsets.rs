@@ -22,7 +22,8 @@ pub struct GroupOffsets {
     pub more_in_step: Option<usize>,
     /// The errors that prevented parts of the comparison.
     pub errors: Vec<String>,
-    /// What the sync leaves out although it matches the filters, such as share groups. Omitted if empty.
+    /// What the sync leaves out although it matches the filters, such as share groups that the destination
+    /// cannot take. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
     /// The number of promoted topics, which the comparison leaves out.

@@ -269,6 +269,15 @@ impl Ledger {
         }
     }
 
+    /// Records that a position which was never read may be an earlier owner's, even though its mirror is watched.
+    pub fn expect_inherited(&mut self, group: &str, at: &TopicPartition, now: Instant) {
+        if self.known(group, at).is_none()
+            && let Some(entry) = self.entry(group, at, now)
+        {
+            entry.inherited = Inherited::NotRead;
+        }
+    }
+
     /// Records that the source has another client's commit too.
     pub fn set_synced_back(
         &mut self,

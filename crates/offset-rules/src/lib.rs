@@ -3,6 +3,7 @@
 //!
 //! Each module imports only from those below it. A test checks this.
 //!
+//! - `share` turns the progress of share groups into positions.
 //! - `coverage` finds the offsets of selected groups that no link syncs.
 //! - `revert` undoes the commits that groups have made since a stop.
 //! - `reset` makes a group follow the source again.
@@ -35,3 +36,4 @@ pub mod reset;
 pub mod restored;
 pub mod revert;
 pub mod settings;
+pub mod share;

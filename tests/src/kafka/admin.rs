@@ -23,6 +23,7 @@ const PREFERRED: i8 = 0;
 const ELECTION_NOT_NEEDED: i16 = 84;
 const RESOURCE_TOPIC: i8 = 2;
 const RESOURCE_BROKER: i8 = 4;
+const RESOURCE_GROUP: i8 = 32;
 const OPERATION_SET: i8 = 0;
 
 /// The partitions of one topic by number.
@@ -84,6 +85,11 @@ pub fn elect_preferred_leaders(bootstrap: &str, topic: &str, partitions: &[i32])
 /// Sets one config of a topic and leaves the others alone.
 pub fn set_topic_config(bootstrap: &str, topic: &str, key: &str, value: &str) -> Result<()> {
     set_config(bootstrap, (RESOURCE_TOPIC, topic), key, value)
+}
+
+/// Sets one config of a group in Kafka 4.
+pub fn set_group_config(bootstrap: &str, group: &str, key: &str, value: &str) -> Result<()> {
+    set_config(bootstrap, (RESOURCE_GROUP, group), key, value)
 }
 
 /// Sets one dynamic config for all brokers.

@@ -133,7 +133,7 @@ pub(crate) async fn backlogs(
     ends: &TopicEnds,
 ) -> Result<BTreeMap<String, Vec<Backlog>>, String> {
     let mut wanted = Wanted::new();
-    for (topic, groups) in consumers(source, settings).await? {
+    for (topic, groups) in consumers_among(source, |group| settings.filters.includes(group)).await? {
         let Some(ends) = ends.get(&topic) else { continue };
         for group in groups {
             wanted.entry(group).or_default().extend(
@@ -158,23 +158,36 @@ pub(crate) async fn backlogs(
 }
 
 async fn consumers(source: &Client, settings: &OffsetSettings) -> Consumers {
-    consumers_among(source, |group| settings.filters.includes(group)).await
+    Ok(active_groups(source, |group| settings.filters.includes(group)).await?.0)
 }
 
-/// Returns the selected groups that have members, by the topic that they consume.
+/// Returns the selected groups that have members and commit offsets, by the topic that they consume.
 pub(crate) async fn consumers_among(source: &Client, is_selected: impl Fn(&str) -> bool) -> Consumers {
+    let (mut found, share_groups) = active_groups(source, is_selected).await?;
+    found.retain(|_, groups| {
+        groups.retain(|group| !share_groups.contains(group));
+        !groups.is_empty()
+    });
+    Ok(found)
+}
+
+/// Returns the selected groups that have members by topic, and the share groups among them.
+async fn active_groups(
+    source: &Client,
+    is_selected: impl Fn(&str) -> bool,
+) -> Result<(GroupsByTopic, BTreeSet<String>), String> {
     let (brokers, mut active) = members(Side::Source, source).await?;
     active.retain(|group, _| is_selected(group));
     let mut found = GroupsByTopic::new();
     if active.is_empty() {
-        return Ok(found);
+        return Ok((found, BTreeSet::new()));
     }
     // If a subscription cannot be read, as during a rebalance, the group's offsets show its topics.
     let listing = coordinators::list(source, &brokers, |group| active.contains_key(group)).await;
     let is_unknown = |group: &str| !matches!(active.get(group), Some(Subscription::Known { .. }));
     let groups = read::listed_groups(Side::Source, source, &listing, is_unknown, None).await;
     first_error(groups.errors)?;
-    for (group, subscription) in active.iter().filter(|(group, _)| !listing.share_groups.contains(*group)) {
+    for (group, subscription) in &active {
         let topics: Vec<Arc<str>> = match subscription {
             Subscription::Known { topics, .. } => topics.iter().map(|topic| topic.as_str().into()).collect(),
             _ => groups.positions.get(group).into_iter().flatten().map(|(at, _)| at.topic.clone()).collect(),
@@ -183,7 +196,7 @@ pub(crate) async fn consumers_among(source: &Client, is_selected: impl Fn(&str) 
             found.entry(topic).or_default().insert(group.clone());
         }
     }
-    Ok(found)
+    Ok((found, listing.share_groups))
 }
 
 /// The groups that have an offset at the source and would not get it, by mirror topic.

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::obsolete::ObsoleteOffsets;
 use super::ordered::OrderedOffsets;
 use super::scan::{GroupScan, Topics};
+use super::share_groups::sync::ShareSync;
 
 /// The interval between full rounds. The other rounds read the destination only for the groups that have changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -34,6 +35,7 @@ pub struct GroupCache {
     pub obsolete: ObsoleteOffsets,
     pub removals: Removals,
     pub ordered: OrderedOffsets,
+    pub share_groups: ShareSync,
     /// The source's brokers, unless a request has failed since they were read.
     pub source_brokers: Option<Metadata>,
     /// The mirrors that had an error in the last round.

@@ -18,7 +18,7 @@ use super::requests::Requests;
 /// The number of groups in one vote. A broker before Kafka 3.0 needs a request for each, within one time limit.
 const GROUPS_PER_VOTE: usize = 200;
 
-/// Share groups (KIP-932) have no committed offsets that could be copied.
+/// Share groups (KIP-932) have start offsets instead of committed offsets.
 const SHARE_GROUP: &str = "share";
 
 #[derive(Debug, Default)]

@@ -21,6 +21,7 @@ use super::ordered::lagging_mirror;
 use super::read::{self, Side, Wanted};
 use super::report::unreachable;
 use super::reset::{destination_error, fetch};
+use super::share_groups;
 use crate::sync::problems;
 
 #[derive(Debug, Default)]
@@ -50,6 +51,11 @@ pub fn sync<'a>(
             read_targets(&source, &destination, catalog, link, source_group, &mut result.problems).await;
         let targets = targets.map_err(|message| unreachable(link, message))?;
         if targets.is_empty() {
+            if share_groups::commands::is_at_source(&source, link, group).await? {
+                result.problems = vec![format!(
+                    "'{group}' is a share group, so set its offsets with kafka-share-groups.sh"
+                )];
+            }
             return Ok(LateSync { result, positions: Vec::new() });
         }
         let failed = |error| destination_error(link, group, &error);

@@ -19,7 +19,7 @@
 //! - `coordinators`: finds the broker to read each group from.
 //! - `requests`: sends many requests to one broker.
 //! - `scan`: limits what rounds read from a cluster with many groups.
-//! - `share_groups`: the remark about groups that cannot be synced.
+//! - `share_groups`: syncs the start offsets of share groups.
 //! - `cache`: the state of groups between rounds.
 //! - `obsolete`: finds synced positions that the source no longer has.
 //! - `removal`: removes those of a group that goes on with other topics.
@@ -62,7 +62,7 @@ pub mod reset;
 pub(crate) mod revert;
 mod round;
 mod scan;
-pub mod share_groups;
+pub(crate) mod share_groups;
 mod stop_record;
 pub(crate) mod task;
 mod unsynced;

@@ -27,9 +27,9 @@ use super::{obsolete, opposite, share_groups};
 use crate::sync::problems;
 
 /// The maximum number of out-of-sync partitions that a report lists.
-const ROWS_MAX: usize = 1_000;
+pub(super) const ROWS_MAX: usize = 1_000;
 /// The maximum number of in-sync partitions that a report lists. They make about a megabyte of JSON.
-const IN_SYNC_MAX: usize = 10_000;
+pub(super) const IN_SYNC_MAX: usize = 10_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetReport {
@@ -183,7 +183,6 @@ pub fn compare<'a>(
         let hidden = link.risks.get(&RiskKind::GroupsHidden).map(|risk| &risk.observed.detail);
         let remarks = [
             hidden.map(|detail| format!("some groups may not have been compared, because {detail}")),
-            share_groups::remark(&groups.share_groups),
             moved_remark(&mirrors),
             opposite.remark(),
             kept::quoted(&differences.abandoned).map(obsolete::abandoned_remark),
@@ -207,7 +206,7 @@ pub fn compare<'a>(
         rows.sort_by(|a, b| (&a.group, &a.mirror).cmp(&(&b.group, &b.mirror)));
         let more = rows.len().saturating_sub(ROWS_MAX);
         rows.truncate(ROWS_MAX);
-        Ok(OffsetReport {
+        let mut report = OffsetReport {
             groups: groups.positions.len(),
             out_of_sync: rows,
             more,
@@ -216,7 +215,17 @@ pub fn compare<'a>(
             commits_below_start,
             errors: errors.iter().map(Problem::message).collect(),
             remarks: remarks.into_iter().flatten().collect(),
-        })
+        };
+        let clients = (&source, &destination);
+        share_groups::commands::add_to_report(
+            &mut report,
+            clients,
+            (link, &mirrors),
+            &groups.share_groups,
+            owners,
+        )
+        .await;
+        Ok(report)
     })
 }
 

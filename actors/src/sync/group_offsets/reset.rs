@@ -20,6 +20,7 @@ use settings::link_keys::OFFSET_GROUP_FILTERS;
 use super::commit::IN_USE;
 use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
 use super::report::{mirrors, settings, unreachable};
+use super::share_groups;
 use crate::sync::problems;
 
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
@@ -71,6 +72,10 @@ pub fn reset<'a>(
             targets.retain(|at, target| current.get(at).is_some_and(|found| found.offset >= target.offset));
             groups::commit(&connection, group, &targets, None).await.map_err(failed)?;
             return Ok((Vec::new(), ResetResult { found_offsets: current.len(), removed_offsets: 0 }));
+        }
+        let clients = (&source, &destination);
+        if let Some(done) = share_groups::commands::reset(clients, catalog, link, &mirrors, group).await? {
+            return Ok(done);
         }
         let partitions = |mirror: &Arc<MirrorTopic>| {
             let name = mirror.name.clone();

@@ -20,6 +20,7 @@ use super::commit::IN_USE;
 use super::findings::GroupsByTopic;
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
+use super::share_groups::revert::{ShareRevert, awaited};
 use crate::sync::problems::{self, Request};
 use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
@@ -28,6 +29,7 @@ pub(crate) struct DestinationGroups {
     pub plan: RevertPlan,
     /// The groups with members, by each topic to which they subscribe or in which they have a position.
     pub with_members: GroupsByTopic,
+    pub share_groups: ShareRevert,
 }
 
 impl DestinationGroups {
@@ -39,10 +41,12 @@ impl DestinationGroups {
     ) -> Result<Self, String> {
         let mut at_destination = groups_of_topics(destination, topics).await.map_err(|error| error.detail)?;
         at_destination.retain(|_, positions| !positions.is_empty());
+        let mut share_groups = ShareRevert::read(source, destination, link, topics).await?;
         let mut with_members = GroupsByTopic::new();
         for (group, subscription) in members(Side::Destination, destination).await?.1 {
             let mut used: BTreeSet<&str> =
                 at_destination.get(&group).into_iter().flatten().map(|(at, _)| &*at.topic).collect();
+            used.extend(share_groups.topics(&group));
             if let Subscription::Known { topics, .. } = &subscription {
                 used.extend(topics.iter().map(String::as_str));
             }
@@ -51,7 +55,8 @@ impl DestinationGroups {
             }
         }
         let at_source = source_positions(source, link, &at_destination).await?;
-        Ok(Self { plan: RevertFacts { at_destination, at_source }.plan(link), with_members })
+        let plan = share_groups.plan(RevertFacts { at_destination, at_source }, link);
+        Ok(Self { plan, with_members, share_groups })
     }
 
     /// Makes the plan's commits. Returns the reason for each topic in which one has failed.
@@ -75,7 +80,7 @@ impl DestinationGroups {
                 Some((positions, why))
             });
         }
-        let mut remaining = BTreeMap::new();
+        let mut remaining = self.share_groups.write(destination, gate).await;
         for (positions, why) in join_unordered(REQUESTS_MAX, requests).await.into_iter().flatten() {
             remaining.extend(positions.keys().map(|at| (at.topic.clone(), why.clone())));
         }
@@ -133,7 +138,7 @@ impl AwaitedPositions {
         destination: &Client,
         link: &Link,
     ) -> Result<BTreeMap<Arc<str>, String>, String> {
-        let mut reasons = BTreeMap::new();
+        let mut reasons = awaited(source, destination, link).await?;
         let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(reasons) };
         if self.wanted.is_none() && !link.mirrors.is_empty() {
             self.wanted = Some(synced_partitions(source, link, &settings).await?);

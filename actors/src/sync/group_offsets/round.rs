@@ -18,7 +18,7 @@ use super::cache::GroupCache;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::findings::Findings;
 use super::read::{self, ClusterGroups, Side};
-use super::{OffsetSyncContext, removal, share_groups};
+use super::{OffsetSyncContext, removal};
 use crate::sync::ExpectedProducers;
 use crate::sync::problems::{self, Request};
 
@@ -129,6 +129,12 @@ impl Round<'_> {
             false => cache.ordered = Default::default(),
         }
         topic_errors.extend(Box::pin(self.sync_due(&reading, cache, found)).await);
+        if reading.groups.is_complete {
+            cache
+                .share_groups
+                .round(context, settings, self.mirrors, &reading.groups.share_groups, found)
+                .await;
+        }
         cache.failed_topics = problems::by_topic(topic_errors).into_keys().collect();
         cache.update_skipping(positions, is_source_read);
         let groups = cache.groups.iter().filter(|(group, _)| positions.contains_key(*group));
@@ -216,14 +222,6 @@ impl Round<'_> {
         });
         if !at_source.is_complete {
             return;
-        }
-        let remark = share_groups::remark(&at_source.share_groups);
-        self.context.locks.share_group_remark.lock().clone_from(&remark);
-        found
-            .problems
-            .extend(remark.map(|remark| Problem::of_link(ProblemKind::ShareGroupsNotSynced, remark)));
-        if self.context.applied.catalog.supports(Feature::ShareGroupRisks) {
-            found.risks.push(share_groups::risk(&at_source.share_groups));
         }
         let is_listed =
             |group: &str| at_source.listed.contains(group) || at_source.share_groups.contains(group);

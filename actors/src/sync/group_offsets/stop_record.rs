@@ -1,5 +1,6 @@
 //! Records the committed offsets of stopping topics for a later revert (ADR 32). No stop waits for this task.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,8 +8,11 @@ use catalog::stop_offsets::{self, COMMAND_BYTES_MAX, TopicOffsets};
 use catalog::{Action, Catalog, Link};
 use consensus::Applied;
 use data_path::status::problem::Problem;
+use kafka::Client;
+use offset_rules::plan::Positions;
 use offset_rules::revert;
 
+use super::share_groups;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::restored_offsets::groups_of_topics;
@@ -32,10 +36,10 @@ impl LinkTask for StopRecord {
     async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let due = revert::awaiting_record(&applied.catalog, link, context.clusters.now_ms());
         let topics = due.iter().map(|mirror| mirror.name.clone()).collect();
-        let found = match groups_of_topics(context.clusters.group_destination(), &topics).await {
+        let found = match read(context.clusters.group_destination(), link, &topics).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::info!(cause = %error.detail, "cannot record the offsets of stopping topics yet");
+                tracing::info!(cause = %error, "cannot record the offsets of stopping topics yet");
                 return Vec::new();
             }
         };
@@ -51,6 +55,12 @@ impl LinkTask for StopRecord {
         }
         Vec::new()
     }
+}
+
+async fn read(destination: &Client, link: &Link, topics: &BTreeSet<Arc<str>>) -> Result<Positions, String> {
+    let mut found = groups_of_topics(destination, topics).await.map_err(|error| error.detail)?;
+    found.extend(share_groups::revert::positions(destination, link, topics).await?);
+    Ok(found)
 }
 
 /// A topic whose offsets fit into no command gets no record.

@@ -100,7 +100,7 @@ pub enum RiskKind {
     SchemaRegistryNotWritable,
     /// Clients will lack permissions after a move, because copying them would do harm at the destination.
     AccessNotCopied,
-    /// The link's filters select share groups. Only [`crate::Feature::ShareGroupRisks`] allows this kind.
+    /// Selected share groups are not synced. Only [`crate::Feature::ShareGroupRisks`] allows this kind.
     ShareGroupsNotSynced,
     /// Auto-create skips a topic because of its name. Only [`crate::Feature::SkippedTopics`] allows this kind.
     TopicSkipped,

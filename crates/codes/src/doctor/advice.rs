@@ -107,6 +107,9 @@ pub fn client_advice(kind: &ClientDifferenceKind) -> Option<&'static str> {
             "Create the users whose clients will move, with their passwords in the commands' variables."
         }
         QuotaMissing => "Create the quotas. A rate applies to each broker, so adapt it to their number.",
+        GroupConfigMissing => {
+            "Set the configs of the groups that will move. The destination needs Kafka 4 for that."
+        }
         AccessLost => {
             "Grant the access, or narrow the DENY that refuses it. A renamed mirror needs its own ACLs."
         }

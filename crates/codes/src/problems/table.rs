@@ -235,11 +235,11 @@ table! {
         "The group repeats work if it moves there.",
         "Run 'lockstep link sync-offsets LINK' to see the positions. Sync them back, set them with \
          kafka-consumer-groups.sh, or exclude a group that never moves.";
-    ShareGroupsNotSynced(Warning, None) in ShareGroupsNotSynced:
-        "The group filters select share groups, whose positions Lockstep does not sync.",
-        "After a move they skip the records that were waiting for them.",
-        "Set their offsets with kafka-share-groups.sh. Exclude those that need none in \
-         consumer.offset.group.filters.";
+    ShareGroupsNotSynced(Warning, Incomplete) in ShareGroupsNotSynced:
+        "A selected share group does not have the source's start offsets or configs at the destination.",
+        "After a move, it can skip the records that were waiting for it.",
+        "Remove the cause that the message names, or exclude the group in consumer.offset.group.filters. After a stop, \
+         set its offsets with kafka-share-groups.sh.";
     StatefulApplication(Warning, None) in StatefulApplication:
         "The topics and offsets of a stateful application stop at different moments.",
         "It can repeat or skip work after a failover.",

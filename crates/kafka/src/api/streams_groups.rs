@@ -1,7 +1,7 @@
 //! Reads the topologies of groups that use the streams protocol (KIP-1071).
 //!
-//! The codec lacks StreamsGroupDescribe, so this module follows Kafka's message definition itself. It reserves no memory
-//! for a count that a broker claims.
+//! The bounds check has no schema for a nullable struct, which this response has. The module therefore follows Kafka's
+//! message definition itself, and reserves no memory for a count that a broker claims.
 
 use std::collections::BTreeSet;
 

@@ -6,8 +6,8 @@
 pub use kafka_protocol::messages::ApiKey;
 
 use super::{
-    acls, alter_configs, create_topics, fetch, groups, log_dirs, offsets, produce, producers, subscriptions,
-    topics, transactions, users,
+    acls, alter_configs, create_topics, fetch, groups, log_dirs, offsets, produce, producers, share_groups,
+    subscriptions, topics, transactions, users,
 };
 use crate::auth::sasl;
 use crate::client::{coordinator, metadata};
@@ -47,6 +47,8 @@ static SPOKEN: &[&Api] = &[
     &subscriptions::DESCRIBE_GROUPS,
     &subscriptions::CONSUMER_GROUP_DESCRIBE,
     &subscriptions::SHARE_GROUP_DESCRIBE,
+    &share_groups::DESCRIBE_OFFSETS,
+    &share_groups::ALTER_OFFSETS,
     &users::DESCRIBE_SCRAM_CREDENTIALS,
     &users::DESCRIBE_CLIENT_QUOTAS,
 ];

@@ -1,7 +1,7 @@
 //! Checks that every count and length in a response fits into its frame, before the frame is decoded.
 //!
-//! The codec reserves memory for as many elements as a response claims to have. A broken or malicious peer
-//! that claims two billion elements would crash the process. This module therefore walks each frame along
+//! The codec reserves memory for as many elements as a response claims to have, up to one for each remaining byte. A
+//! broken or malicious peer could thus claim a hundred times its frame's size. This module therefore walks each frame along
 //! the schema of its response first. A count that the remaining bytes cannot hold is an error. Each schema
 //! stands beside its request, covers all its versions, and follows the message definition in the Kafka protocol
 //! guide.

@@ -1,6 +1,6 @@
 //! Compares a link's clusters as their clients see them. A question that fails refuses no command, and is named.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use access_rules::after_move::CHANGES_MAX;
@@ -11,8 +11,10 @@ use assessment::protection::{Facts, is_stop_final};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
 use futures_util::future::BoxFuture;
-use kafka::api::users;
+use kafka::api::group_configs::{self, GroupConfigs};
+use kafka::api::{groups, users};
 use kafka::{Client, Error, ErrorCode};
+use offset_rules::settings::OffsetSettings;
 use tokio::time::timeout;
 
 use super::stop_forecast;
@@ -24,6 +26,7 @@ use crate::views::link_operation::OperationPlan;
 
 const USERS: &str = "SCRAM users";
 const QUOTAS: &str = "quotas";
+const GROUP_CONFIGS: &str = "group configs";
 const ACCESS: &str = "access";
 
 /// The differences in one subject, or the reason why they are unknown.
@@ -117,16 +120,21 @@ pub fn compare<'a>(
                 after_move::predict(api.clients.dial(), &source, &destination, catalog, link, mirrors);
             Some(within(limit, prediction).await)
         };
-        let (logins, quotas, access) = tokio::join!(
+        let (logins, quotas, configs, access) = tokio::join!(
             biased;
             within(limit, Box::pin(clusters.logins())),
             within(limit, Box::pin(clusters.quotas())),
+            within(limit, Box::pin(clusters.group_configs())),
             access
         );
         let failover_warning = access.iter().flatten().find_map(|found| found.failover_warning.clone());
         let access =
             access.map(|found| (ACCESS, found.map(|found| differences::access(&found.changes, tools))));
-        (combine([(USERS, logins), (QUOTAS, quotas)].into_iter().chain(access)), failover_warning)
+        let configs = configs.transpose().map(|found| (GROUP_CONFIGS, found));
+        (
+            combine([(USERS, logins), (QUOTAS, quotas)].into_iter().chain(access).chain(configs)),
+            failover_warning,
+        )
     })
 }
 
@@ -199,6 +207,30 @@ impl Clusters<'_> {
         self.without_own(differences::quotas(&at_source, &at_destination, self.tools)).await
     }
 
+    /// Returns `None` if the link selects no group that can have configs.
+    async fn group_configs(&self) -> Result<Option<Vec<ClientDifference>>, String> {
+        let Some(settings) = OffsetSettings::of(&self.link.configs) else { return Ok(None) };
+        let failed = |error| reason(&error, "source", "DESCRIBE");
+        if !group_configs::are_offered(&self.source.any_broker().await.map_err(failed)?) {
+            return Ok(None);
+        }
+        let mut ids = groups::all_ids(self.source).await.map_err(failed)?;
+        ids.retain(|id| settings.filters.includes(id));
+        if ids.is_empty() {
+            return Ok(None);
+        }
+        self.check_caller()?;
+        let at_source = configured_groups(self.source, "source", &ids).await?;
+        let ids = at_source.keys().map(|id| settings.at_destination(id)).collect();
+        let at_destination = configured_groups(self.destination, "destination", &ids).await?;
+        let mut found = Vec::new();
+        for (id, configs) in &at_source {
+            let id = settings.at_destination(id);
+            found.extend(differences::group_configs(&id, configs, at_destination.get(&id), self.tools));
+        }
+        Ok(Some(found))
+    }
+
     fn check_caller(&self) -> Result<(), String> {
         if self.may_list { Ok(()) } else { Err("your API key has no access to the source".to_owned()) }
     }
@@ -212,6 +244,33 @@ impl Clusters<'_> {
         });
         Ok(found)
     }
+}
+
+/// Returns those of the groups that have configs of their own.
+async fn configured_groups(
+    client: &Client,
+    side: &str,
+    ids: &BTreeSet<String>,
+) -> Result<BTreeMap<String, GroupConfigs>, String> {
+    let failed = |error| reason(&error, side, "DESCRIBE_CONFIGS");
+    let connection = client.any_broker().await.map_err(failed)?;
+    let mut found = BTreeMap::new();
+    if !group_configs::are_offered(&connection) {
+        return Ok(found);
+    }
+    let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
+    for (id, configs) in group_configs::read(&connection, &ids).await.map_err(failed)? {
+        let configs = configs.map_err(|code| match code {
+            ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+                format!("that needs DESCRIBE_CONFIGS on group '{id}' at the {side}")
+            }
+            _ => format!("a request to the {side} failed: {code}"),
+        })?;
+        if !configs.is_empty() {
+            found.insert(id, configs);
+        }
+    }
+    Ok(found)
 }
 
 fn reason(error: &Error, side: &str, operation: &str) -> String {

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::Arc;
 
-use actors::sync::group_offsets::{TASK, share_groups};
+use actors::sync::group_offsets::TASK;
 use api_model::{DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity};
 use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 use catalog::model::{MirrorPartition, ProducerIdentity};
@@ -305,7 +305,7 @@ fn a_relay_must_reach_every_node_with_more_than_one_process() {
 
 #[test]
 fn share_groups_are_in_the_forecast_and_a_group_that_has_moved_is_no_error() {
-    let remark = share_groups::remark(&["queue".to_owned()].into()).unwrap();
+    let remark = "share groups are not synced: 'queue'".to_owned();
     let link = link(1, &SYNCS_APP_GROUPS);
     let observed = ObservedLink {
         remarks: [(TASK.into(), [(String::new(), remark.clone())].into())].into(),

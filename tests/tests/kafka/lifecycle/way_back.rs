@@ -23,18 +23,18 @@ const SOME_GROUPS: &str = r#"consumer.offset.sync.enable=true,consumer.offset.gr
 const PURGED: &str = "app-repartition";
 const LIMIT: Duration = Duration::from_secs(120);
 
-pub(super) fn run(node: &Node, command: &str) -> Result<String> {
+pub(crate) fn run(node: &Node, command: &str) -> Result<String> {
     exits_with(0, node, command)
 }
 
 /// Runs a command, and returns all that it printed.
-pub(super) fn exits_with(code: i32, node: &Node, command: &str) -> Result<String> {
+pub(crate) fn exits_with(code: i32, node: &Node, command: &str) -> Result<String> {
     let output = node.cli_output(&command.split_whitespace().collect::<Vec<_>>())?;
     ensure!(output.status.code() == Some(code), "{command}: {output:?}");
     Ok(output.stdout + &output.stderr)
 }
 
-pub(super) fn has(text: &str, wanted: &[&str]) -> Result<()> {
+pub(crate) fn has(text: &str, wanted: &[&str]) -> Result<()> {
     ensure!(wanted.iter().all(|words| text.contains(words)), "{wanted:?} must be in: {text}");
     Ok(())
 }

@@ -1,30 +1,24 @@
-//! Tests a destination with 100,000 ACLs and a controller mutation quota, and a source with a share group.
+//! Tests a destination with 100,000 ACLs and a controller mutation quota.
 
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest, TopicName};
-use test_client::BlockingConnection;
 use tests::kafka::client::{Batching, write_records, write_transaction};
-use tests::kafka::{acls, admin, groups};
+use tests::kafka::{acls, admin};
 use tests::load::create_topic;
 use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 
-/// Share groups are enabled by default in this version.
 const VERSION: &str = "4.4.0";
-const PROPERTIES: [(&str, &str); 4] = [
+const PROPERTIES: [(&str, &str); 2] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
-    ("share.coordinator.state.topic.replication.factor", "1"),
-    ("share.coordinator.state.topic.num.partitions", "1"),
 ];
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(500);
 
-const EVERY_GROUP: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 const EVERY_ACL: &str = r#"acl.filters={"aclFilters":[{"resourceFilter":{},"accessFilter":{}}]}"#;
 const ACLS_OF_ORDERS: &str = r#"acl.filters={"aclFilters":[{"resourceFilter":{"resourceType":"topic","patternType":"match","name":"orders"},"accessFilter":{}}]}"#;
 
@@ -32,7 +26,7 @@ const ACLS_OF_ORDERS: &str = r#"acl.filters={"aclFilters":[{"resourceFilter":{"r
 fn mirrors_work_on_large_and_limited_clusters() {
     Scenario::share("large-clusters", |scenario| {
         let mut link = start(scenario, scenario.directory())?;
-        let results = [share_group(&link), many_acls(&link), mutation_quota(&mut link)];
+        let results = [many_acls(&link), mutation_quota(&mut link)];
         let failures: Vec<_> =
             results.into_iter().filter_map(Result::err).map(|e| format!("{e:#}")).collect();
         ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
@@ -42,7 +36,7 @@ fn mirrors_work_on_large_and_limited_clusters() {
 
 fn start(scenario: &Scenario, parent: &Path) -> Result<LinkFixture> {
     let mut link = LinkFixture::start(scenario, VERSION, parent, &PROPERTIES)?;
-    for topic in ["orders", "jobs", "tasks", "payments"] {
+    for topic in ["orders", "payments"] {
         create_topic(&link.east.bootstrap(), topic, 1, &[])?;
         write_records(&link.east.bootstrap(), topic, 0, 10, Batching::Large)?;
         link.mirror(&[topic])?;
@@ -60,28 +54,6 @@ fn set(link: &LinkFixture, configs: &[&str]) -> Result<()> {
 fn wait_output(link: &LinkFixture, command: &[&str], text: &str) -> Result<()> {
     let shown = poll_until(LIMIT, POLL, || link.node.cli(command).ok().filter(|shown| shown.contains(text)));
     println!("{}", shown.with_context(|| format!("no '{text}' in {:?}", link.node.cli(command)))?);
-    Ok(())
-}
-
-fn share_group(link: &LinkFixture) -> Result<()> {
-    const NAMED: &str = "share groups are not synced: 'workers'";
-    groups::commit_offsets(&link.east.bootstrap(), "app", "jobs", &[(0, 5)])?;
-    let join = ShareGroupHeartbeatRequest::default()
-        .with_group_id(GroupId("workers".into()))
-        .with_member_id("AAAAAAAAAAAAAAAAAAAAAg".into())
-        .with_subscribed_topic_names(Some(vec![TopicName("jobs".into())]));
-    let mut connection = BlockingConnection::connect(link.east.bootstrap().parse()?, "test", LIMIT)?;
-    let joined = poll_until(LIMIT, POLL, || connection.call(1, &join).ok().filter(|r| r.error_code == 0));
-    joined.with_context(|| format!("cannot join the share group: {:?}", connection.call(1, &join)))?;
-    set(link, &[EVERY_GROUP, "consumer.offset.sync.enable=true"])?;
-    wait_output(link, &["link", "task", "list", LINK], NAMED)?;
-    let output = link.node.cli_output(&["link", "sync-offsets", LINK])?;
-    ensure!(output.status.success() && output.stderr.contains(NAMED), "{}", output.stderr);
-    for (stop, topic) in [("promote", "jobs"), ("failover", "tasks")] {
-        link.node.cli(&["mirror", stop, topic, "--link", LINK, "--yes", "--wait"])?;
-        let result = &link.node.mirror_json(WEST, LINK, topic)?["stop_result"];
-        ensure!(result["complete"] == true && result["summary"].to_string().contains(NAMED), "{result}");
-    }
     Ok(())
 }
 

@@ -13,4 +13,5 @@ pub(crate) mod offset_metadata;
 pub(crate) mod offset_sync;
 pub(crate) mod offsets_kept;
 mod ordered_offsets;
+mod share_groups;
 mod topic_risks;

@@ -103,8 +103,12 @@ impl InvertedLink {
             }
             groups.plan.apply_to(topic, &mut plan.offsets.kept);
             let named = |lists: &[&BTreeMap<Arc<str>, BTreeSet<String>>]| {
-                let all: BTreeSet<&String> =
+                let mut all: BTreeSet<&String> =
                     lists.iter().filter_map(|list| list.get(topic)).flatten().collect();
+                // A restore has its own warning about share groups.
+                all.retain(|group| {
+                    plan.command.mode != FailbackMode::Restore || !groups.share_groups.contains(group)
+                });
                 (!all.is_empty()).then(|| named_groups(all.into_iter()))
             };
             let undone = named(&[&groups.plan.undone]).map(|groups| {

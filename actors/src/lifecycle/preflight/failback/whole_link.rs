@@ -26,6 +26,7 @@ use super::{FailbackClients, FailbackOptions, FailbackPlan, FailbackSet, writers
 use crate::lifecycle::auto_create::forecast::{NewTopic, new_topics};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::acls::patterns::kept_grants_warning;
+use crate::sync::group_offsets::share_groups::revert::restore_warnings;
 
 const PLAN_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long a failback waits for the next plans of the node that has requested it.
@@ -457,10 +458,19 @@ impl<'a> FailbackPlanner<'a> {
     ) -> Vec<Result<FailbackPlan, PreflightError>> {
         let Self { link, back, .. } = *self;
         let set = FailbackSet { clients: &self.clients, link, back, compare_logs, allows_writers, deadline };
-        match &self.inverted {
+        let mut plans = match &self.inverted {
             Some(inverted) => Box::pin(inverted.plan(set, mirrors)).await,
             None => set.plan(mirrors).await,
+        };
+        let restores: Vec<_> =
+            plans.iter_mut().flatten().filter(|plan| plan.command.mode == FailbackMode::Restore).collect();
+        let topics = restores.iter().map(|plan| plan.command.mirror.mirror.topic.clone()).collect();
+        let mut warnings =
+            restore_warnings(&self.clients.source, &self.clients.destination, back, &topics).await;
+        for plan in restores {
+            plan.config_warnings.extend(warnings.remove(&plan.command.mirror.mirror.topic));
         }
+        plans
     }
 
     async fn limited<T>(

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::outcome::{GroupOutcome, Hold, HoldCause, Outcomes};
 use crate::sync::SyncWriter;
+use crate::sync::group_offsets::OffsetSyncContext;
 use crate::sync::group_offsets::commit::{
     self, GroupCommitError, GroupJob, GroupResult, GroupWork, MakeGate, StopWork,
 };
@@ -23,7 +24,6 @@ use crate::sync::group_offsets::ordered::OrderedOffsets;
 use crate::sync::group_offsets::read::{self, Side};
 use crate::sync::group_offsets::requests::{CLIENT_LIMIT, Requests};
 use crate::sync::group_offsets::scan::GroupScan;
-use crate::sync::group_offsets::{OffsetSyncContext, share_groups};
 use crate::sync::problems::{self, Request};
 use crate::sync::stop_set::StopSet;
 use crate::sync::wait::Wait;
@@ -41,6 +41,8 @@ pub type ErrorsByMirror = BTreeMap<Arc<str>, Problem>;
 
 pub struct SourceOffsets {
     pub positions: Positions,
+    /// The selected share groups, if every broker has listed its groups.
+    pub share_groups: Option<BTreeSet<String>>,
     started_at: Instant,
     /// True if every selected group was read.
     pub is_complete: bool,
@@ -53,6 +55,7 @@ impl SourceOffsets {
     pub fn none() -> Self {
         Self {
             positions: Positions::new(),
+            share_groups: None,
             started_at: Instant::now(),
             is_complete: false,
             error: None,
@@ -160,9 +163,7 @@ impl<'a> Attempt<'a> {
         let is_selected = |group: &str| settings.filters.includes(group);
         let mut scan = GroupScan::within(self.source().limit);
         let groups = scan.read(Side::Source, (&self.source, &brokers), is_selected, topics).await;
-        if groups.is_complete {
-            *self.context.locks.share_group_remark.lock() = share_groups::remark(&groups.share_groups);
-        }
+        found.share_groups = groups.is_complete.then_some(groups.share_groups);
         found.error = problems::first(groups.errors).map(|error| error.message());
         found.is_complete = found.error.is_none();
         found.positions = settings.by_destination_group(groups.positions);

@@ -33,6 +33,7 @@ use super::findings::Findings;
 use super::legacy_marks::{self, SweepResult};
 use super::obsolete::ObsoleteOffsets;
 use super::read::{self, Side};
+use super::share_groups;
 use crate::sync::problems;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::visibility::{self, List};
@@ -130,10 +131,11 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
     }
     let (ranges, stored) = restrict(&verified.mirrors, ranges, stored);
     outcomes.extend(attempt.commit(&source, &ranges, &stored, &verified.metadata).await);
+    let ranges = final_ranges(set, ends);
+    let share_groups =
+        share_groups::sync::at_stop(&attempt.context, set, source.share_groups.as_ref(), &ranges).await;
     add_risks(&attempt, set, &source, &outcomes, &mut found).await;
 
-    let listed = set.context.locks.share_group_remark.lock().clone();
-    let share_groups = listed.or_else(|| super::share_groups::recorded_remark(&*set.context.applied_link()?));
     let mut results = ByTopic::new();
     for mirror in set.mirrors {
         let topic = &mirror.name;

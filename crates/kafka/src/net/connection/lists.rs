@@ -21,6 +21,7 @@ pub(super) fn subject(key: i16) -> Option<&'static str> {
             Some("group members")
         }
         ApiKey::OffsetFetch => Some("committed offsets"),
+        ApiKey::DescribeShareGroupOffsets => Some("start offsets"),
         ApiKey::DescribeLogDirs => Some("log sizes"),
         ApiKey::DescribeUserScramCredentials => Some("SCRAM users"),
         ApiKey::DescribeClientQuotas => Some("quotas"),
@@ -42,7 +43,7 @@ impl Connection {
         self.call_bounded(api, request, self.request_timeout(), self.list_bytes_max).await
     }
 
-    /// Works like [`call_for_list`](Self::call_for_list) for a request that the codec lacks. The response is unchecked,
+    /// Works like [`call_for_list`](Self::call_for_list) for a request that does not use the codec. The response is unchecked,
     /// and begins after the correlation id.
     pub(crate) async fn call_for_raw_list(&self, api: &'static Api, body: Bytes) -> Result<Bytes, Error> {
         self.start(api, vec![body], self.list_bytes_max, self.request_timeout()).await?.wait().await

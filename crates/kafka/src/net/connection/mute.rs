@@ -51,6 +51,7 @@ impl RequestKind {
             Ok(K::WriteTxnMarkers) => (Quota::None, true),
             Ok(
                 K::OffsetCommit
+                | K::AlterShareGroupOffsets
                 | K::AlterConfigs
                 | K::IncrementalAlterConfigs
                 | K::DeleteRecords
@@ -69,6 +70,7 @@ impl RequestKind {
                 | K::DescribeGroups
                 | K::ConsumerGroupDescribe
                 | K::ShareGroupDescribe
+                | K::DescribeShareGroupOffsets
                 | K::OffsetFetch
                 | K::DescribeAcls
                 | K::DescribeClientQuotas

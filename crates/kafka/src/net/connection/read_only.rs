@@ -12,7 +12,7 @@ use crate::config::{ConfigError, RELAY_KEY};
 use crate::error::Error;
 
 /// The list names reads, so that a request that is added later is refused until someone has considered it.
-const READS: [ApiKey; 19] = [
+const READS: [ApiKey; 20] = [
     ApiKey::ApiVersions,
     ApiKey::ConsumerGroupDescribe,
     ApiKey::DescribeAcls,
@@ -21,6 +21,7 @@ const READS: [ApiKey; 19] = [
     ApiKey::DescribeGroups,
     ApiKey::DescribeLogDirs,
     ApiKey::DescribeProducers,
+    ApiKey::DescribeShareGroupOffsets,
     ApiKey::DescribeUserScramCredentials,
     ApiKey::Fetch,
     ApiKey::FindCoordinator,

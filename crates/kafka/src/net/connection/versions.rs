@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::{Api, Connection};
@@ -25,8 +25,7 @@ macro_rules! api {
 }
 pub(crate) use api;
 
-/// The codec's `ApiKey` lacks this request.
-pub(crate) const STREAMS_GROUP_DESCRIBE_KEY: i16 = 89;
+pub(crate) const STREAMS_GROUP_DESCRIBE_KEY: i16 = ApiKey::StreamsGroupDescribe as i16;
 const UNSUPPORTED_VERSION: i16 = 35;
 
 const FEATURES: &[Field] = &[Array(&[Str, I16, I16, Tags])];

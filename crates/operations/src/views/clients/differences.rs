@@ -1,4 +1,4 @@
-//! Turns the users, quotas and access of two clusters into differences with their commands.
+//! Turns the users, quotas, group configs and access of two clusters into differences with their commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,6 +6,7 @@ use access_rules::after_move::AccessChange;
 use api_model::text::quote;
 use api_model::{AclResource, ClientDifference, ClientDifferenceKind as Kind};
 use kafka::api::acls::Acl;
+use kafka::api::group_configs::GroupConfigs;
 use kafka::api::users::{QuotaEntity, Quotas, ScramUsers};
 use kafka::authorizer::host::EVERY_HOST;
 
@@ -65,6 +66,27 @@ pub(crate) fn quotas(source: &Quotas, destination: &Quotas, tools: KafkaTools<'_
         });
     }
     found
+}
+
+/// As with quotas, a value that the destination has set itself is no difference. `group` is the id there.
+pub(crate) fn group_configs(
+    group: &str,
+    source: &GroupConfigs,
+    destination: Option<&GroupConfigs>,
+    tools: KafkaTools<'_>,
+) -> Option<ClientDifference> {
+    let setting = |(key, value): (String, String)| match value.contains(',') {
+        true => format!("{key}=[{value}]"),
+        false => format!("{key}={value}"),
+    };
+    let config = lacking(source, destination).into_iter().map(setting).collect::<Vec<_>>().join(",");
+    let entity = QuotaEntity::from([("group".to_owned(), Some(group.to_owned()))]);
+    (!config.is_empty()).then(|| ClientDifference {
+        kind: Kind::GroupConfigMissing,
+        message: format!("{config} for group '{group}'"),
+        commands: vec![tools.add_config(&quote(&config), &entity)],
+        ..ClientDifference::default()
+    })
 }
 
 /// The resources on which a user gains or loses the same operations share one difference.

@@ -45,6 +45,7 @@ impl Summary {
         let start = match kind {
             Kind::LoginMissing => "the destination lacks SCRAM users, so their clients cannot log in there",
             Kind::QuotaMissing => "the destination lacks quotas that the source has",
+            Kind::GroupConfigMissing => "the destination lacks group configs that the source has",
             Kind::AccessLost => "users would lose access at the destination",
             Kind::WriteLost => "the destination would refuse producers",
             Kind::AccessReturns => {

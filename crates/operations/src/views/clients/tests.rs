@@ -35,6 +35,15 @@ fn a_quota_is_missing_only_if_its_entity_lacks_the_key() {
 }
 
 #[test]
+fn a_group_config_is_missing_only_if_its_group_lacks_the_key() {
+    let source = [("a".into(), "1".into()), ("b".into(), "x,y".into())].into();
+    let destination = [("a".into(), "2".into())].into();
+    let found = differences::group_configs("$(g)", &source, Some(&destination), WEST).unwrap();
+    assert!(found.commands[0].ends_with("--add-config 'b=[x,y]' --entity-type groups --entity-name '$(g)'"));
+    assert_eq!(differences::group_configs("g", &destination, Some(&source), WEST), None);
+}
+
+#[test]
 fn many_users_share_one_short_warning() {
     let source: ScramUsers =
         (0..300).map(|index| (format!("u{index}"), [("SCRAM-SHA-512", 4096)].into())).collect();

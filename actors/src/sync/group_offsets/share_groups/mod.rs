@@ -1,0 +1,17 @@
+//! Syncs the start offsets and two configs of share groups (KIP-932), by the rules of [`offset_rules::share`].
+//!
+//! A group that cannot be synced is a risk of the link. It is no error of the round, so it holds no stop.
+//!
+//! - `sync` runs the passes of rounds and promotions.
+//! - `pass` syncs the groups once.
+//! - `revert` returns the groups of reverted topics to the protected state.
+//! - `commands` compares and resets groups on request.
+//! - `cluster` sends the requests.
+//! - `unsynced` words the reasons why groups are not synced.
+
+mod cluster;
+pub(super) mod commands;
+mod pass;
+pub(crate) mod revert;
+pub(super) mod sync;
+mod unsynced;

@@ -1,0 +1,233 @@
+//! Runs the passes of rounds and promotions, and reports the share groups that they could not sync.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
+use data_path::status::problem::{Problem, ProblemKind};
+use futures_util::future::BoxFuture;
+use kafka::Client;
+use offset_rules::kept;
+use offset_rules::settings::OffsetSettings;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::cluster::Groups;
+use super::pass::{Outcome, Pass, Ranges};
+use super::unsynced::{self, Reason, Unsynced};
+use crate::sync::ExpectedProducers;
+use crate::sync::group_offsets::OffsetSyncContext;
+use crate::sync::group_offsets::findings::Findings;
+use crate::sync::group_offsets::ordered::OrderedOffsets;
+use crate::sync::stop_set::StopSet;
+
+/// A broker retries for much longer if its share coordinator is unavailable, and the round waits for each request.
+const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+/// A pass is followed by a pause of this many times its duration, so that slow passes leave most rounds to other groups.
+const PAUSE_FACTOR: u32 = 2;
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The interval at which the configs and the destination are read although the source's groups have not moved.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The time for a promotion's last passes, during which producers wait.
+const STOP_LIMIT: Duration = Duration::from_secs(10);
+/// The pause between those passes, in which a coordinator can load or a mirror can catch up.
+const STOP_PAUSE: Duration = Duration::from_millis(500);
+
+/// The state between rounds. Losing it only causes extra requests.
+#[derive(Default)]
+pub struct ShareSync {
+    clients: Option<(Client, Client)>,
+    ordered: OrderedOffsets,
+    /// The groups and mirrors of the last pass.
+    scope: (BTreeSet<String>, ExpectedProducers),
+    outcome: Outcome,
+    /// The source topics of the groups that are not synced.
+    unsynced_topics: BTreeMap<String, BTreeSet<Arc<str>>>,
+    paused_until: Option<Instant>,
+    /// The source's groups in the last pass and its time, unless it has left work.
+    settled: Option<(Groups, Instant)>,
+}
+
+/// A broker handles the requests of a connection in order, so share groups have their own.
+fn own_clients(context: &OffsetSyncContext) -> (Client, Client) {
+    let own = |client: &Client| client.with_own_connections(REQUEST_LIMIT);
+    (own(context.clusters.source()), own(context.clusters.destination()))
+}
+
+impl ShareSync {
+    /// Syncs the selected share groups of a complete listing. It sends no request if there are none.
+    pub(in crate::sync::group_offsets) fn round<'a>(
+        &'a mut self,
+        context: &'a OffsetSyncContext,
+        settings: &'a OffsetSettings,
+        mirrors: &'a [Arc<MirrorTopic>],
+        listed: &'a BTreeSet<String>,
+        found: &'a mut Findings,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if listed.is_empty() {
+                *self = Self::default();
+            } else {
+                self.pass_if_due(context, settings, mirrors, listed).await;
+            }
+            self.report(context, found);
+        })
+    }
+
+    async fn pass_if_due(
+        &mut self,
+        context: &OffsetSyncContext,
+        settings: &OffsetSettings,
+        mirrors: &[Arc<MirrorTopic>],
+        listed: &BTreeSet<String>,
+    ) {
+        let Some(link) = context.applied.catalog.links.get(&context.link) else { return };
+        let started_at = Instant::now();
+        let scope =
+            (listed.clone(), mirrors.iter().map(|mirror| (mirror.name.clone(), mirror.producer)).collect());
+        if scope != self.scope {
+            announce_new(context, settings, listed.difference(&self.scope.0));
+            self.settled = None;
+        } else if self.paused_until.is_some_and(|until| started_at < until) {
+            return;
+        }
+        let (source, destination) = &*self.clients.get_or_insert_with(|| own_clients(context));
+        let gate = context.gate(settings);
+        let may_write = gate(scope.1.clone());
+        let pass = Pass { context, link, settings, mirrors, source, destination, gate, final_ranges: None };
+        let at_source = pass.read_source(listed).await;
+        let is_unchanged = |(groups, at): &(Groups, Instant)| {
+            *groups == at_source.groups && at_source.unread.0.is_empty() && at.elapsed() < RECHECK_INTERVAL
+        };
+        if !self.settled.as_ref().is_some_and(is_unchanged) {
+            self.ordered.forget_ends();
+            let outcome = pass.sync(&at_source, &mut self.ordered).await;
+            // A stop or a pause that interrupts a pass leaves the groups as the previous pass did.
+            if scope == self.scope && !may_write() && outcome.unsynced.check_final().is_err() {
+                self.settled = None;
+                return;
+            }
+            self.scope = scope;
+            self.replace_outcome(outcome, &at_source.groups, link, settings);
+            let Outcome { unsynced, held, is_clamped, .. } = &self.outcome;
+            let is_settled = unsynced.0.is_empty() && held.is_empty() && !is_clamped;
+            self.settled = is_settled.then_some((at_source.groups, started_at));
+        }
+        self.paused_until = Some(Instant::now() + (started_at.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX));
+    }
+
+    /// A pass leaves out paused and fenced mirrors. Their groups stay unsynced, because their stop must name them.
+    fn replace_outcome(&mut self, outcome: Outcome, read: &Groups, link: &Link, settings: &OffsetSettings) {
+        let (listed, passed) = &self.scope;
+        let unstopped = link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped);
+        let left_out = unstopped.filter(|mirror| !passed.contains_key(&mirror.name));
+        let left_out: BTreeSet<&Arc<str>> = left_out.map(|mirror| &mirror.source_topic).collect();
+        self.unsynced_topics.retain(|group, topics| {
+            topics.retain(|topic| left_out.contains(topic));
+            !topics.is_empty() && settings.at_source(group).is_some_and(|id| listed.contains(id))
+        });
+        for (group, partitions) in read.iter().filter(|(group, _)| outcome.unsynced.0.contains_key(*group)) {
+            let topics = partitions.keys().map(|at| at.topic.clone());
+            self.unsynced_topics.entry(group.clone()).or_default().extend(topics);
+        }
+        for (group, reason) in std::mem::replace(&mut self.outcome, outcome).unsynced.0 {
+            if self.unsynced_topics.contains_key(&group) {
+                self.outcome.unsynced.add(&group, reason);
+            }
+        }
+    }
+
+    fn report(&self, context: &OffsetSyncContext, found: &mut Findings) {
+        let Outcome { unsynced, behind, .. } = &self.outcome;
+        let remark = unsynced.remark();
+        context.locks.share_group_remark.lock().clone_from(&remark);
+        found
+            .problems
+            .extend(remark.map(|remark| Problem::of_link(ProblemKind::ShareGroupsNotSynced, remark)));
+        if context.applied.catalog.supports(Feature::ShareGroupRisks) {
+            found.risks.push(unsynced.risk());
+        }
+        let ahead = unsynced.0.iter().filter(|(_, reason)| **reason == Reason::Ahead);
+        found.states.ahead.extend(ahead.map(|(group, _)| group.clone()));
+        for (group, offsets) in behind {
+            found.states.behind.insert(group.clone());
+            found.add_remark(group, kept::behind(offsets).unwrap_or_default());
+        }
+    }
+}
+
+/// Tells a failover during the first pass of these groups that they may have no start yet.
+fn announce_new<'a>(
+    context: &OffsetSyncContext,
+    settings: &OffsetSettings,
+    ids: impl Iterator<Item = &'a String>,
+) {
+    let mut new = Unsynced::default();
+    new.add_all(
+        ids.map(|id| settings.at_destination(id)),
+        &Reason::Failed("their sync had only begun".into()),
+    );
+    let mut remark = context.locks.share_group_remark.lock();
+    if remark.is_none() {
+        *remark = new.remark();
+    }
+}
+
+/// Returns a stop's remark about the share groups that are not synced. A promotion passes those that the source has
+/// `listed` after the fence, which are synced once more. Any other stop has the result of the last round.
+pub(in crate::sync::group_offsets) fn at_stop<'a>(
+    context: &'a OffsetSyncContext,
+    set: &'a StopSet<'a>,
+    listed: Option<&'a BTreeSet<String>>,
+    ranges: &'a Ranges,
+) -> BoxFuture<'a, Option<String>> {
+    Box::pin(async move {
+        let link = context.applied.catalog.links.get(&context.link)?;
+        let settings = &OffsetSettings::of(&link.configs)?;
+        let Some(listed) = listed else {
+            let known = context.locks.share_group_remark.lock().clone();
+            return known.or_else(|| Some(unsynced::recorded(link)?.detail.to_string()));
+        };
+        if listed.is_empty() {
+            return None;
+        }
+        let (source, destination) = &own_clients(context);
+        let gate = context.gate(settings);
+        let pass = Pass {
+            context,
+            link,
+            settings,
+            mirrors: set.mirrors,
+            source,
+            destination,
+            gate,
+            final_ranges: Some(ranges),
+        };
+        last_passes(&pass, listed).await.remark()
+    })
+}
+
+async fn last_passes(pass: &Pass<'_>, listed: &BTreeSet<String>) -> Unsynced {
+    let mut unsynced = Unsynced::default();
+    let too_slow = Reason::Failed(format!("the last sync did not end within {STOP_LIMIT:?}"));
+    unsynced.add_all(listed.iter().map(|id| pass.settings.at_destination(id)), &too_slow);
+    let passes = async {
+        let mut ordered = OrderedOffsets::default();
+        let mut at_source = pass.read_source(listed).await;
+        loop {
+            let outcome = pass.sync(&at_source, &mut ordered).await;
+            unsynced = outcome.unsynced;
+            unsynced.add_all(outcome.held, &Reason::Failed(ordered.hold_message(pass.context)));
+            if unsynced.check_final().is_ok() {
+                break;
+            }
+            sleep(STOP_PAUSE).await;
+            if at_source.unread.check_final().is_err() {
+                at_source = pass.read_source(listed).await;
+            }
+        }
+    };
+    // After a timeout, the stop's result names the groups that are left.
+    let _ = timeout(STOP_LIMIT, passes).await;
+    unsynced
+}

@@ -1,0 +1,140 @@
+use catalog::Catalog;
+use tokio::time::Instant;
+
+use super::*;
+use crate::plan::OffsetSyncPolicy::{KeepDestination, NoRewind, Source};
+
+fn jobs() -> TopicPartition {
+    TopicPartition { topic: "jobs".into(), partition: 0 }
+}
+
+/// Returns the progress in a log that ends at 100.
+fn progress(start: i64, lag: i64) -> Option<Progress> {
+    Some(Progress::new(start, Some(lag), 100))
+}
+
+fn configs(key: &str, value: &str) -> GroupConfigs {
+    [(key.to_owned(), value.to_owned())].into()
+}
+
+struct Case {
+    policy: OffsetSyncPolicy,
+    configs: Option<GroupConfigs>,
+    log_end: Option<i64>,
+    limits: Limits,
+}
+
+fn case() -> Case {
+    Case { policy: NoRewind, configs: Some(GroupConfigs::new()), log_end: Some(100), limits: Limits::new() }
+}
+
+impl Case {
+    fn plan(&self, at_source: Option<Progress>, at_destination: Option<Progress>) -> SharePlan {
+        let group = ShareGroup {
+            id: "workers",
+            at_source: &[(jobs(), at_source)].into(),
+            at_destination: &[(jobs(), at_destination)].into(),
+            configs: self.configs.as_ref(),
+        };
+        let follower = Follower {
+            catalog: &Catalog::default(),
+            link: &Link::default(),
+            is_final: false,
+            now: Instant::now(),
+        };
+        let ranges = [(jobs(), vec![MirrorRange { mirror: jobs(), start_offset: 5, log_end: self.log_end }])];
+        group.plan(follower, &mut Ledger::default(), self.policy, &ranges.into(), &self.limits)
+    }
+
+    /// Returns the start to write, and whether the group stays ahead.
+    fn result(&self, at_source: Option<Progress>, at_destination: Option<Progress>) -> (Option<i64>, bool) {
+        let plan = self.plan(at_source, at_destination);
+        (plan.starts.commits.get(&jobs()).map(|start| start.offset), plan.is_ahead)
+    }
+}
+
+#[test]
+fn only_a_group_without_lag_is_at_the_log_end() {
+    let positions = [Some(0), Some(1), Some(500), None].map(|lag| Progress::new(20, lag, 100).position);
+    assert_eq!(positions, [100, 20, 20, 20]);
+    assert_eq!(Progress::new(120, Some(0), 100).position, 120, "the log grew between the two reads");
+}
+
+#[test]
+fn a_start_stays_within_the_mirror() {
+    let lagging = Case { log_end: Some(60), ..case() };
+    assert_eq!(lagging.result(progress(20, 0), None), (Some(60), false));
+    assert!(lagging.plan(progress(20, 0), None).is_clamped);
+    assert_eq!(case().result(progress(0, 100), None), (Some(5), false));
+    let unknown = Case { log_end: None, ..case() }.plan(progress(20, 0), None);
+    assert!(unknown.lacks_log_end && unknown.starts.commits.is_empty());
+}
+
+#[test]
+fn new_records_are_no_rewind_but_a_reset_is() {
+    let overwriting = Case { policy: Source, ..case() };
+    assert_eq!(overwriting.result(progress(20, 30), progress(70, 30)), (None, false));
+    assert_eq!(overwriting.result(progress(20, 31), progress(70, 30)), (Some(20), false));
+    assert_eq!(overwriting.result(progress(20, 80), progress(70, 30)), (Some(20), false));
+}
+
+#[test]
+fn acknowledgements_at_the_destination_count_although_the_start_is_unchanged() {
+    assert_eq!(case().result(progress(20, 80), progress(20, 80)), (None, false));
+    assert_eq!(case().result(progress(20, 80), progress(20, 10)), (None, true));
+    assert_eq!(
+        Case { policy: Source, ..case() }.result(progress(20, 80), progress(20, 10)),
+        (Some(20), false)
+    );
+}
+
+#[test]
+fn the_policy_decides_about_a_consumer_that_is_behind() {
+    assert_eq!(case().result(progress(50, 50), progress(20, 70)), (Some(50), false));
+    let kept = Case { policy: KeepDestination, ..case() }.plan(progress(50, 50), progress(20, 70));
+    assert!(kept.starts.commits.is_empty() && kept.starts.behind.len() == 1);
+}
+
+#[test]
+fn an_ordered_link_holds_a_start_back() {
+    let ordered = Case { limits: [(jobs(), Some(GroupOffset::new(30, "")))].into(), ..case() };
+    assert_eq!(ordered.result(progress(50, 50), progress(20, 80)), (Some(30), false));
+    assert!(Case { limits: [(jobs(), None)].into(), ..case() }.plan(progress(50, 50), None).lacks_start);
+}
+
+#[test]
+fn a_group_without_a_start_gets_the_end_once_and_only_under_latest() {
+    assert_eq!(case().result(None, None), (Some(100), false));
+    assert_eq!(case().result(None, progress(60, 40)), (None, false));
+    assert_eq!(case().result(None, progress(60, 0)), (None, true));
+    assert_eq!(Case { configs: None, ..case() }.result(None, None), (None, false));
+    for reset in ["earliest", "by_duration:PT1H"] {
+        let early = Case { configs: Some(configs(OFFSET_RESET.0, reset)), ..case() };
+        assert_eq!(early.result(None, None), (None, false));
+        assert_eq!(early.result(None, progress(60, 40)), (None, true));
+    }
+}
+
+#[test]
+fn only_a_start_beyond_the_log_end_is_lowered() {
+    let written = |start, planned: Option<i64>| {
+        let planned = planned.map(|offset| (jobs(), GroupOffset::new(offset, "")));
+        let group = [(jobs(), Some(Progress::new(start, None, 100)))].into();
+        within_log(&group, planned.into_iter().collect()).get(&jobs()).map(|start| start.offset)
+    };
+    assert_eq!(written(100, None), None);
+    assert_eq!([None, Some(120), Some(40)].map(|planned| written(150, planned)), [100, 100, 40].map(Some));
+}
+
+#[test]
+fn two_configs_follow_the_source_and_opposite_links_do_not_compete() {
+    const KEY: &str = "share.isolation.level";
+    let none = GroupConfigs::new();
+    let committed = configs(KEY, "read_committed");
+    assert_eq!(config_changes(&committed, &none, true), Ok([(KEY, Some("read_committed".into()))].into()));
+    assert_eq!(config_changes(&none, &committed, false), Ok([(KEY, None)].into()));
+    assert_eq!(config_changes(&none, &committed, true), Err(KEY));
+    for harmless in [configs(KEY, "read_uncommitted"), configs("share.session.timeout.ms", "50000")] {
+        assert_eq!(config_changes(&harmless, &none, false), Ok(BTreeMap::new()));
+    }
+}

@@ -1,0 +1,76 @@
+//! Runs the Java share consumer, and reads the start offsets of share groups. All topics have one partition.
+
+use std::ops::Range;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use kafka_protocol::messages::{
+    DescribeShareGroupOffsetsRequest, GroupId, ShareGroupHeartbeatRequest, TopicName,
+};
+use test_client::BlockingConnection;
+use tests::kafka::artifacts::Artifacts;
+use tests::kafka::cluster::JVM_LOW_OVERHEAD;
+use tests::{wait_until, workspace_root};
+
+use super::{LIMIT, VERSION};
+
+/// Consumes up to the end of `expected`, and fails unless the group has received exactly those offsets.
+pub fn receives(bootstrap: &str, group: &str, topic: &str, expected: Range<i64>) -> Result<()> {
+    let output = Command::new("java")
+        .args(JVM_LOW_OVERHEAD)
+        .args(["-Xmx256m", "-cp", &Artifacts::ensure(VERSION)?.class_path()])
+        .arg(workspace_root().join("tests/clients/java/ShareWorker.java"))
+        .args([bootstrap, group, topic, &expected.end.to_string()])
+        .output()
+        .context("start java")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let printed = String::from_utf8(output.stdout)?;
+    let offsets: Vec<i64> =
+        printed.lines().filter_map(|line| line.strip_prefix("accepted ")?.parse().ok()).collect();
+    ensure!(
+        offsets == Vec::from_iter(expected.clone()),
+        "'{group}' received {offsets:?}, and not {expected:?}"
+    );
+    Ok(())
+}
+
+fn connect(bootstrap: &str) -> Result<BlockingConnection> {
+    Ok(BlockingConnection::connect(bootstrap.parse()?, "test", Duration::from_secs(30))?)
+}
+
+/// Waits until the group has this start offset, which is -1 if it has none.
+pub fn wait_start(bootstrap: &str, group: &'static str, topic: &str, expected: i64) -> Result<()> {
+    let query = DescribeShareGroupOffsetsRequestGroup::default()
+        .with_group_id(GroupId(group.into()))
+        .with_topics(None);
+    let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![query]);
+    wait_until(&format!("'{group}' starts at {expected} in '{topic}'"), LIMIT, || {
+        let response = connect(bootstrap)?.call(1, &request)?;
+        let found = response.groups[0].topics.iter().find(|found| found.topic_name.as_str() == topic);
+        ensure!(found.map(|found| found.partitions[0].start_offset) == Some(expected), "{response:?}");
+        Ok(())
+    })
+}
+
+/// Runs `body` while the group has a member that fetches nothing.
+pub fn with_member(
+    bootstrap: &str,
+    group: &'static str,
+    topic: &'static str,
+    body: impl FnOnce() -> Result<()>,
+) -> Result<()> {
+    let join = ShareGroupHeartbeatRequest::default()
+        .with_group_id(GroupId(group.into()))
+        .with_member_id("AAAAAAAAAAAAAAAAAAAAAg".into())
+        .with_subscribed_topic_names(Some(vec![TopicName(topic.into())]));
+    let send = |request: &ShareGroupHeartbeatRequest| {
+        let response = connect(bootstrap)?.call(1, request)?;
+        ensure!(response.error_code == 0, "{response:?}");
+        Ok(())
+    };
+    wait_until("the member joins", LIMIT, || send(&join))?;
+    body()?;
+    send(&join.with_member_epoch(-1))
+}
