@@ -1,5 +1,4 @@
-//! ACL bindings and filters. ACLs can be described, created and deleted, but they are never enforced: every
-//! client is a super user.
+//! ACL bindings and filters. `authorizer` enforces them for chosen clients.
 
 use std::ops::Bound;
 
@@ -15,8 +14,8 @@ const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 const EVERY_NAME: &str = "*";
 
-const CLUSTER: i8 = 4;
-const CLUSTER_NAME: &str = "kafka-cluster";
+pub(crate) const CLUSTER: i8 = 4;
+pub(crate) const CLUSTER_NAME: &str = "kafka-cluster";
 
 /// One ACL binding. The numeric fields hold Kafka's protocol codes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +88,10 @@ impl Acl {
             && named(&filter.host_filter, &self.host)
             && is(filter.operation, self.operation)
             && is(filter.permission_type, self.permission)
+    }
+
+    pub(crate) fn covers(&self, name: &str) -> bool {
+        self.matches_pattern(MATCH, Some(name))
     }
 
     fn matches_pattern(&self, pattern: i8, name: Option<&str>) -> bool {

@@ -12,6 +12,7 @@ mod acls;
 mod alter;
 mod api;
 mod assignment;
+mod authorizer;
 mod broker_configs;
 mod clock;
 mod cluster;

@@ -108,6 +108,8 @@ pub struct State {
     pub groups: Groups,
     /// The ACLs, or `None` if the cluster has no authorizer.
     pub acls: Option<BTreeSet<Acl>>,
+    /// The principals of the clients to which the ACLs apply, by the prefix of their client id.
+    pub principals: BTreeMap<String, String>,
     pub(crate) profile: Arc<Profile>,
     /// The time at which the mutation quota has paid for all partitions created so far.
     pub(crate) mutations_paid_ms: i64,
@@ -148,6 +150,7 @@ impl State {
             coordinator_timers: CoordinatorTimers::new(now_ms),
             coordinator_logs: None,
             acls: None,
+            principals: BTreeMap::new(),
             profile: Arc::default(),
             mutations_paid_ms: i64::MIN,
             down: Vec::new(),
@@ -461,6 +464,7 @@ impl State {
             groups: self.groups.without_members(),
             coordinator_logs: self.coordinator_logs.as_ref().map(CoordinatorLogs::without_transactions),
             acls: self.acls.clone(),
+            principals: self.principals.clone(),
             profile: self.profile.clone(),
             down: self.down.clone(),
             ..Self::new(self.settings.clone(), self.now_ms)

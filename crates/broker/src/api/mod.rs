@@ -54,6 +54,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::time::Instant;
 
+use crate::authorizer::{Access, Decision};
 use crate::cluster::Cluster;
 use crate::connection::ConnectionError;
 use crate::decode::decode;
@@ -224,7 +225,8 @@ where
     let refused = |what: &str, error: &dyn std::fmt::Display| {
         ConnectionError(format!("{:?} version {version}: {what}: {error}", caller.api))
     };
-    let request: H::Request = decode(&mut body, version).map_err(|error| refused("unreadable", &error))?;
+    let mut request: H::Request =
+        decode(&mut body, version).map_err(|error| refused("unreadable", &error))?;
     if !body.is_empty() {
         // Kafka also ignores bytes after the end of a request, and librdkafka 2.16 sends such bytes.
         tracing::warn!(?caller, bytes = body.len(), "there is more behind the end of a request");
@@ -258,13 +260,22 @@ where
         }
     }
     let Some(cluster) = &cluster.view_for(&caller) else { return Ok(Reply::Close) };
-    let step = cluster.with(|state| H::handle(state, &caller, request));
-    let response = match step {
+    let (step, amendment) = cluster.with(|state| {
+        match Access::of(state, &caller).map(|access| access.decide(caller.api, &mut request)) {
+            None | Some(Decision::Allow) => (H::handle(state, &caller, request), None),
+            Some(Decision::Amend(amendment)) => (H::handle(state, &caller, request), Some(amendment)),
+            Some(Decision::Refuse(response)) => (Step::Done(response), None),
+        }
+    });
+    let mut response = match step {
         Step::Done(response) => response,
         Step::NoResponse => return Ok(Reply::NoResponse),
         Step::Close => return Ok(Reply::Close),
         Step::Wait(wait) => wait_for(cluster, wait).await,
     };
+    if let Some(amend) = amendment {
+        cluster.with(|state| Access::of(state, &caller).map(|access| amend(&access, &mut response)));
+    }
     if !answered {
         return Ok(mute.map_or(Reply::Close, |by| Reply::HangUpThenMute(None, by)));
     }
