@@ -17,8 +17,8 @@ const OPEN_BY_GRANT: &str = "an ACL lets User:* write, and a DENY for User:* wou
     ACL with grants to named principals";
 const OPEN_BY_DEFAULT: &str = "no ACL applies, and allow.everyone.if.no.acl.found may admit everybody; grant \
     Lockstep and the readers their access by name";
-const UNKNOWN_PRINCIPAL: &str =
-    "Lockstep cannot tell which principal is its own; set acl.sync.own.principals";
+const UNKNOWN_PRINCIPAL: &str = "Lockstep cannot tell which principal is its own; set acl.sync.own.principals, \
+    which is User:ANONYMOUS without a login";
 
 pub fn deny(writer: &DeniedWriter) -> Acl {
     Acl {
@@ -51,6 +51,11 @@ pub struct DenyPlan {
 }
 
 impl DenyPlan {
+    /// Returns true if a topic stays open only because Lockstep's principal is not known.
+    pub fn needs_own_principal(&self) -> bool {
+        self.open.contains_key(UNKNOWN_PRINCIPAL)
+    }
+
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         for (why, topics) in &self.open {

@@ -25,8 +25,21 @@ pub struct DoctorReport {
     pub clients: Option<ClientComparison>,
     /// The cluster's capabilities. Empty for a link.
     pub capabilities: Vec<CapabilityRow>,
-    /// The `kafka-acls` commands that grant everything that the link needs, or that a cluster's trial needs.
+    /// The `kafka-acls` commands that grant everything that the link needs in both directions, or that a cluster's trial needs.
     pub acl_commands: Vec<String>,
+    /// The same commands, with their purposes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acl_grants: Vec<AclGrant>,
+}
+
+/// The commands that grant the same operations on resources of one type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct AclGrant {
+    /// True if only a write block, a reversal or a failback needs the grant.
+    pub way_back: bool,
+    /// What Lockstep needs each operation for, such as `ALTER to add partitions`.
+    pub purposes: Vec<String>,
+    pub commands: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]

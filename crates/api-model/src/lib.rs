@@ -52,7 +52,7 @@ pub use activity::{
 };
 pub use aspects::{Aspect, AspectState, Aspects};
 pub use clients::{AclResource, ClientComparison, ClientDifference, ClientDifferenceKind};
-pub use doctor::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
+pub use doctor::{AclGrant, DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 pub use events::{EventRow, TransitionErrorRow};
 pub use failback::{
     DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors, TransactionOutcome,

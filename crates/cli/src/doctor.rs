@@ -25,6 +25,7 @@ const WIDTH: usize = 100;
 /// The number of commands that are shown for one finding.
 const COMMANDS_MAX: usize = 10;
 const INDENT: &str = "    ";
+const WAY_BACK: &str = "THE WAY BACK: only --block-writes, --reverse and a failback need the rest, which lets Lockstep change the source.";
 const ADMIN_FILES: &str =
     "Each *-admin.properties stands for the client configs of an administrator of that cluster.";
 
@@ -43,7 +44,7 @@ pub struct DoctorCommand {
     /// Try the cluster's behaviour on a scratch topic, and store the result
     #[arg(long, conflicts_with_all = ["link", "topic", "print_acls"])]
     trial: bool,
-    /// Print only the kafka-acls commands that grant what the link or the cluster's trial needs
+    /// Print only the kafka-acls commands that grant what the link needs in both directions, or what the cluster's trial needs
     #[arg(long)]
     print_acls: bool,
     #[command(flatten)]
@@ -81,8 +82,21 @@ impl DoctorCommand {
 }
 
 fn script(report: &DoctorReport) -> String {
-    let header = [format!("# ACLs for {}", report.subject), format!("# {ADMIN_FILES}")];
-    header.iter().chain(&report.acl_commands).map(|line| printable(line) + "\n").collect()
+    let mut lines = vec![format!("# ACLs for {}", report.subject), format!("# {ADMIN_FILES}")];
+    // An older node sends no purposes.
+    if report.acl_grants.is_empty() {
+        lines.extend_from_slice(&report.acl_commands);
+    }
+    let way_back = report.acl_grants.iter().position(|grant| grant.way_back);
+    for (index, grant) in report.acl_grants.iter().enumerate() {
+        if Some(index) == way_back {
+            lines.extend(["#".to_owned(), format!("# {WAY_BACK}")]);
+        }
+        lines.push("#".to_owned());
+        lines.extend(grant.purposes.iter().map(|purpose| format!("# {purpose}")));
+        lines.extend_from_slice(&grant.commands);
+    }
+    lines.iter().map(|line| printable(line) + "\n").collect()
 }
 
 /// The passed checks come first, so that the problems and the verdict stay on the screen.

@@ -152,7 +152,9 @@ impl From<PreflightError> for ApiError {
             PreflightError::TopicExists { .. } => {
                 Self { code: EXISTS, ..Self::new(StatusCode::CONFLICT, message) }
             }
-            PreflightError::Unreachable { .. } => Self::unavailable(message, RETRY_AFTER_BROKER),
+            PreflightError::Unreachable { .. } | PreflightError::Unsettled { .. } => {
+                Self::unavailable(message, RETRY_AFTER_BROKER)
+            }
         }
     }
 }

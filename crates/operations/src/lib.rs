@@ -4,6 +4,7 @@
 //!
 //! - `doctor` examines a link or a cluster.
 //! - `actions` has the operations on clusters, links, mirror topics and the fleet.
+//! - `needs` lists what mirroring and each operation need from the clusters.
 //! - `api` has the state that all operations share.
 //! - `status` collects the runtime status of the fleet.
 //! - `views` builds the rows of responses.
@@ -21,6 +22,7 @@ pub mod api;
 pub mod caller;
 pub mod doctor;
 pub mod error;
+pub mod needs;
 mod registries;
 pub mod secrets;
 mod shell;

@@ -344,6 +344,7 @@ fn on_preflight(error: &PreflightError) -> Problem {
         | PreflightError::TopicNotDeleted { .. }
         | PreflightError::NotFenced { .. }
         | PreflightError::NotQuiet { .. }
+        | PreflightError::Unsettled { .. }
         | PreflightError::GroupInUse { .. }
         | PreflightError::Unreachable { .. } => ProblemKind::Failed,
     };

@@ -8,6 +8,7 @@ use std::time::Duration;
 use api_model::limits::LISTED_MAX;
 use catalog::restored_offsets::RestoredOffsets;
 use data_path::status::problem::{Problem, ProblemKind};
+use futures_util::future::BoxFuture;
 use kafka::Client;
 use offset_rules::restored::{ResumeRange, offsets_to_keep};
 
@@ -66,6 +67,20 @@ pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Resul
         .await
         .unwrap_or_else(|_| Err(timed_out()))
         .map(GroupsByTopic::new)
+}
+
+/// Returns the groups that have offsets in these topics, and the listed groups whose offsets may not be read.
+///
+/// # Errors
+/// Returns the first error that is not the refusal of one group.
+pub fn readers<'a>(
+    cluster: &'a Client,
+    topics: &'a BTreeSet<Arc<str>>,
+) -> BoxFuture<'a, Result<Vec<String>, Problem>> {
+    Box::pin(async move {
+        let groups = groups_of_topics(cluster, topics).await?;
+        Ok(groups.into_keys().collect())
+    })
 }
 
 /// A missing permission only gives a warning, because a restore itself needs none on groups.

@@ -10,8 +10,7 @@ use catalog::write_blocks::{BlockChange, BlockState};
 use catalog::{Action, LinkId};
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use data_path::support::catalog_port::CatalogPort;
-use kafka::api::acls::{self, Acl, AclQuery, Operation, Permission, ResourceType};
-use kafka::api::authorized;
+use kafka::api::acls::{self, Acl, AclQuery, Permission, ResourceType};
 use kafka::authorizer::inquiry::{self, Usage};
 use kafka::authorizer::{Authorizer, Resource};
 use kafka::net::connection::Gate;
@@ -28,7 +27,7 @@ use super::{ACLS_PER_REQUEST, read_only};
 /// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(20);
 
-/// Checks that Lockstep can block writes at the source. Returns the topics that may be open to everybody, because
+/// Checks that the source has an authorizer for a block. Returns the topics that may be open to everybody, because
 /// their first ACL would lock out their readers and Lockstep.
 ///
 /// # Errors
@@ -37,9 +36,6 @@ pub async fn check(source: &Client, topics: &BTreeSet<Arc<str>>) -> Result<BTree
     let connection = source.any_broker().await.map_err(|error| explain(&error))?;
     let query = AclQuery { resource_type: Some(ResourceType::Topic), ..AclQuery::default() };
     let found = acls::describe_matching(&connection, &query).await.map_err(|error| explain(&error))?;
-    if authorized::on_cluster(&connection).await.is_some_and(|allowed| !allowed.allows(Operation::Alter)) {
-        return Err("Lockstep lacks ALTER on that cluster".into());
-    }
     let rules = inquiry::rules(source, &found.acls, Usage::Reading).await.map_err(|error| explain(&error))?;
     let authorizer = Authorizer::new(&rules, &found.acls);
     let may_be_open =

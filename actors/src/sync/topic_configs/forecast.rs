@@ -9,6 +9,7 @@ use super::TOPICS_PER_REQUEST;
 use super::check::ReadTopics;
 use super::findings::{self, NextStep};
 use super::read::{self, configs_of_topic, describe_topics};
+use super::stop_policies::StopChanges;
 
 /// Returns the changes of risks that a stop would record now. The caller looks for missing partitions.
 ///
@@ -27,6 +28,7 @@ pub async fn forecast(
     let (keys, mut risks) = (read::keys(&include), Vec::new());
     let ready: Vec<&MirrorTopic> =
         mirrors.iter().copied().filter(|mirror| mirror.producer.is_some()).collect();
+    let mut changes = StopChanges::default();
     for chunk in ready.chunks(TOPICS_PER_REQUEST) {
         let (source_names, names): (Vec<&str>, Vec<&str>) =
             chunk.iter().map(|mirror| (&*mirror.source_topic, &*mirror.name)).unzip();
@@ -41,6 +43,9 @@ pub async fn forecast(
             let source = read::source_topic(&sources, catalog, &link.id, mirror).ok();
             let source = source.as_ref().filter(|_| !mirror.may_have_recreated_source());
             let reading = ReadTopics { mirror, source, destination }.reading((catalog, link), false, now_ms);
+            if let Some(kind) = stop {
+                changes.add(mirror, &reading, &include, kind);
+            }
             risks.extend(
                 findings::check((link, mirror), &include, &reading, next)
                     .into_iter()
@@ -49,5 +54,6 @@ pub async fn forecast(
         }
     }
     risks.retain(|change| change.kind != RiskKind::MissingPartitions);
+    risks.extend(Box::pin(changes.refusals(destination)).await?);
     Ok(risks)
 }

@@ -17,6 +17,7 @@ mod held_at_source;
 mod outcome;
 mod read;
 mod rolls;
+mod stop_policies;
 pub(crate) mod task;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -73,6 +73,8 @@ table! {
         "Upgrade or reconfigure the brokers, and then try them again.";
     OptionalCapabilityMissing in Capabilities: Warning;
     SyncLacksCapability in Capabilities: Error => "Turn this sync off.";
+    TopicDeletionDisabled in Capabilities: Warning =>
+        "Set it to true on the brokers and controllers before you need that, because the change takes a restart.";
     WeakerGuarantee in Capabilities: Warning;
     DestinationUntried in Capabilities: Warning => "Try it on a scratch topic.";
     TrialFailed in Capabilities: Error => "Fix the cause, and repeat the trial.";
@@ -130,6 +132,10 @@ table! {
         } => advice::for_mirror_error(error, link, topic);
 
     OwnPrincipalUnknown in Writers: NotChecked => "Name the principal in place of NAME.";
+    /// The link's mirrors are read-only, but a DENY for this writer could stop Lockstep itself.
+    WriterMayBeLockstep in Writers: Warning =>
+        "Lockstep cannot tell whether that principal is its own, so it denies it nothing. Name its principal as the \
+         brokers know it, which is User:ANONYMOUS without a login.";
     NoAuthorizer in Writers: Warning =>
         "Keep producers away from the mirrors, or set authorizer.class.name on the brokers.";
     TopicsWithoutAcl in Writers: Warning =>

@@ -23,6 +23,9 @@ pub enum PreflightError {
     GroupInUse { group: String, cluster: String },
     #[error("{cluster} cannot be used: {message}")]
     Unreachable { cluster: String, message: String },
+    /// A log end could not be read because the log is being written or replicated. A later attempt may succeed.
+    #[error("{cluster} cannot be used: {message}")]
+    Unsettled { cluster: String, message: String },
     #[error("{cluster} denied access: {message}")]
     Unauthorized { cluster: String, message: String },
     /// A cluster cannot do what the command needs.

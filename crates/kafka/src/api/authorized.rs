@@ -8,13 +8,16 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{EndTxnRequest, MetadataRequest, ProducerId, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
 
 use crate::api::acls::Operation;
+use crate::api::delete_topics::{BY_ID_VERSION, DELETE_TOPICS};
 use crate::api::fetch::TopicPartition;
 use crate::api::groups::{self, GroupOffset};
+use crate::api::topics::{self, TopicAdminError};
 use crate::api::transactions::{self, END_TXN};
 use crate::client::metadata::{METADATA, Metadata};
-use crate::client::topic_name;
+use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::connection::{Api, Connection, METADATA_FRAME_BYTES_MAX};
 
@@ -24,6 +27,8 @@ static METADATA_UNTIL_10: Api = Api { versions: METADATA.versions.split_at(2).1,
 const OPERATIONS_VERSION: i16 = 8;
 /// No topic can have this name, because it contains a space.
 const NO_TOPIC: &str = "lockstep doctor";
+/// Kafka's topic ids are random UUIDs of version 4, and this is none.
+const NO_TOPIC_ID: Uuid = Uuid::from_bytes(*b"lockstep: no id.");
 /// Brokers assign producer ids from 0 upwards, so no producer has this one.
 const NO_PRODUCER: i64 = i64::MAX;
 
@@ -103,6 +108,27 @@ pub async fn may_commit(connection: &Connection, group: &str) -> Option<bool> {
         &groups::commit(connection, group, &offsets, None).await,
         ErrorCode::GROUP_AUTHORIZATION_FAILED,
     )
+}
+
+/// Returns whether the cluster deletes topics at all (`delete.topic.enable`).
+///
+/// The controller's value decides, and a broker describes only its own. The probe therefore asks for the deletion of a
+/// topic that cannot exist, which needs no permission. A broker that cannot delete by id is asked for its config.
+pub async fn deletes_topics(client: &Client) -> Option<bool> {
+    const KEY: &str = "delete.topic.enable";
+    let connection = client.any_broker().await.ok()?;
+    if connection.version(&DELETE_TOPICS).ok()?.0 >= BY_ID_VERSION {
+        match topics::delete_topic(client, NO_TOPIC, NO_TOPIC_ID, None).await {
+            Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_DELETION_DISABLED, .. }) => {
+                return Some(false);
+            }
+            Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => return Some(true),
+            _ => {}
+        }
+    }
+    let broker = client.metadata(Some(&[])).await.ok()?.brokers.into_keys().next()?;
+    let configs = topics::broker_configs(client, broker, &[KEY]).await.ok()?;
+    configs.get(KEY)?.value.parse().ok()
 }
 
 /// Returns false if a request failed with the code `denial`, and `None` if the broker did not respond.

@@ -14,7 +14,7 @@ use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 /// The first version that has topic ids.
-const BY_ID_VERSION: i16 = 6;
+pub(super) const BY_ID_VERSION: i16 = 6;
 /// Kafka sends `TOPIC_DELETION_DISABLED` without a message.
 const DELETION_DISABLED: &str =
     "the cluster has delete.topic.enable=false, and changing that takes a restart";

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 
 use super::clients::{self, ClientFacts};
 use super::link_operation::{self, Decision, find_supported_link, repeat};
-use super::stop_forecast;
+use super::{needs_check, stop_forecast};
 use crate::api::Api;
 use crate::error::ApiResult;
 use crate::views::link_operation::OperationPlan;
@@ -40,22 +40,25 @@ struct FailoverFacts {
     snapshot: FleetSnapshot,
     lost_majority: Option<LostMajority>,
     clients: ClientFacts,
+    unmet_needs: Vec<String>,
 }
 
 /// Each read has the short time limit of a failover, and a source that is known to be down gets no request.
 async fn read_facts(api: &Api, catalog: &Catalog, link: &Link) -> FailoverFacts {
     let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
     let forecast = stop_forecast::gather(api, catalog, link, &mirrors, StopKind::FailOver);
-    let ((observed, snapshot), lost_majority) = tokio::join!(forecast, api.lost_majority());
+    let needs = needs_check::of_stop(api, catalog, link, &mirrors, StopKind::FailOver);
+    let ((observed, snapshot), lost_majority, needs) = tokio::join!(forecast, api.lost_majority(), needs);
     let stop = Facts { catalog, link: &observed, snapshot: &snapshot };
     let clients = clients::before_stop(api, stop, &mirrors, StopKind::FailOver).await;
-    FailoverFacts { observed, snapshot, lost_majority, clients }
+    FailoverFacts { observed, snapshot, lost_majority, clients, unmet_needs: needs.warnings() }
 }
 
 fn decide(catalog: &Catalog, facts: Option<FailoverFacts>) -> Decision {
     let mut plan = OperationPlan::new(OperationKind::Failover);
-    if let Some(FailoverFacts { observed, snapshot, lost_majority, clients }) = facts {
+    if let Some(FailoverFacts { observed, snapshot, lost_majority, clients, unmet_needs }) = facts {
         plan.warnings.extend(lost_majority.map(|lost| lost.to_string()));
+        plan.warnings.extend(unmet_needs);
         plan.add_stops(Facts { catalog, link: &observed, snapshot: &snapshot }, StopKind::FailOver);
         clients.add_to(&mut plan);
     }
@@ -86,6 +89,7 @@ mod tests {
                     snapshot: test.snapshot(is_source_available),
                     lost_majority: None,
                     clients: ClientFacts::default(),
+                    unmet_needs: Vec::new(),
                 };
                 let Decision { plan, request } = decide(&test.catalog, Some(facts));
                 assert_eq!((plan.refusal(), request), (None, OperationRequest::FailOver), "{status:?}");

@@ -7,9 +7,11 @@ use catalog::{Action, Catalog, Link, MirrorKey};
 use data_path::config::topic::overrides;
 use futures_util::future::BoxFuture;
 
+use super::needs_check;
 use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
+use crate::needs::verdict::Verdict;
 use crate::views;
 
 /// The maximum number of actions that a request proposes at once. They share Raft entries, which saves time
@@ -79,6 +81,14 @@ pub fn apply<'a>(
         {
             api.submit(landing, validate_only).await?;
         }
+        let selected = topics.iter().filter_map(|topic| link.mirrors.get(topic.as_str()));
+        let mut mirrors: Vec<_> = selected.map(|mirror| &**mirror).collect();
+        let mut needs = Verdict::default();
+        if action == MirrorAction::Promote {
+            // A repeated promotion changes nothing, so it has no needs.
+            mirrors.retain(|mirror| mirror.stop.is_none());
+            needs = needs_check::of_stop(api, &applied.catalog, link, &mirrors, StopKind::Promote).await;
+        }
         let mut rows = TopicResults::new(api, &applied.catalog, link, validate_only, topics.len());
         let mut actions = topics.into_iter().map(|topic| {
             let key = link.key(&topic.as_str().into());
@@ -86,6 +96,8 @@ pub fn apply<'a>(
                 && unfinished::of_topic(&applied.catalog, link, &key.topic).is_some()
             {
                 Ok(Action::RetryUnfinished { link: key.link, topic: Some(key.topic) })
+            } else if let Some(why) = needs.refusal(&topic) {
+                Err(ApiError::conflict(why))
             } else if link.mirror_or_copy(&key.topic).is_some() {
                 Ok(action.command(key))
             } else {
@@ -109,10 +121,19 @@ pub fn apply<'a>(
                 row.body.warnings.extend(describe_cleared(link, &row.body.mirror_topic_name, key));
             }
         }
-        Ok(match action.stop_kind() {
-            Some(kind) => rows.finish_stop(kind).await,
-            None => rows.finish(),
-        })
+        let Some(kind) = action.stop_kind() else { return Ok(rows.finish()) };
+        // Only the dry run of a failover reads anything, and its reads share one time limit.
+        let needs = async {
+            match kind == StopKind::FailOver && validate_only {
+                true => needs_check::of_stop(api, &applied.catalog, link, &mirrors, kind).await.warnings(),
+                false => needs.warnings(),
+            }
+        };
+        let (mut outcomes, warnings) = tokio::join!(biased; rows.finish_stop(kind), needs);
+        if validate_only {
+            outcomes.warn(warnings);
+        }
+        Ok(outcomes)
     })
 }
 

@@ -29,6 +29,7 @@ pub mod links;
 pub mod mirror_actions;
 pub mod mirror_deletion;
 pub mod mirrors;
+mod needs_check;
 pub mod nodes;
 pub mod preparation;
 pub mod promotion;

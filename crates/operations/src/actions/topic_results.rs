@@ -176,6 +176,13 @@ impl<'a> TopicResults<'a> {
 }
 
 impl TopicOutcomes {
+    /// Adds warnings that concern all topics, so one row carries them.
+    pub(super) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        if let Some(row) = self.rows.iter_mut().find(|row| row.body.error_code.is_none()) {
+            row.body.warnings.extend(warnings);
+        }
+    }
+
     /// Adds the assessment of the stop. It comes from the same facts as the plan of a whole link's stop.
     fn add_forecast(
         &mut self,
@@ -196,11 +203,8 @@ impl TopicOutcomes {
             });
             row.body.warnings.extend(whole.cut.is_some().then(|| RESTART_ADVICE.to_owned()));
         }
-        // These warnings concern all topics, so one row carries them.
-        if let Some(row) = self.rows.iter_mut().find(|row| row.body.error_code.is_none()) {
-            row.body.warnings.extend(clients.warnings);
-            row.body.warnings.extend(clients.comparison.iter().flat_map(views::clients::routine_warnings));
-        }
+        self.warn(clients.warnings);
+        self.warn(clients.comparison.iter().flat_map(views::clients::routine_warnings));
     }
 }
 

@@ -14,8 +14,8 @@ use kafka::{ErrorCode, TopicMetadata};
 use settings::filters::Filters;
 use settings::link_keys::AUTO_CREATE_FILTERS;
 
-use super::needs::Needs;
 use super::reach::{Cause, Reach};
+use crate::needs::Grants;
 use crate::registries::RegistryProbe;
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";
@@ -80,12 +80,14 @@ pub struct ClusterFacts {
     /// True if this node reaches a broker. Otherwise the brokers were asked nothing more.
     pub is_reached: bool,
     pub capabilities: Capabilities,
-    pub needs: Needs,
+    pub needs: Grants,
     pub allowed: BTreeMap<Resource, BTreeMap<Operation, bool>>,
     pub topics: BTreeMap<String, Result<TopicMetadata, ErrorCode>>,
     pub min_in_sync: BTreeMap<String, usize>,
     /// The numeric configs of one broker.
     pub broker_configs: BTreeMap<String, i64>,
+    /// The value of `delete.topic.enable` on that broker.
+    pub deletes_topics: Option<bool>,
     pub acls: Option<Result<BTreeSet<Acl>, kafka::Error>>,
     pub rules: Rules,
 }

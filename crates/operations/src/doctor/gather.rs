@@ -1,6 +1,5 @@
 //! Asks one cluster's brokers for facts. A question that fails or misses the deadline leaves its fact unknown.
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -8,26 +7,21 @@ use assessment::snapshot::node_name;
 use catalog::Catalog;
 use catalog::relays::relay_of;
 use data_path::clusters::capabilities;
-use futures_util::future::join_all;
-use kafka::api::acls::{self, Operation, ResourceType};
-use kafka::api::topics::{self, TopicAdminError};
-use kafka::api::{authorized, create_topics};
+use kafka::api::acls::{self, Operation};
+use kafka::api::{authorized, topics};
 use kafka::authorizer::Resource;
 use kafka::authorizer::inquiry::{self, Usage};
-use kafka::client::coordinator;
-use kafka::{Client, Connection, Error, ErrorCode};
+use kafka::{Client, Error, ErrorCode};
 use tokio::time::{Instant, timeout_at};
 
 use super::facts::{ClusterFacts, REQUEST_BYTES, SEND_BUFFER};
 use super::reach::{self, Target};
 use crate::actions::relays;
 use crate::api::Api;
+use crate::needs::TOPIC_DELETION_KEY;
+use crate::needs::probe::{self, Questions, TOPICS_PER_REQUEST};
 use crate::views;
 
-/// This keeps a response far below its size limit, and 10,000 mirrors take 20 round trips.
-const TOPICS_PER_REQUEST: usize = 500;
-/// A connection allows 64 requests in flight.
-const PROBES_IN_FLIGHT: usize = 32;
 /// The limit for reading a user name from a file, and request versions from an open connection.
 const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 const MIN_IN_SYNC: &str = "min.insync.replicas";
@@ -97,11 +91,13 @@ pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool
     if !facts.is_reached {
         return;
     }
+    let grants = Questions { grants: facts.needs.clone(), asks_for_deletion: false };
+    let evidence = probe::ask(client, &facts.capabilities, grants, deadline).await;
+    facts.allowed = evidence.allowed;
+    facts.topics = evidence.topics;
     let questions = async {
         // Each step is independent, and gets a new connection if the step before it lost one.
-        let _ = probe_topics(client, facts).await;
-        let _ = probe_cluster(client, facts).await;
-        let _ = probe_others(client, facts).await;
+        let _ = read_broker(client, facts).await;
         let _ = read_min_in_sync(client, facts).await;
         let is_denied = facts.allowed.values().any(|operations| operations.values().any(|allowed| !allowed));
         if (reads_acls || is_denied)
@@ -116,113 +112,28 @@ pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool
     let _ = timeout_at(deadline, Box::pin(questions)).await;
 }
 
-/// Returns the resources of one type on which a permission is to be checked, each with the name to ask about.
-fn to_probe(facts: &ClusterFacts, kind: ResourceType) -> Vec<(Resource, String)> {
-    let checked = facts
-        .needs
-        .iter()
-        .filter(|(resource, needs)| resource.kind == kind && needs.values().any(|need| need.is_checked()));
-    checked.map(|(resource, _)| (resource.clone(), resource.example())).collect()
-}
-
-fn note(facts: &mut ClusterFacts, resource: &Resource, operation: Operation, allowed: Option<bool>) {
-    if let Some(allowed) = allowed
-        && is_needed(facts, resource, operation)
-    {
-        facts.allowed.entry(resource.clone()).or_default().insert(operation, allowed);
-    }
-}
-
-fn is_needed(facts: &ClusterFacts, resource: &Resource, operation: Operation) -> bool {
-    facts.needs.get(resource).and_then(|needs| needs.get(&operation)).is_some_and(|need| need.is_checked())
-}
-
-async fn probe_topics(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {
-    let connection = client.any_broker().await?;
-    let all = to_probe(facts, ResourceType::Topic);
-    for chunk in all.chunks(TOPICS_PER_REQUEST) {
-        let names: Vec<&str> = chunk.iter().map(|(_, name)| name.as_str()).collect();
-        let (metadata, operations) = authorized::on_topics(&connection, &names).await?;
-        facts.topics.extend(metadata.topics);
-        for (resource, name) in chunk {
-            for operation in Operation::EVERY {
-                note(facts, resource, *operation, operations.get(name).map(|found| found.allows(*operation)));
-            }
-        }
-    }
-    // CREATE on the cluster allows every topic, and the operations of a topic do not show it.
-    let denied =
-        all.iter().find(|(resource, _)| facts.is_allowed(resource, Operation::Create) == Some(false));
-    let Some((_, name)) = denied else { return Ok(()) };
-    match create_topics::create_topic(client, name, 1, None, &BTreeMap::new(), true).await {
-        Err(TopicAdminError::Failed(error)) => return Err(error),
-        Err(TopicAdminError::Refused {
-            code: ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
-            ..
-        }) => {}
-        _ => all.iter().for_each(|(resource, _)| note(facts, resource, Operation::Create, Some(true))),
-    }
-    Ok(())
-}
-
-async fn probe_cluster(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {
-    let connection = client.any_broker().await?;
-    let cluster = Resource::cluster();
-    let operations = authorized::on_cluster(&connection).await;
-    for operation in [Operation::Describe, Operation::Alter] {
-        note(facts, &cluster, operation, operations.map(|found| found.allows(operation)));
-    }
-    if is_needed(facts, &cluster, Operation::ClusterAction) {
-        note(facts, &cluster, Operation::ClusterAction, authorized::may_write_markers(&connection).await);
-    }
+/// Reads one broker's configs. It also tries the permissions on the cluster that the brokers have not reported.
+async fn read_broker(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {
     let reached = facts.reach.values().flatten().find_map(|reach| reach.brokers.first().copied());
     let Some(broker) = reached else { return Ok(()) };
-    let configs = topics::broker_configs(client, broker, &[SEND_BUFFER, REQUEST_BYTES]).await;
-    note(
-        facts,
-        &cluster,
-        Operation::DescribeConfigs,
-        authorized::is_allowed(&configs, ErrorCode::CLUSTER_AUTHORIZATION_FAILED),
-    );
+    let configs =
+        topics::broker_configs(client, broker, &[SEND_BUFFER, REQUEST_BYTES, TOPIC_DELETION_KEY]).await;
+    let cluster = Resource::cluster();
+    let needed = facts.needs.get(&cluster).cloned().unwrap_or_default();
+    let allowed = facts.allowed.entry(cluster).or_default();
+    if needed.contains_key(&Operation::DescribeConfigs) {
+        let answer = authorized::is_allowed(&configs, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+        allowed.extend(answer.map(|is_allowed| (Operation::DescribeConfigs, is_allowed)));
+    }
+    if needed.contains_key(&Operation::ClusterAction) && !allowed.contains_key(&Operation::ClusterAction) {
+        let answer = authorized::may_write_markers(&client.any_broker().await?).await;
+        allowed.extend(answer.map(|is_allowed| (Operation::ClusterAction, is_allowed)));
+    }
+    let configs = configs?;
+    facts.deletes_topics = configs.get(TOPIC_DELETION_KEY).and_then(|config| config.value.parse().ok());
     facts.broker_configs =
-        configs?.into_iter().filter_map(|(key, config)| Some((key, config.value.parse().ok()?))).collect();
+        configs.into_iter().filter_map(|(key, config)| Some((key, config.value.parse().ok()?))).collect();
     Ok(())
-}
-
-/// Probes transactional ids and groups.
-async fn probe_others(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {
-    let connection = client.any_broker().await?;
-    for (resource, id) in to_probe(facts, ResourceType::TransactionalId) {
-        note(
-            facts,
-            &resource,
-            Operation::Write,
-            authorized::may_use_transactional_id(&connection, &id).await,
-        );
-    }
-    for chunk in to_probe(facts, ResourceType::Group).chunks(PROBES_IN_FLIGHT) {
-        let names: Vec<&str> = chunk.iter().map(|(_, name)| name.as_str()).collect();
-        let found = coordinator::find_for_groups(client, &names).await?;
-        for (resource, name) in chunk {
-            let allowed = found.get(name).map(|found| *found != Err(ErrorCode::GROUP_AUTHORIZATION_FAILED));
-            note(facts, resource, Operation::Describe, allowed);
-        }
-        // Another broker might create the group for a commit that it refuses.
-        if facts.capabilities.looks_like_apache_kafka {
-            probe_commits(&connection, facts, chunk).await;
-        }
-    }
-    Ok(())
-}
-
-async fn probe_commits(connection: &Connection, facts: &mut ClusterFacts, groups: &[(Resource, String)]) {
-    let groups: Vec<_> =
-        groups.iter().filter(|(resource, _)| is_needed(facts, resource, Operation::Read)).collect();
-    let probes: Vec<_> = groups.iter().map(|(_, name)| authorized::may_commit(connection, name)).collect();
-    let results = join_all(probes).await;
-    for ((resource, _), allowed) in groups.into_iter().zip(results) {
-        note(facts, resource, Operation::Read, allowed);
-    }
 }
 
 async fn read_min_in_sync(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {

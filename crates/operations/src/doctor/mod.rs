@@ -2,7 +2,7 @@
 //!
 //! `requests` has the entry points.
 //! `reach` and `gather` ask nodes and brokers, within fixed time limits. The other modules are pure: `facts` holds the
-//! responses, `needs` lists the required permissions, `checks` derives the findings, and `shell` writes their commands.
+//! responses, `grants` chooses and prints the needs, `checks` derives the findings, and `shell` writes their commands.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
@@ -10,7 +10,7 @@
 pub mod checks;
 pub mod facts;
 mod gather;
-mod needs;
+mod grants;
 pub mod reach;
 pub mod requests;
 mod shell;
@@ -38,6 +38,7 @@ use self::reach::Target;
 use crate::actions::{clients, group_offsets, stop_forecast};
 use crate::api::Api;
 use crate::error::ApiResult;
+use crate::needs::Side;
 use crate::{registries, views};
 
 /// The limit for all questions to brokers after the connection check. All limits add up to less than the CLI's 60 s.
@@ -113,8 +114,10 @@ async fn ask_clusters(
                 .map(Vec::from_iter);
         }
         let groups = facts.source_groups.as_deref().unwrap_or_default();
-        facts.source.needs = needs::at_source(scope, groups);
-        facts.destination.needs = needs::at_destination(scope, groups, &facts.destination.capabilities);
+        let needs =
+            grants::checked(scope, &facts.source.capabilities, &facts.destination.capabilities, groups);
+        facts.source.needs = needs.grants(Side::Source);
+        facts.destination.needs = needs.grants(Side::Destination);
         tokio::join!(
             gather::inspect(source, &mut facts.source, syncs_acls, deadline),
             gather::inspect(destination, &mut facts.destination, true, deadline),
@@ -193,9 +196,8 @@ async fn cluster(
         let work = Box::pin(try_and_store(api, &client, &cluster.cluster_id, &mut facts));
         trial = Some(within(Instant::now() + TRIAL_TIMEOUT, work).await);
     }
-    // These are the permissions of a trial, and a cluster with a relay has none.
-    if facts.relay.is_none() {
-        facts.needs = needs::of_cluster(&facts.capabilities, runs_trial);
+    if runs_trial {
+        facts.needs = grants::of_trial(&facts).grants(Side::Destination);
     }
     gather::inspect(&client, &mut facts, false, Instant::now() + QUESTIONS_TIMEOUT).await;
     Ok(checks::cluster(catalog, cluster, &facts, trial))

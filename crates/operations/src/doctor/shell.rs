@@ -1,7 +1,5 @@
 //! Writes the commands of findings. Every name is quoted, because any client of a cluster can choose a group's name.
 
-use std::collections::BTreeMap;
-
 use api_model::text::quote;
 use kafka::api::acls::{Acl, Operation};
 use kafka::authorizer::Resource;
@@ -63,27 +61,6 @@ impl ClusterFacts {
             "kafka-acls",
             &format!(" --add --allow-principal {} --operation All --cluster", self.tools().variable("ADMIN")),
         )
-    }
-
-    /// Returns the commands that grant every need. A name that a needed pattern covers is left out.
-    pub fn grant_all(&self) -> Vec<String> {
-        let patterns: Vec<_> =
-            self.needs.iter().filter(|(resource, _)| resource.prefix().is_some()).collect();
-        let mut alike: BTreeMap<_, Vec<&Resource>> = BTreeMap::new();
-        for (resource, needs) in &self.needs {
-            let mut wider =
-                patterns.iter().filter(|(pattern, _)| *pattern != resource && pattern.covers(resource));
-            if !wider.any(|(_, granted)| needs.keys().all(|operation| granted.contains_key(operation))) {
-                let operations: Vec<Operation> = needs.keys().copied().collect();
-                alike.entry((resource.kind, resource.pattern, operations)).or_default().push(resource);
-            }
-        }
-        let grants = alike.iter().flat_map(|((.., operations), resources)| self.grant(resources, operations));
-        let cluster = Resource::cluster();
-        let closes_cluster = self.needs.contains_key(&cluster)
-            && self.rules.is_super_user != Some(true)
-            && self.authorizer().is_some_and(|authorizer| authorizer.may_be_open(&cluster));
-        closes_cluster.then(|| self.grant_administrator()).into_iter().chain(grants).collect()
     }
 
     /// Returns the command that removes one ACL. The tool asks before it does so.

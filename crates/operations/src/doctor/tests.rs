@@ -12,11 +12,11 @@ use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::authorizer::Resource;
 use kafka::{PartitionMetadata, TopicMetadata};
 
-use super::checks;
 use super::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
-use super::needs::{self, Needs};
 use super::reach::{self, Reach};
+use super::{checks, grants};
 use crate::actions::stop_forecast;
+use crate::needs::{Grants, Side};
 use crate::registries::RegistryProbe;
 use crate::{shell, views};
 
@@ -63,7 +63,7 @@ fn reach(round_trip_ms: u64) -> Reach {
     Reach { brokers: vec![1], round_trip_ms: Some(round_trip_ms), ..Reach::default() }
 }
 
-fn healthy(name: &str, link: &Link, needs: Needs) -> ClusterFacts {
+fn healthy(name: &str, link: &Link, needs: Grants) -> ClusterFacts {
     let allowed = needs
         .iter()
         .map(|(resource, needs)| (resource.clone(), needs.keys().map(|op| (*op, true)).collect()));
@@ -94,9 +94,10 @@ fn report(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> DoctorReport {
         row.mirror_lags[0].last_known_lag = Some(7);
         row
     };
+    let needs = grants::checked(&scope, &Default::default(), &Default::default(), &[]);
     let mut facts = LinkFacts {
-        source: healthy("east", link, needs::at_source(&scope, &[])),
-        destination: healthy("west", link, needs::at_destination(&scope, &[], &Default::default())),
+        source: healthy("east", link, needs.grants(Side::Source)),
+        destination: healthy("west", link, needs.grants(Side::Destination)),
         has_majority: true,
         mirrors: scope.running().map(row).collect(),
         ..LinkFacts::default()
@@ -185,9 +186,45 @@ fn another_writer_is_reported_unless_a_deny_stops_it() {
     );
 }
 
+fn printed(report: &DoctorReport, way_back: bool) -> String {
+    let grants = report.acl_grants.iter().filter(|grant| grant.way_back == way_back);
+    Vec::from_iter(grants.flat_map(|grant| [&grant.purposes, &grant.commands]).flatten().cloned()).join("\n")
+}
+
+#[test]
+fn only_the_way_back_changes_the_source_and_it_covers_stopped_mirrors() {
+    let mut link = link(1, &[]);
+    let stopped = MirrorTopic { status: MirrorStatus::Stopped, ..MirrorTopic::clone(&link.mirrors["t0"]) };
+    link.mirrors.insert("t0".into(), stopped.into());
+    let report = report(&link, |_| ());
+    let writes_source =
+        |line: &str| line.contains("east:9092") && line.contains("Write") && line.ends_with("t0");
+    assert!(!printed(&report, false).lines().any(writes_source));
+    let back = printed(&report, true);
+    assert!(back.lines().any(writes_source) && back.contains("ALTER, DESCRIBE to block writes"), "{back}");
+}
+
+#[test]
+fn a_cluster_that_deletes_no_topic_is_named_with_the_operation_that_suffers() {
+    let found = problems(&link(1, &[]), |facts| facts.source.deletes_topics = Some(false));
+    assert!(found[0].message.starts_with("cluster 'east' has delete.topic.enable=false, so a failback"));
+    let found = problems(&link(1, &[]), |facts| facts.destination.deletes_topics = Some(false));
+    assert!(found[0].message.starts_with("cluster 'west' has delete.topic.enable=false, so a revert"));
+}
+
+#[test]
+fn a_read_only_mirror_that_stays_open_asks_for_the_own_principal() {
+    let found = problems(&link(1, &[("mirror.read.only", "true")]), |facts| {
+        let wide = Acl { operation: Operation::All, ..write_acl(Permission::Allow, "User:app", "t") };
+        facts.destination.principal = Some("User:ANONYMOUS".into());
+        facts.destination.acls = Some(Ok([wide].into()));
+    });
+    assert!(found[0].commands[0].contains("acl.sync.own.principals="), "{found:?}");
+}
+
 #[test]
 fn the_printed_acls_follow_the_settings() {
-    let printed = |configs: &[(&str, &str)]| report(&link(1, configs), |_| ()).acl_commands.join("\n");
+    let printed = |configs: &[(&str, &str)]| printed(&report(&link(1, configs), |_| ()), false);
     assert!(printed(&[]).contains("ClusterAction") && !printed(&[]).contains("--group"));
     assert!(!printed(&[("gap.fill", "record")]).contains("ClusterAction"));
     let prefixed = [("cluster.link.prefix", "e."), ("consumer.group.prefix.enable", "true")];

@@ -326,7 +326,7 @@ fn known_ends(logs: &[LogEnds], cluster: &str, topic: &str) -> Result<Vec<i64>, 
     let known = |(index, log): (usize, &LogEnds)| {
         let message = || describe_unsettled(topic, index, log.high_watermark > log.end_offset);
         log.known_end()
-            .ok_or_else(|| PreflightError::Unreachable { cluster: cluster.to_owned(), message: message() })
+            .ok_or_else(|| PreflightError::Unsettled { cluster: cluster.to_owned(), message: message() })
     };
     logs.iter().enumerate().map(known).collect()
 }

@@ -171,7 +171,7 @@ pub(crate) async fn advance(
                     "the records that would be lost have changed since they were counted, so nothing was deleted; \
                      stop their producers and repeat the command".into(),
                 ),
-                Err(why @ PreflightError::Unreachable { .. }) => {
+                Err(why @ (PreflightError::Unreachable { .. } | PreflightError::Unsettled { .. })) => {
                     result = Err(format!("the check of topic '{name}': {why}"));
                     continue;
                 }

@@ -13,6 +13,7 @@ use catalog::{Action, Catalog, Link, MirrorTopic};
 use tokio::time::Instant;
 
 use crate::api::dry_run;
+use crate::needs::verdict::Verdict;
 
 /// Says whether clients can still write to the topics that become mirrors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +47,8 @@ pub struct FailbackFacts<'a> {
     pub new_topics: Option<NewTopicFacts>,
     pub writers_warning: Option<String>,
     pub read_only_warnings: Vec<String>,
+    /// This is empty in a promotion, which has checked its needs before.
+    pub needs: Verdict,
 }
 
 /// The result of comparing one mirror with its source. The commands for single mirrors decide on these too.

@@ -17,7 +17,8 @@ use futures_util::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
 use super::consent::Consent;
-use super::facts::{MirrorFacts, deletion};
+use super::facts::{MirrorFacts, WriteAccess, deletion};
+use super::needs::{self, Swaps};
 use super::{read, reverse_link, reverse_syncs};
 use crate::actions::schema_sync;
 use crate::actions::topic_results::{TopicOutcomes, TopicResults, select_topics};
@@ -54,28 +55,31 @@ pub(super) fn run<'a>(
         api.caller.require_source(catalog, link)?;
         let topics = select_topics(link, request.selection, false)?;
         let mut rows = TopicResults::new(api, catalog, link, request.validate_only, topics.len());
-        let facts = read_facts(api, catalog, link, topics, &request).await;
+        let (facts, warnings) = read_facts(api, catalog, link, topics, &request).await;
         for MirrorDecision { topic, action, details } in decide(catalog, link, &request.command, facts) {
             rows.submit(topic, action).await?;
             if let Some(row) = rows.data.last_mut() {
                 details.add_to(&mut row.body);
             }
         }
-        Ok(match request.command {
+        let mut outcomes = match request.command {
             MirrorCommand::Reverse { .. } => rows.finish_stop(StopKind::Promote).await,
             MirrorCommand::Restore { .. } => rows.finish(),
-        })
+        };
+        outcomes.warn(warnings);
+        Ok(outcomes)
     })
 }
 
-/// Reads the mirrors of each reverse link as one set. A topic that has no reverse link gets an error.
+/// Reads the mirrors of each reverse link as one set. A topic that has no reverse link or an unmet need gets an
+/// error. Also returns the warnings about the needs.
 async fn read_facts<'a>(
     api: &Api,
     catalog: &'a Catalog,
     link: &'a Link,
     topics: BTreeSet<String>,
     request: &MirrorRequest<'_>,
-) -> BTreeMap<String, ApiResult<MirrorFacts<'a>>> {
+) -> (BTreeMap<String, ApiResult<MirrorFacts<'a>>>, Vec<String>) {
     let (mode, compare_logs) = match request.command {
         MirrorCommand::Reverse { .. } => (FailbackMode::Reverse, false),
         MirrorCommand::Restore { compare_logs, .. } => (FailbackMode::Restore, compare_logs),
@@ -93,16 +97,22 @@ async fn read_facts<'a>(
             }
         }
     }
-    let Some(&(first, _)) = sets.first() else { return facts };
+    let Some(&(first, _)) = sets.first() else { return (facts, Vec::new()) };
     // The former source becomes a destination, and has usually not been tried as one. All reverse links lead to it.
     let prepared = api.prepare_destination(first).await;
-    let with_trial = Catalog { capabilities: api.catalog().catalog.capabilities.clone(), ..catalog.clone() };
+    let with_trial = &Catalog { capabilities: api.catalog().catalog.capabilities.clone(), ..catalog.clone() };
     let deadline = Some(Instant::now() + ALL_PLANS_TIMEOUT);
     let options = FailbackOptions { mode: Some(mode), compare_logs, allows_writers: false, deadline };
     let mut reads = Vec::new();
     for (back, mirrors) in sets {
-        match prepared.clone().and_then(|()| FailbackPlanner::new(&api.clients, &with_trial, link, back)) {
-            Ok(planner) => reads.push(async move { read::mirrors(&planner, &mirrors, options).await }),
+        match prepared.clone().and_then(|()| FailbackPlanner::new(&api.clients, with_trial, link, back)) {
+            Ok(planner) => reads.push(async move {
+                let found = read::mirrors(&planner, &mirrors, options).await;
+                let swaps =
+                    Swaps { link, back, mirrors: &found, new_topics: Vec::new(), access: WriteAccess::Open };
+                let verdict = needs::check(api, with_trial, swaps).await;
+                (found, verdict)
+            }),
             Err(error) => {
                 facts.extend(
                     mirrors.iter().map(|mirror| (mirror.name.to_string(), Err(error.clone().into()))),
@@ -110,9 +120,16 @@ async fn read_facts<'a>(
             }
         }
     }
-    let read = join_all(reads).await;
-    facts.extend(read.into_iter().flatten().map(|found| (found.mirror.name.to_string(), Ok(found))));
-    facts
+    let mut warnings = Vec::new();
+    for (set, verdict) in join_all(reads).await {
+        for found in set {
+            let name = found.mirror.name.to_string();
+            let refusal = verdict.refusal(&name).map(ApiError::conflict);
+            facts.insert(name, refusal.map_or(Ok(found), Err));
+        }
+        warnings.extend(verdict.warnings());
+    }
+    (facts, warnings)
 }
 
 pub(super) struct MirrorDecision {

@@ -6,15 +6,17 @@
 //! - `whole_link` fails back every topic of a link, after the write block of `block`. `revert` does the same in the
 //!   original direction. Both get each topic's outcome from `topics`.
 //! - `mirrors` fails back single mirrors, for [`reverse`] and for `restore`. `restore` also exports what it would delete.
+//! - `needs` checks the grants and settings for the method of each topic.
 //! - `reverse_link` chooses or creates the link in the opposite direction, and `reverse_syncs` derives its configs.
 
 pub mod block;
 mod consent;
 pub(super) mod facts;
 mod mirrors;
+mod needs;
 pub(super) mod read;
 pub mod restore;
-pub(super) mod reverse_link;
+pub(crate) mod reverse_link;
 mod reverse_syncs;
 pub mod revert;
 #[cfg(test)]

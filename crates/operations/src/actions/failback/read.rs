@@ -14,10 +14,12 @@ use settings::link_keys::AUTO_CREATE_ENABLE;
 use tokio::time::{Instant, timeout};
 
 use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess};
+use super::needs::{self, Swaps};
 use super::reverse_link;
 use crate::actions::{read_only, rebuilt_cluster, schema_sync};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
+use crate::needs::verdict::Verdict;
 
 /// The time limit for planning all topics. It is below the time for which the command line waits for a plan.
 const PLANS_TIMEOUT: Duration = Duration::from_secs(540);
@@ -56,6 +58,18 @@ where
         };
         let (mirrors, new_topics) =
             timeout(PLANS_TIMEOUT, topics(planner, scope, is_read_only)).await.map_err(timed_out)??;
+        let mut needs = Verdict::default();
+        if !scope.kind.stops_mirrors() {
+            let new = new_topics.as_ref().map_or(&[][..], |new| &new.plans);
+            let swaps = Swaps {
+                link,
+                back: &back,
+                mirrors: &mirrors,
+                new_topics: new.iter().map(|(topic, _)| topic.as_str()).collect(),
+                access: scope.access,
+            };
+            needs = needs::check(api, &catalog, swaps).await;
+        }
         let mut facts = FailbackFacts {
             scope,
             catalog: catalog.clone(),
@@ -66,6 +80,7 @@ where
             new_topics,
             writers_warning: None,
             read_only_warnings: Vec::new(),
+            needs,
         };
         if names_writers {
             facts.writers_warning = planner.writers_warning(&facts.busy_topics()).await;

@@ -71,6 +71,16 @@ pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -
     }
 }
 
+/// Returns the only link that leads back, or else one with the configs of a new reverse link. `link` need not be in the
+/// catalog.
+pub fn expected(catalog: &Catalog, link: &Link) -> Link {
+    let all: Vec<_> = catalog.routes().opposite(link).filter(|back| back.prefix().is_empty()).collect();
+    match all[..] {
+        [only] => only.clone(),
+        _ => Link { configs: reverse_syncs::configs(link), ..Link::default() },
+    }
+}
+
 /// Returns the link's source if it can become a destination.
 pub fn writable_source<'a>(catalog: &'a Catalog, link: &Link) -> ApiResult<&'a Arc<Cluster>> {
     let source = format!("the source of link '{}'", link.name);

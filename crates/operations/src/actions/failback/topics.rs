@@ -15,6 +15,7 @@ use data_path::clusters::registry_topic;
 
 use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess, deletion};
 use super::reverse_syncs;
+use crate::actions::needs_check;
 use crate::views::link_operation::{OperationPlan, PlannedReverseLink, describe_failback};
 
 /// Adds each topic's failback to the plan, and returns the plans of the topics that can fail back.
@@ -28,6 +29,7 @@ pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<Pla
         });
         plan.warnings.extend(reverse_syncs::warnings(link, &facts.back));
     }
+    needs_check::add_to(plan, &facts.needs);
     plan.warnings.append(&mut facts.schema_warnings);
     let mirrors = mem::take(&mut facts.mirrors);
     let new_topics = facts.new_topics.take();
@@ -152,7 +154,7 @@ impl TopicPlans<'_> {
         let (outcome, message) = match error {
             PreflightError::TopicExists { .. } => (TopicOutcome::Conflict, leave_out()),
             PreflightError::TopicNotFound { .. } => (TopicOutcome::Failed, leave_out()),
-            PreflightError::Unreachable { .. } | PreflightError::NotQuiet { .. }
+            PreflightError::Unsettled { .. } | PreflightError::NotQuiet { .. }
                 if self.facts.scope.access == WriteAccess::ClosedAfterPlan =>
             {
                 (

@@ -28,9 +28,12 @@ use self::request::Promotion;
 use crate::actions::failback::{self, reverse_link};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{find_supported_link, repeat, start};
+use crate::actions::needs_check::{self, NeedsCheck, Work};
 use crate::actions::{clients, kept_copies, stop_forecast};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
+use crate::needs::verdict::Verdict;
+use crate::needs::{Step, Topic};
 use crate::views::link_operation::source_name;
 
 /// The check sends up to about twenty requests in a row, so the limit grows with the load of a large link.
@@ -104,9 +107,13 @@ async fn read_facts<'a>(
         snapshot,
         shared,
         clients,
+        needs: Verdict::default(),
         block: None,
         reversal: None,
     };
+    if !facts.is_source_down() {
+        facts.needs = check_needs(api, &facts).await?;
+    }
     if facts.needs_block() {
         let link = &promotion.part_of(&facts.observed);
         facts.block = Some(read_block(api, Facts { catalog, link, snapshot: &facts.snapshot }).await?);
@@ -117,12 +124,29 @@ async fn read_facts<'a>(
     Ok(Some(facts))
 }
 
+/// Checks the stop, the block and the reversal together, so that one refusal names every missing grant.
+async fn check_needs(api: &Api, facts: &PromotionFacts<'_>) -> ApiResult<Verdict> {
+    let link = facts.promoted;
+    let mirrors: Vec<_> = link.mirrors.values().map(|mirror| &**mirror).collect();
+    let mut stops = Work::new(&[Step::Promotion], needs_check::running(&mirrors));
+    stops.steps.extend(facts.promotion.blocks_writes.then_some(Step::WriteBlock));
+    let mut check = NeedsCheck::new(api, &facts.rest.catalog, link);
+    check.add(link, vec![stops]).await;
+    if let Some(back) = &facts.back {
+        let (_, back) = reverse_link::with_link(&facts.rest.catalog, back)?;
+        let topics = mirrors.iter().map(|mirror| Topic::of(mirror).reversed()).collect();
+        check.add(&back, vec![Work::new(&[Step::Reversal], topics)]).await;
+    }
+    check.add_log_ends(&mirrors).await;
+    Ok(check.verdict)
+}
+
 /// Fails if the source cannot take a write block.
 async fn read_block(api: &Api, facts: Facts<'_>) -> ApiResult<BlockFacts> {
     let Facts { catalog, link, .. } = facts;
     let running = link.mirrors.values().filter(|mirror| !is_stop_final(mirror));
     let topics: BTreeSet<_> = running.map(|mirror| mirror.source_topic.clone()).collect();
-    let (source, destination) = api.clients.both(catalog, link).map_err(PreflightError::from)?;
+    let source = api.clients.source(catalog, link).map_err(PreflightError::from)?;
     // The brokers of a wave serve the whole link.
     let whole = catalog.links.get(&link.id).map_or(link, |whole| &**whole);
     let limit = BLOCK_CHECK_TIMEOUT * LinkSize::of(whole).factor();
@@ -134,6 +158,6 @@ async fn read_block(api: &Api, facts: Facts<'_>) -> ApiResult<BlockFacts> {
             source_name(catalog, link)
         ))
     })?;
-    let obstacles = Box::pin(obstacles::warnings(&source, &destination, facts, api.clock.now_ms())).await;
+    let obstacles = Box::pin(obstacles::warnings(&source, facts, api.clock.now_ms())).await;
     Ok(BlockFacts { without_acl, obstacles })
 }

@@ -13,21 +13,14 @@ use assessment::protection::{BEHIND_FROM_MS, Facts, is_stop_final};
 use catalog::{Link, MirrorTopic};
 use data_path::config::link_size::LinkSize;
 use kafka::Client;
-use kafka::api::acls::Operation;
-use kafka::api::authorized;
 use settings::filters::Filters;
-use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_FILTERS};
+use settings::link_keys::AUTO_CREATE_FILTERS;
 
 /// A check delays only the start of the command, and no producer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 const BLOCKED: &str = "producers would stay blocked";
 
-pub(super) async fn warnings(
-    source: &Client,
-    destination: &Client,
-    facts: Facts<'_>,
-    now_ms: i64,
-) -> Vec<String> {
+pub(super) async fn warnings(source: &Client, facts: Facts<'_>, now_ms: i64) -> Vec<String> {
     let limit = CHECK_TIMEOUT * LinkSize::of(facts.link).urgent_factor();
     let groups = tokio::time::timeout(limit, stalled_groups(source, facts.link, now_ms - BEHIND_FROM_MS));
     let mut warnings = match groups.await.unwrap_or_else(|_| Err("the source did not respond in time".into()))
@@ -40,29 +33,9 @@ pub(super) async fn warnings(
         )],
         Err(why) => vec![format!("it is not known whether a group would keep producers blocked: {why}")],
     };
-    warnings.extend(refused_grants(destination, facts.link).await);
     warnings.extend(offset_sync_error(facts));
     warnings.extend(of_catalog(facts.link));
     warnings
-}
-
-/// The ACL sync withholds write grants until the stop, so it may not have needed its permission for a long time.
-async fn refused_grants(destination: &Client, link: &Link) -> Option<String> {
-    if !ACL_SYNC_ENABLE.is_enabled(&link.configs) {
-        return None;
-    }
-    let name = &link.destination;
-    let read = async { Some(authorized::on_cluster(&destination.any_broker().await.ok()?).await) };
-    let limit = CHECK_TIMEOUT * LinkSize::of(link).urgent_factor();
-    let Ok(Some(allowed)) = tokio::time::timeout(limit, read).await else {
-        return Some(format!("{BLOCKED} until '{name}' responds"));
-    };
-    (!allowed?.allows(Operation::Alter)).then(|| {
-        format!(
-            "both clusters may refuse the producers, because Lockstep lacks ALTER on '{name}' to create \
-             their grants"
-        )
-    })
 }
 
 fn offset_sync_error(facts: Facts<'_>) -> Option<String> {

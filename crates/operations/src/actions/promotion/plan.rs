@@ -1,7 +1,7 @@
 //! Derives a promotion's plan and its request from facts. This module does no I/O.
 //!
-//! The checks run in this order: the stop, the write block, and the reversal. A topic keeps its first refusal. A refused
-//! promotion needs no facts for the later checks, so an error of those reads cannot hide the refusal.
+//! The checks run in this order: the stop, the needs, the write block, and the reversal. A topic keeps its first refusal.
+//! A refused promotion needs no facts for the later checks, so an error of those reads cannot hide the refusal.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,6 +20,8 @@ use crate::actions::failback::facts::{FailbackFacts, FailbackScope, WriteAccess}
 use crate::actions::failback::topics;
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
 use crate::actions::link_operation::{Decision, skipping};
+use crate::actions::needs_check;
+use crate::needs::verdict::Verdict;
 use crate::views::link_operation::OperationPlan;
 
 pub(super) struct PromotionFacts<'a> {
@@ -34,6 +36,7 @@ pub(super) struct PromotionFacts<'a> {
     /// This is empty unless the promotion is a wave.
     pub shared: SharedWithWave,
     pub clients: ClientFacts,
+    pub needs: Verdict,
     pub block: Option<BlockFacts>,
     pub reversal: Option<FailbackFacts<'a>>,
 }
@@ -62,6 +65,10 @@ impl<'a> PromotionFacts<'a> {
         let of_link =
             |back| super::wave::carried_groups(&self.rest.catalog, self.promoted, back, &self.shared);
         self.back.as_ref().map(of_link).unwrap_or_default()
+    }
+
+    pub fn is_source_down(&self) -> bool {
+        is_source_down(&self.snapshot, self.promoted)
     }
 
     fn is_refused(&self) -> bool {
@@ -107,6 +114,8 @@ impl<'a> PromotionFacts<'a> {
         check_catalog(&mut plan, &rest.catalog, promoted);
         let observed_part = promotion.part_of(&self.observed);
         let part = Facts { link: &observed_part, ..whole };
+        // A missing grant also makes a source unreadable, and is the better explanation.
+        needs_check::add_to(&mut plan, &self.needs);
         check_sources(&mut plan, part);
         self.clients.add_to(&mut plan);
         if let Some(block) = &self.block {
@@ -141,9 +150,13 @@ fn check_catalog(plan: &mut OperationPlan, catalog: &Catalog, link: &Link) {
     }
 }
 
+fn is_source_down(snapshot: &FleetSnapshot, link: &Link) -> bool {
+    snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available)
+}
+
 /// Refuses the mirrors that cannot catch up, because their source cannot be read.
 fn check_sources(plan: &mut OperationPlan, Facts { link, snapshot, .. }: Facts<'_>) {
-    let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available);
+    let is_down = is_source_down(snapshot, link);
     for (name, _) in link.mirrors.iter().filter(|(_, mirror)| !is_stop_final(mirror)) {
         if is_down || snapshot.unreadable_sources.contains(&link.key(name)) {
             plan.topics.set(

@@ -47,6 +47,7 @@ fn decide(
         snapshot,
         shared: SharedWithWave::default(),
         clients: Default::default(),
+        needs: Verdict::default(),
         block: None,
         reversal: None,
     };

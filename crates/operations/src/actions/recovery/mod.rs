@@ -2,8 +2,10 @@
 //!
 //! - `records`: reads the records.
 //! - `plan`: describes one, without I/O.
+//! - `needs`: checks the permissions.
 //! - `outdated`: compares one with the destination's topics, without I/O.
 
+mod needs;
 mod outdated;
 mod plan;
 mod records;
@@ -77,6 +79,7 @@ pub fn recover<'a>(
             Ok(topics) => outdated::warnings(catalog, found.record.link(), &topics),
             Err(error) => vec![format!("the record was not compared with the destination's topics: {error}")],
         });
+        plan.warnings.extend(needs::check(&records.client, catalog, destination, found.record.link()).await?);
         // A refusal after the takeover would leave the link without a fleet.
         api.submit(command(destination, &found, LinkOwnership::default()), true).await?;
         if validate_only {

@@ -2,18 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use access_rules::grants::Topics;
 use access_rules::meaning::needs::covered;
-use access_rules::staging;
+use access_rules::{read_only, staging};
 use api_model::Finding;
+use api_model::limits::SUMMARY_NAMES_MAX;
 use codes::doctor::{Check, Diagnosis, MissingPermission};
 use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concerns};
 
-use super::{count, named, or_ok};
+use super::{count, or_ok};
 use crate::doctor::facts::{ClusterFacts, Scope};
-use crate::doctor::needs::{Necessity, Need};
+use crate::needs::{Necessity, Reason, verdict};
 
 /// The search for writers ends after this many, because each may be compared with every mirror.
 const WRITERS_MAX: usize = 100;
@@ -58,7 +60,7 @@ pub fn permissions(cluster: &ClusterFacts) -> Vec<Finding> {
     or_ok(findings, Check::Permissions, format!("{who} has what it needs at {label} ({checked} checked)"))
 }
 
-fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation, Need)]) -> Finding {
+fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation, Reason)]) -> Finding {
     let operations: Vec<Operation> = missing.iter().map(|(operation, _)| *operation).collect();
     let names: Vec<&str> = operations.iter().map(|operation| operation.name()).collect();
     let necessity = missing.iter().map(|(_, need)| need.necessity).max();
@@ -102,19 +104,8 @@ fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation,
     diagnosis.finding(message).with_commands(commands)
 }
 
-/// Describes resources of one type and pattern type.
 fn describe(resources: &[&Resource]) -> String {
-    let Some(first) = resources.first().filter(|first| first.kind != ResourceType::Cluster) else {
-        return "the cluster resource".to_owned();
-    };
-    let noun = first.kind.name().to_ascii_lowercase().replace('_', " ");
-    match first.prefix() {
-        Some("") => format!("all {noun}s"),
-        Some(_) => {
-            named(&format!("{noun} pattern"), resources.iter().map(|resource| format!("{}*", resource.name)))
-        }
-        None => named(&noun, resources.iter().map(|resource| &resource.name)),
-    }
+    verdict::describe(resources, SUMMARY_NAMES_MAX)
 }
 
 /// Finds the other principals that an ACL allows to write to a mirror topic.
@@ -151,9 +142,16 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
             break;
         }
     }
-    let findings = by_principal
-        .into_iter()
-        .map(|(who, (acls, topics))| writer(cluster, who, &acls, &Vec::from_iter(topics)));
+    let needs_own_principal = !by_principal.is_empty() && needs_own_principal(scope, cluster, acls, &topics);
+    let findings = by_principal.into_iter().map(|(who, (acls, topics))| {
+        let finding = writer(cluster, who, &acls, &Vec::from_iter(topics));
+        if !needs_own_principal || who == EVERY_PRINCIPAL {
+            return finding;
+        }
+        // The brokers may map the login to another name, and a wrong name would lock Lockstep out.
+        let command = scope.set_command("acl.sync.own.principals", "User:NAME");
+        Diagnosis::WriterMayBeLockstep.finding(finding.message).with_commands([command])
+    });
     let staging = scope.link.is_transactional().then(staging::topics);
     let findings = findings
         .chain(without_acl(cluster, &authorizer, topics.iter()))
@@ -165,6 +163,27 @@ pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
             ))
         }));
     or_ok(findings.collect(), Check::Writers, "no ACL allows another principal to write to a mirror")
+}
+
+/// Returns true if read-only mirrors stay open because Lockstep cannot tell its principal from a writer's.
+fn needs_own_principal(
+    scope: &Scope<'_>,
+    cluster: &ClusterFacts,
+    acls: &BTreeSet<Acl>,
+    topics: &BTreeSet<Resource>,
+) -> bool {
+    let names = topics.iter().map(|topic| topic.name.as_str());
+    let closed: Topics = names.filter(|name| scope.link.keeps_closed(name)).map(Into::into).collect();
+    if closed.is_empty() {
+        return false;
+    }
+    let facts = read_only::Facts {
+        acls: acls.iter().filter(|acl| acl.resource_type == ResourceType::Topic).cloned().collect(),
+        rules: cluster.rules.clone(),
+        login: cluster.principal.clone(),
+        declared: read_only::declared_principals(scope.catalog, scope.link),
+    };
+    facts.plan(&closed, |_| false).needs_own_principal()
 }
 
 /// Reports the topics that may be open to every user, because no ACL covers them.

@@ -7,12 +7,12 @@ use api_model::text::quote;
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 use codes::doctor::{Check, Diagnosis};
 use data_path::clusters::capabilities::weaker_guarantees;
-use settings::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::{count, named, or_ok, relays};
 use crate::actions::rebuilt_cluster;
 use crate::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use crate::doctor::reach::{Cause, Problem};
+use crate::needs::{Condition, Needs, Requirement, Side, Step, Subject, TOPIC_DELETION_KEY};
 use crate::shell::{self, flag};
 
 /// From this round trip on, Kafka's default buffer of 100 KiB holds a connection to about 10 MB/s.
@@ -161,24 +161,18 @@ pub fn link_capabilities(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let destination = &facts.destination;
     let mut findings: Vec<Finding> =
         [unread(source), unread(destination), untried(destination)].into_iter().flatten().collect();
-    findings.extend(
-        Capability::REQUIRED_OF_SOURCE.into_iter().filter_map(|required| lacks_required(source, required)),
-    );
-    findings.extend(
-        Capability::REQUIRED_OF_DESTINATION
-            .into_iter()
-            .filter_map(|required| lacks_required(destination, required)),
-    );
-    for (key, capability, clusters) in [
-        (&OFFSET_SYNC_ENABLE, Capability::GroupOffsets, &[source, destination][..]),
-        (&ACL_SYNC_ENABLE, Capability::Acls, &[source, destination][..]),
-        (&LOG_START_SYNC_ENABLE, Capability::DeleteRecords, &[destination][..]),
-    ] {
-        if key.is_enabled(&scope.link.configs)
-            && let Some(message) = clusters.iter().find_map(|cluster| lack(cluster, capability))
-        {
-            let command = scope.set_command(key.name, "false");
-            findings.push(Diagnosis::SyncLacksCapability.finding(message).with_commands([command]));
+    let subject = Subject::new(scope.link, &source.capabilities, &destination.capabilities);
+    let needs = Needs::of(&[Step::Mirroring], &subject);
+    for (side, cluster) in [(Side::Source, source), (Side::Destination, destination)] {
+        for need in needs.at(side) {
+            let Requirement::Capabilities(needed) = need.rule.requirement else { continue };
+            findings.extend(needed.iter().filter_map(|capability| match need.rule.condition {
+                Condition::Enabled(key) => {
+                    let finding = Diagnosis::SyncLacksCapability.finding(lack(cluster, *capability)?);
+                    Some(finding.with_commands([scope.set_command(key.name, "false")]))
+                }
+                _ => lacks_required(cluster, *capability),
+            }));
         }
     }
     // The missing trial has its own finding.
@@ -192,6 +186,34 @@ pub fn link_capabilities(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
 }
 
 /// Describes the lack of a capability, if the cluster is known to lack it.
+/// Says before a disaster which cluster could not restore a topic.
+pub fn restores(facts: &LinkFacts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (cluster, operation) in [(&facts.source, "a failback"), (&facts.destination, "a revert")] {
+        // A cluster behind a relay never becomes a destination.
+        if !cluster.is_reached || cluster.relay.is_some() {
+            continue;
+        }
+        findings.extend(deletion_disabled(cluster, operation));
+        if cluster.deletes_topics.is_none() && cluster.capabilities.is_read() {
+            findings.push(Check::Capabilities.not_checked(format!(
+                "{} does not show {TOPIC_DELETION_KEY}, which {operation} may need",
+                cluster.label()
+            )));
+        }
+    }
+    findings
+}
+
+pub fn deletion_disabled(cluster: &ClusterFacts, operation: &str) -> Option<Finding> {
+    (cluster.deletes_topics == Some(false) && cluster.relay.is_none()).then(|| {
+        Diagnosis::TopicDeletionDisabled.finding(format!(
+            "{} has {TOPIC_DELETION_KEY}=false, so {operation} cannot restore a topic that has diverged there",
+            cluster.label()
+        ))
+    })
+}
+
 fn lack(cluster: &ClusterFacts, capability: Capability) -> Option<String> {
     cluster.capabilities.explain(&cluster.label(), capability)
 }

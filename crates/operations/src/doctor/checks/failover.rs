@@ -9,7 +9,7 @@ use offset_rules::settings::OffsetSettings;
 
 use super::{clients, count, mirrors, named, syncs};
 use crate::doctor::facts::{LinkFacts, Scope};
-use crate::doctor::needs::Necessity;
+use crate::needs::Necessity;
 
 const NO_MAJORITY: &str = "no majority of the fleet's voters responds, so the fleet accepts no command";
 

@@ -16,13 +16,14 @@ use std::cmp::Reverse;
 use std::fmt::Display;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
-use api_model::{DoctorReport, Finding, text};
+use api_model::{AclGrant, DoctorReport, Finding, text};
 use assessment::protection::Facts;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Cluster};
 use codes::doctor::{self, Check};
 
 use super::facts::{ClusterFacts, LinkFacts, Scope};
+use super::grants;
 use crate::{shell, views};
 
 /// The number of findings that one check reports. More would not be read.
@@ -48,6 +49,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         access::permissions(source),
         access::permissions(destination),
         clusters::link_capabilities(scope, facts),
+        clusters::restores(facts),
         clusters::socket_buffers(source),
         mirrors::limits(scope, facts),
         mirrors::partitions(scope, facts),
@@ -64,6 +66,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
     ];
     findings.push(problems::remaining(scope, &assessed, &findings));
     findings.push(failover::majority(facts));
+    let acl_grants = grants::printed_for_link(scope, facts);
     let topic = scope.topic.map(|topic| format!("topic '{topic}' on ")).unwrap_or_default();
     DoctorReport {
         subject: format!(
@@ -77,7 +80,8 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         failover,
         clients: facts.clients.clone(),
         capabilities: Vec::new(),
-        acl_commands: [source.grant_all(), destination.grant_all()].concat(),
+        acl_commands: commands(&acl_grants),
+        acl_grants,
     }
 }
 
@@ -96,8 +100,10 @@ pub fn cluster(
         access::permissions(facts),
         clusters::capabilities(facts, links_to > 0, trial),
         clusters::link_limit(cluster, links_to),
+        Vec::from_iter(clusters::deletion_disabled(facts, "a failback or a revert")),
         if is_source || links_to == 0 { clusters::socket_buffers(facts) } else { Vec::new() },
     ];
+    let acl_grants = grants::printed_for_cluster(facts);
     DoctorReport {
         subject: facts.label(),
         findings: ordered(findings),
@@ -105,8 +111,13 @@ pub fn cluster(
         failover: None,
         clients: None,
         capabilities: views::capabilities::rows(&facts.capabilities),
-        acl_commands: facts.grant_all(),
+        acl_commands: commands(&acl_grants),
+        acl_grants,
     }
+}
+
+fn commands(grants: &[AclGrant]) -> Vec<String> {
+    grants.iter().flat_map(|grant| grant.commands.clone()).collect()
 }
 
 /// Limits the findings of each check, and puts the most severe first.

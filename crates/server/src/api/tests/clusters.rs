@@ -134,7 +134,7 @@ impl TestCluster {
         Self { cluster, network: Arc::new(Mutex::new(Network::Open)), connections: Arc::default() }
     }
 
-    fn connect(&self) -> DuplexStream {
+    pub fn connect(&self) -> DuplexStream {
         let (near, far) = duplex(STREAM_BYTES);
         let this = self.clone();
         this.connections.lock().open += 1;

@@ -15,6 +15,7 @@ mod errors;
 mod events;
 mod failback;
 mod group_offsets;
+mod lacks;
 mod link_clients;
 mod link_deletion;
 mod mirror_actions;
@@ -93,10 +94,14 @@ impl TestNode {
 
     /// Starts a node that records `level` as its command level.
     async fn start_at_level(level: u32) -> Self {
-        let directory = tempfile::tempdir().expect("directory");
         let now_ms = broker::system_clock();
         let clusters = Clusters::new(&now_ms);
-        let clock = WallClock::new(move || now_ms());
+        Self::start_beside(clusters, WallClock::new(move || now_ms()), level).await
+    }
+
+    /// Starts the only node of a new fleet.
+    async fn start_beside(clusters: Clusters, clock: WallClock, level: u32) -> Self {
+        let directory = tempfile::tempdir().expect("directory");
         let options = Options { clock: clock.clone(), ..Options::new(directory.path(), "node-1") };
         let consensus = Consensus::bootstrap(options).await.expect("consensus");
         let description = NodeDescription {

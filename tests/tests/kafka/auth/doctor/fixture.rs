@@ -14,7 +14,7 @@ use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::LINK;
 use tests::poll_until;
 
-const LIMIT: Duration = Duration::from_secs(45);
+pub const LIMIT: Duration = Duration::from_secs(45);
 const POLL: Duration = Duration::from_millis(250);
 
 pub struct Fixture {
@@ -34,11 +34,16 @@ pub enum By {
 
 impl Fixture {
     pub fn start(parent: &Path) -> Result<Self> {
-        let (fleet, password) = (Fleet::bootstrap(parent, 2, false)?, parent.join("password"));
+        Self::start_with(parent, 2, true)
+    }
+
+    pub fn start_with(parent: &Path, nodes: usize, west_deletes_topics: bool) -> Result<Self> {
+        let (fleet, password) = (Fleet::bootstrap(parent, nodes, false)?, parent.join("password"));
         fs::write(&password, PLAIN_USER.1)?;
-        let start = |name| {
+        let start = |name: &str| {
             let config = KafkaConfig::single(name, parent)
                 .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+                .property("delete.topic.enable", &(name == "east" || west_deletes_topics).to_string())
                 .property("super.users", "User:ANONYMOUS");
             let kafka = SecuredKafka::start_as(config)?;
             let configs = kafka.plain_properties(&password, parent)?;

@@ -2,10 +2,11 @@
 //! runs the printed fix, and sees the finding go.
 
 mod fixture;
+mod way_back;
 
 use std::fs;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use tests::kafka::client::{Batching, add_partitions, write_records};
 use tests::kafka::secured::PLAIN_USER;
 use tests::kafka::{acls, groups};
@@ -22,6 +23,7 @@ const ORDERS: &str = "orders";
 /// The name needs quoting in a shell, and escaping in a terminal.
 const GROUP: &str = "app-it's$HOME\u{1b}[0m";
 const WHOLE_LINK: &[&str] = &["--link", LINK];
+const WAY_BACK: &str = "# THE WAY BACK";
 const SETTINGS: [&str; 6] = [
     "consumer.offset.sync.enable=true",
     r#"consumer.offset.group.filters={"groupFilters":[{"name":"app-","patternType":"PREFIXED","filterType":"INCLUDE"}]}"#,
@@ -53,6 +55,11 @@ fn each_printed_fix_cures_its_finding() {
     });
 }
 
+/// Returns the commands in a part of the printed script, whose first line is a comment.
+fn commands(script: &str) -> impl Iterator<Item = &str> {
+    script.lines().skip(1).filter(|line| !line.starts_with('#'))
+}
+
 /// The topic has gaps, so it needs markers too.
 fn printed_acls_suffice(fixture: &Fixture, scenario: &Scenario) -> Result<()> {
     let east = fixture.east.cluster.bootstrap();
@@ -73,7 +80,8 @@ fn printed_acls_suffice(fixture: &Fixture, scenario: &Scenario) -> Result<()> {
     fixture.finding(&topic, "denied access")?;
     let script = fixture.cli(&["doctor", "--link", LINK, ORDERS, "--print-acls"])?;
     eprintln!("{script}");
-    for command in script.lines().filter(|line| !line.starts_with('#')) {
+    let (there, _) = script.split_once(WAY_BACK).context("the script has no way back")?;
+    for command in commands(there) {
         fixture.run(command, if command.contains("west-admin") { By::KafkaAcls } else { By::Requests })?;
     }
     fixture.cure(&topic, "has no mirror: the link does not create", By::Requests)?;

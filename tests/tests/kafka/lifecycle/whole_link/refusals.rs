@@ -37,9 +37,13 @@ fn a_repeated_command_finishes_a_refused_stop_and_undoes_nothing() {
         }
         acls::create(&west, &[NO_ALTER])?;
         wait_acls(&fixture.west, NO_ALTER, &[NO_ALTER.to_owned()].into())?;
-        let plan = fixture.json(&[&PROMOTE[..], &["--dry-run"]].concat())?;
-        ensure!(plan["warnings"].to_string().contains("lacks ALTER on 'west'"), "{plan:#}");
+        fixture.check_refused(&PROMOTE, &["lacks ALTER"])?;
+        acls::delete(&west, &[NO_ALTER])?;
+        wait_acls(&fixture.west, NO_ALTER, &Acls::new())?;
 
+        // The grant is lost after the plan, while the promotion waits for ten quiet seconds.
+        fixture.cli(&PROMOTE[..PROMOTE.len() - 1])?;
+        acls::create(&west, &[NO_ALTER])?;
         fixture.check_refused(&PROMOTE, &["lacks ACLs and group offsets", STRANDED])?;
         check_outcome(&fixture.wait_ended(FORWARD, "FAILED")?, "FAILED", &[ORDERS])?;
         check_denied(&fixture.west, ORDERS)?;

@@ -93,6 +93,7 @@ pub fn facts<'a>(
         new_topics: None,
         writers_warning: None,
         read_only_warnings: Vec::new(),
+        needs: Default::default(),
     }
 }
 
