@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use broker::{Caller, Fault};
+use broker::{Acl, Caller, Fault};
 use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::clusters::Network;
+use super::clusters::{Network, read_grant};
 use super::{LINKS, MIRRORS, TestNode};
 
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
@@ -32,8 +32,8 @@ fn is_protected(link: &Value) -> bool {
     link["protection"]["level"] == "PROTECTED"
 }
 
-async fn fail_over(node: &TestNode, mirrors: &str) -> Value {
-    let reply = node.post(&format!("{mirrors}:failover"), json!({"mirror_topic_names": ["orders"]})).await;
+async fn stop_orders(node: &TestNode, mirrors: &str, verb: &str) -> Value {
+    let reply = node.post(&format!("{mirrors}:{verb}"), json!({"mirror_topic_names": ["orders"]})).await;
     assert_eq!(reply.status, 200, "{reply:?}");
     let path = format!("{mirrors}/orders");
     node.wait_for(&path, |mirror| mirror["mirror_status"] == "STOPPED").await["stop_result"].take()
@@ -50,7 +50,7 @@ async fn a_healthy_link_stays_protected_at_any_interval() {
         }
         let age_ms = node.get(LINK).await.body["protection"]["aspects"]["offsets"]["age_ms"].as_i64();
         assert_eq!(age_ms >= Some(120_000), interval_ms == HOUR_MS, "{age_ms:?}");
-        let result = fail_over(&node, MIRRORS).await;
+        let result = stop_orders(&node, MIRRORS, "failover").await;
         assert_eq!(result["complete"], true, "{result:#}");
     }
 }
@@ -62,7 +62,7 @@ async fn a_failover_is_not_complete_if_the_offsets_were_not_read_recently() {
     sleep(Duration::from_secs(100)).await;
     let protection = node.get(LINK).await.body["protection"].take();
     assert_eq!(protection["aspects"]["offsets"], json!({"state": "UNKNOWN", "cause": "mirroring is paused"}));
-    let result = fail_over(&node, MIRRORS).await;
+    let result = stop_orders(&node, MIRRORS, "failover").await;
     assert_eq!(result["complete"], false);
     assert!(result["summary"].to_string().contains("no recent check of the group offsets"), "{result:#}");
 }
@@ -83,7 +83,7 @@ async fn the_end_of_a_chain_is_complete_only_if_the_upstream_link_has_read_the_o
             node.east().interceptors().add(|_: &Caller, _: &ListGroupsRequest| Fault::Drop);
         }
         sleep(Duration::from_secs(10)).await;
-        let result = fail_over(&node, &mirrors).await;
+        let result = stop_orders(&node, &mirrors, "failover").await;
         assert_eq!(result["complete"], is_read, "{result:#}");
     }
 }
@@ -105,5 +105,28 @@ async fn the_plan_of_a_failover_finds_a_commit_that_the_sync_has_not_seen() {
     for network in [Network::Open, Network::Silent] {
         node.east().set_network(network);
         assert_eq!(skipping().await, Some(json!(["app"])));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_stop_is_complete_if_the_source_hides_groups() {
+    const ALL: i8 = 2;
+    for stop in ["promote", "failover"] {
+        let node = TestNode::with_mirror().await;
+        node.east().commit("app", "orders", 0, 3);
+        node.sync_groups().await;
+        node.east().with(|state| {
+            state.acls = Some([Acl { operation: ALL, ..read_grant("User:link") }].into());
+            state.principals = [("lockstep".to_owned(), "User:link".to_owned())].into();
+        });
+        node.start_data_plane().await;
+        sleep(Duration::from_secs(20)).await;
+        let protection = node.get(LINK).await.body["protection"].take();
+        let cause = "Lockstep may not describe all groups at the source";
+        assert_eq!(protection["level"], "UNKNOWN", "{protection:#}");
+        assert_eq!(protection["aspects"]["offsets"]["cause"], cause);
+        let result = stop_orders(&node, MIRRORS, stop).await;
+        assert_eq!(result["complete"], false);
+        assert!(result["summary"].to_string().contains(cause), "{result:#}");
     }
 }
