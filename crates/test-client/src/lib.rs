@@ -7,11 +7,14 @@
 //! - [`batch`] builds record batches, including invalid ones.
 //! - [`Connection`] sends requests over any asynchronous stream, real or simulated.
 //! - [`BlockingConnection`] sends requests over TCP without a runtime.
+//! - [`Bandwidth`] limits the rate of asynchronous streams, also in virtual time.
 
+mod bandwidth;
 pub mod batch;
 mod blocking;
 mod connection;
 mod frame;
 
+pub use bandwidth::Bandwidth;
 pub use blocking::BlockingConnection;
 pub use connection::Connection;
