@@ -6,6 +6,7 @@
 //! places partitions and another changes voters. Each task waits for the outcome of its command, so no change
 //! is in flight twice.
 
+mod loads;
 mod managers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +28,9 @@ use tokio::sync::watch;
 
 use super::heartbeat::{CoordinatorResponse, Heartbeat, NoLeaseReason};
 use super::liveness::{AppliedIndexHistory, LivenessTracker};
+use super::load::reported::{RATE_COLLECTION_TIME, ReportedRates};
+use super::load::tracker::LoadTracker;
 use super::ownership_changes::OwnershipChanges;
-use super::rates::{RATE_COLLECTION_TIME, ReportedRates};
 use super::reachability::ReachabilityTracker;
 use super::source_leaders::SourceLeaders;
 
@@ -79,6 +81,7 @@ struct CoordinatorTerm {
     /// The time until which this node may assume that it is the leader.
     valid_until: Duration,
     reported_rates: ReportedRates,
+    loads: LoadTracker,
     reachability: ReachabilityTracker,
     /// The nodes that lose partitions through a command that may be in flight.
     losing: BTreeSet<NodeId>,
@@ -184,6 +187,7 @@ impl Coordinator {
                 }
                 None => *self.term.lock() = None,
             }
+            self.judge_loads();
             // The time spent in `begin_term` is not a stall, because that call ends with a confirmation of
             // the leadership.
             last = self.clock.now();
@@ -212,6 +216,7 @@ impl Coordinator {
             // A quorum confirmed the read at some time after `began`.
             valid_until: began + QUORUM_ACK_AGE_MAX,
             reported_rates: ReportedRates::default(),
+            loads: LoadTracker::default(),
             reachability: ReachabilityTracker::default(),
             losing: BTreeSet::new(),
             losing_links: BTreeSet::new(),
@@ -267,6 +272,9 @@ impl Coordinator {
             now,
             nodes,
             rates,
+            behind: term.loads.behind(),
+            limits: term.loads.limits(),
+            slow: term.loads.slow().into_keys().collect(),
             changed,
             handing_over,
             handed_over,

@@ -3,8 +3,8 @@
 //!
 //! - `heartbeat` defines the messages between a node and the coordinator, and sends the heartbeats.
 //! - `coordinator` receives the heartbeats and submits placement plans.
-//! - `liveness`, `rates` and `reachability` track for the coordinator which nodes are alive, the throughput
-//!   of each partition, and which nodes can reach a link's clusters.
+//! - `liveness`, `load` and `reachability` track for the coordinator which nodes are alive, which of them keep up
+//!   with their partitions, and which nodes can reach a link's clusters.
 //! - `ownership_changes` tracks on every node which partitions have moved recently.
 //! - `source_leaders` reads the partition leaders by which the coordinator places partitions.
 //! - `lags` records in the catalog since when partitions have been far behind.
@@ -16,8 +16,8 @@ pub(crate) mod coordinator;
 pub(crate) mod heartbeat;
 pub(crate) mod lags;
 pub(crate) mod liveness;
+pub(crate) mod load;
 pub(crate) mod ownership_changes;
-pub(crate) mod rates;
 pub(crate) mod reachability;
 pub(crate) mod release;
 mod source_leaders;
@@ -71,6 +71,7 @@ impl FleetMember {
             lease: lease.clone(),
             status_registry,
             live_peers: Arc::clone(&live_peers),
+            standing: Arc::default(),
         };
         update_lease(&*port, &lease);
         Self { port, coordinator, heartbeat_sender: Arc::new(heartbeat_sender), lease, live_peers }
@@ -103,6 +104,9 @@ impl FleetMember {
             Ok(CoordinatorRequest::Heartbeat(heartbeat)) => self.coordinator.on_heartbeat(from, heartbeat),
             Ok(CoordinatorRequest::Reachability(reachable)) => {
                 self.coordinator.on_reachability(from, reachable)
+            }
+            Ok(CoordinatorRequest::Load(report, standing)) => {
+                self.coordinator.on_load(from, report, standing)
             }
             Err(error) => CoordinatorResponse::NoLease(NoLeaseReason::Malformed(error.to_string())),
         };

@@ -23,6 +23,7 @@ mod recovery_topic;
 mod redpanda_configs;
 mod restores;
 mod seeded;
+mod slow_nodes;
 mod slow_sources;
 mod supervision;
 mod trial;

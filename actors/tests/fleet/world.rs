@@ -50,9 +50,18 @@ impl TestFleet {
 
     /// Starts a fleet with a one-way network delay to both clusters.
     pub async fn start_with_delay(nodes: u64, partitions: u32, delay: Duration) -> Self {
-        let clusters = Clusters::new(partitions, delay);
+        let world = Self::without_engines(nodes, Clusters::new(partitions, delay), LEVEL);
+        for id in 1..=nodes {
+            world.run_node(id, world.dial()).await;
+        }
+        world
+    }
+
+    /// Returns the fleet of [`Self::start`] before any node runs.
+    pub fn without_engines(nodes: u64, clusters: Clusters, level: u32) -> Self {
+        let partitions = clusters.partitions;
         let world = Self { consensus: FakeConsensus::new((1..=nodes).map(node)), clusters };
-        world.admit_nodes(nodes, LEVEL);
+        world.admit_nodes(nodes, level);
         for command in world.commands() {
             world.consensus.apply(command).expect("accepted");
         }
@@ -68,9 +77,6 @@ impl TestFleet {
             expected_epoch: None,
         });
         world.consensus.apply(Action::Assign { moves: moves.collect() }).expect("owners");
-        for id in 1..=nodes {
-            world.run_node(id, world.dial()).await;
-        }
         world
     }
 

@@ -57,8 +57,9 @@ impl Coordinator {
         let nodes = term.liveness.update_members(now, catalog.nodes.keys().copied());
         let is_live = |node| matches!(nodes.get(&node), Some(NodeLiveness::Live { .. }));
         let unreachable = term.reachability.unreached(now, catalog, is_live);
+        let slow = term.loads.slow().into_keys().collect();
         let moves =
-            managers::plan(catalog, &PlacementInput { now, nodes, unreachable, ..Default::default() });
+            managers::plan(catalog, &PlacementInput { now, nodes, unreachable, slow, ..Default::default() });
         term.losing_links = moves.iter().flat_map(|planned| &planned.lost).copied().collect();
         moves
     }

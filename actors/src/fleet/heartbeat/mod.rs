@@ -8,6 +8,8 @@ use catalog::{NodeId, PartitionKey, codec};
 use data_path::status::registry::ReachableLinks;
 use serde::{Deserialize, Serialize};
 
+use crate::fleet::load::report::{LoadReport, Standing};
+
 /// A request from a node to the coordinator. The encoding is positional, so add new variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CoordinatorRequest {
@@ -15,6 +17,9 @@ pub enum CoordinatorRequest {
     /// The reachability of every link that runs on the node. The node sends it after each change and every
     /// few seconds.
     Reachability(ReachableLinks),
+    /// The load of a node, and the standing that it last received. A busy node sends it after each sample, and a node
+    /// with a limit before each heartbeat.
+    Load(LoadReport, Standing),
 }
 
 /// Reports that a node is alive, and requests a lease.
@@ -26,8 +31,8 @@ pub struct Heartbeat {
     pub applied: u64,
     /// The number of mirror partitions that run on the node.
     pub running: u32,
-    /// The bytes per second of each partition whose rate has changed significantly since it was last
-    /// reported.
+    /// The demand in bytes per second of each partition for which it has changed significantly. Nodes up to
+    /// version 0.3.0 send the copied rate instead.
     pub rates: Vec<(PartitionKey, u64)>,
 }
 
@@ -44,6 +49,8 @@ pub enum CoordinatorResponse {
     NoLease(NoLeaseReason),
     /// The coordinator has recorded the reachability report.
     Recorded,
+    /// The response to a load report.
+    Standing(Standing),
 }
 
 /// The reason why the coordinator granted no lease or rejected a request.

@@ -15,7 +15,9 @@ use tokio::time::MissedTickBehavior;
 
 use crate::fleet::coordinator::Coordinator;
 use crate::fleet::heartbeat::{CoordinatorRequest, CoordinatorResponse, Heartbeat, NoLeaseReason};
-use crate::fleet::rates::MeasuredRates;
+use crate::fleet::load::meter::{LoadMeter, SAMPLE_INTERVAL};
+use crate::fleet::load::report::Standing;
+use crate::fleet::load::throttles::Throttles;
 use crate::fleet::reachability::REACHABILITY_REPORT_INTERVAL;
 
 /// The heartbeat interval. At least five heartbeats fit into the time after which a node counts as lost.
@@ -37,12 +39,18 @@ pub struct HeartbeatSender {
     pub status_registry: Arc<StatusRegistry>,
     /// The number of other live nodes that can accept partitions, from the last lease grant.
     pub live_peers: Arc<Mutex<u32>>,
+    /// What a coordinator last decided about this node's load.
+    pub standing: Arc<Mutex<Standing>>,
 }
 
 impl HeartbeatSender {
     /// Runs until the future is dropped.
     pub async fn run(&self) {
-        let mut measured = MeasuredRates::default();
+        let mut measured = LoadMeter::default();
+        let mut throttles = Throttles::default();
+        // Load reports have their own set, so that they never take the place of a heartbeat.
+        let mut load_reports = JoinSet::new();
+        let mut is_load_due = false;
         let mut in_flight = JoinSet::new();
         let mut last_leader: Option<(NodeId, u64)> = None;
         let mut last_reachability: Option<(Duration, ReachableLinks)> = None;
@@ -66,10 +74,11 @@ impl HeartbeatSender {
             if measured.is_due(now) {
                 let registry = self.status_registry.clone();
                 let sample = move || {
-                    measured.sample(now, registry.appended_bytes());
-                    (measured, registry.running())
+                    measured.sample(now, registry.load_readings(), &throttles.sample(now, &registry));
+                    (measured, throttles, registry.running())
                 };
-                (measured, running) = consensus::offload(sample).await;
+                (measured, throttles, running) = consensus::offload(sample).await;
+                is_load_due = true;
             }
             let Some((leader, _)) = leader.filter(|_| in_flight.len() < IN_FLIGHT_MAX) else { continue };
             let applied = self.port.applied();
@@ -81,7 +90,7 @@ impl HeartbeatSender {
             let is_known = last_reachability
                 .as_ref()
                 .is_some_and(|(at, sent)| *sent == reachable && now < *at + REACHABILITY_REPORT_INTERVAL);
-            // Send this before the heartbeat, because the coordinator may assign partitions as soon as the
+            // Send both reports before the heartbeat, because the coordinator may assign partitions as soon as the
             // node is live.
             if !is_known {
                 last_reachability = Some((now, reachable.clone()));
@@ -91,6 +100,12 @@ impl HeartbeatSender {
                     in_flight.spawn(self.send(leader, &CoordinatorRequest::Reachability(reachable), now));
                 }
             }
+            while load_reports.try_join_next().is_some() {}
+            // A new coordinator must know of a limit before the first heartbeat that it accepts.
+            is_load_due |= self.standing.lock().limit.is_some();
+            if load_reports.len() < IN_FLIGHT_MAX && std::mem::take(&mut is_load_due) {
+                self.report_load(leader, &measured, &mut load_reports);
+            }
             if leader == node {
                 let response = self.coordinator.on_heartbeat(node, heartbeat);
                 on_response(&self.lease, &self.live_peers, response, now);
@@ -98,6 +113,29 @@ impl HeartbeatSender {
                 in_flight.spawn(self.send(leader, &CoordinatorRequest::Heartbeat(heartbeat), now));
             }
         }
+    }
+
+    fn report_load(&self, leader: NodeId, meter: &LoadMeter, in_flight: &mut JoinSet<()>) {
+        let known = *self.standing.lock();
+        if known.limit.is_none() && !meter.is_busy(self.clock.now()) {
+            return;
+        }
+        let report = meter.report().clone();
+        if leader == self.port.node() {
+            on_load_response(&self.standing, &self.coordinator.on_load(leader, report, known));
+            return;
+        }
+        let request = CoordinatorRequest::Load(report, known).encode();
+        let call = self.peers.call(leader, Service::Fleet, request.into(), SAMPLE_INTERVAL);
+        let standing = self.standing.clone();
+        in_flight.spawn(async move {
+            // The next report replaces one that has failed.
+            if let Ok(bytes) = call.await
+                && let Ok(response) = codec::decode::<CoordinatorResponse>(&bytes)
+            {
+                on_load_response(&standing, &response);
+            }
+        });
     }
 
     /// Sends a request to the coordinator. The future returns true if the coordinator accepted it.
@@ -125,6 +163,15 @@ impl HeartbeatSender {
     }
 }
 
+fn on_load_response(standing: &Mutex<Standing>, response: &CoordinatorResponse) {
+    match response {
+        CoordinatorResponse::Standing(decided) => *standing.lock() = *decided,
+        // An older coordinator knows no limits, and gives the node its full share.
+        CoordinatorResponse::NoLease(NoLeaseReason::Malformed(_)) => *standing.lock() = Standing::default(),
+        _ => {}
+    }
+}
+
 fn on_response(
     lease: &NodeLease,
     live_peers: &Mutex<u32>,
@@ -139,7 +186,9 @@ fn on_response(
         }
         // `Malformed` comes from a version that does not know the request, so repeating the request would not
         // help.
-        CoordinatorResponse::Recorded | CoordinatorResponse::NoLease(NoLeaseReason::Malformed(_)) => true,
+        CoordinatorResponse::Recorded
+        | CoordinatorResponse::Standing(_)
+        | CoordinatorResponse::NoLease(NoLeaseReason::Malformed(_)) => true,
         CoordinatorResponse::NoLease(reason) => {
             tracing::debug!(%reason, "the coordinator granted no lease");
             false

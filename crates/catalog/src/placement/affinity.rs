@@ -26,8 +26,8 @@ pub(super) fn preferred_node(
     later: usize,
 ) -> Option<NodeId> {
     let broker = partition.affinity()?;
-    let reaches = view.reaches(partition);
-    let nodes = Vec::from_iter(view.receivers().filter(|(id, _)| reaches(*id)));
+    let suits = view.suits(partition);
+    let nodes = Vec::from_iter(view.receivers().filter(|(id, _)| suits(*id)));
     let counts = || nodes.iter().map(|(_, load)| load.count);
     let most = counts().max()?;
     let total = counts().sum::<usize>() + 1 + later;

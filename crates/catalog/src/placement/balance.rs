@@ -1,14 +1,15 @@
-//! Moves partitions to balance the nodes, first by partition count and then by bytes per second.
+//! Moves partitions to balance the nodes, first by partition count and then by demand.
 //!
 //! Each move either lowers the sum of squares of the counts, or keeps it and lowers the sum of squares of the
-//! rates. A sequence of plans therefore terminates.
+//! rates. The only exception is a move away from a node with a limit, to which no move by rate leads back. A
+//! sequence of plans therefore terminates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::affinity::MovableByBroker;
 use super::limits::{self, HAND_OVERS_MAX, RATE_HAND_OVERS_MAX};
 use super::view::{FleetView, NodeLoad};
-use super::{MOVES_MAX, MoveReason, NodeLiveness, PlacementPlan, PlannedMove};
+use super::{MOVES_MAX, MoveReason, NodeLiveness, PlacementPlan};
 use crate::fleet::NodeState;
 use crate::model::NodeId;
 
@@ -64,6 +65,10 @@ impl Balancer<'_, '_> {
         self.nodes.iter().filter_map(|id| Some((*id, self.view.nodes.get(id)?)))
     }
 
+    fn growable(&self) -> impl Iterator<Item = (NodeId, &NodeLoad)> {
+        self.loads().filter(|(_, load)| load.may_grow())
+    }
+
     fn total(&self) -> usize {
         self.loads().map(|(_, load)| load.count).sum()
     }
@@ -77,10 +82,7 @@ impl Balancer<'_, '_> {
         let mut lists: BTreeMap<NodeId, Vec<(u64, usize)>> =
             self.loads().map(|(id, _)| (id, Vec::new())).collect();
         for (index, partition) in self.view.partitions.iter().enumerate() {
-            let stays = partition.receiver.is_some()
-                || partition.cooldown_until.is_some()
-                || partition.awaits_trim
-                || self.view.is_unreachable(partition);
+            let stays = partition.cooldown_until.is_some() || !self.view.is_movable(partition);
             if let Some(owner_list) = partition.owner().and_then(|owner| lists.get_mut(&owner))
                 && !stays
             {
@@ -91,19 +93,19 @@ impl Balancer<'_, '_> {
     }
 
     fn min_and_max_count(&self) -> (usize, usize) {
-        let counts = || self.loads().map(|(_, load)| load.count);
-        (counts().min().unwrap_or(0), counts().max().unwrap_or(0))
+        let most = self.loads().map(|(_, load)| load.count).max().unwrap_or(0);
+        let least = self.growable().map(|(_, load)| load.count).min().unwrap_or(most);
+        (least, most)
     }
 
     fn has_idle(&self) -> bool {
-        self.loads().any(|(_, load)| load.count == 0 && load.age(self.view.now) >= limits::IDLE_AFTER)
+        self.growable().any(|(_, load)| load.count == 0 && load.age(self.view.now) >= limits::IDLE_AFTER)
     }
 
+    /// A node with a limit does not lower the mean, because the others cannot pass their surplus to it.
     fn mean_rate(&self) -> u64 {
-        let (nodes, rates) = self
-            .loads()
-            .fold((0u64, 0u64), |(nodes, rates), (_, load)| (nodes + 1, rates.saturating_add(load.rate)));
-        rates / nodes.max(1)
+        let all = || self.loads().map(|(_, load)| load);
+        mean_rate_of(all()).max(mean_rate_of(all().filter(|load| load.limit.is_none())))
     }
 
     fn busiest(&self) -> (NodeId, u64) {
@@ -127,7 +129,7 @@ impl Balancer<'_, '_> {
         while self.budget(HAND_OVERS_MAX) > 0 {
             let gives = |(id, _): &(NodeId, _)| !self.movable[id].is_empty();
             let sender = self.loads().filter(gives).max_by_key(|(id, load)| (load.count, *id));
-            let with_room = self.loads().filter(|(_, seat)| seat.room > 0);
+            let with_room = self.growable().filter(|(_, seat)| seat.room > 0);
             let receiver = with_room.min_by_key(|(id, seat)| (seat.count, seat.rate, *id));
             let (Some((from, giver)), Some((to, taker))) = (sender, receiver) else { return };
             if giver.count < taker.count + 2 {
@@ -172,7 +174,7 @@ impl Balancer<'_, '_> {
     fn best_shift(&self, from: NodeId, mean: u64) -> Option<(NodeId, Shift)> {
         let sender = self.view.nodes.get(&from)?;
         let mut receivers: Vec<_> =
-            self.loads().filter(|(_, load)| load.rate < mean && load.room > 0).collect();
+            self.loads().filter(|(_, load)| load.rate < mean && load.room > 0 && load.keeps_up()).collect();
         receivers.sort_by_key(|(id, seat)| (seat.rate, *id));
         // A move is worthwhile only if it shifts at least half of the sender's average rate per partition.
         let worth = (sender.rate / sender.count.max(1) as u64 / 2).max(1);
@@ -181,28 +183,25 @@ impl Balancer<'_, '_> {
                 wanted: (sender.rate - mean).min(mean - receiver.rate),
                 gap: sender.rate - receiver.rate,
                 min_gain: worth,
-                allows_one_way: sender.count > receiver.count,
-                allows_swap: sender.room > 0,
+                allows_one_way: sender.count > receiver.count || !sender.may_grow(),
+                allows_swap: sender.room > 0 && sender.may_grow(),
             };
             Some((to, target.best(&self.movable[&from], &self.movable[&to])?))
         })
     }
 
     fn hand_over(&mut self, index: usize, from: NodeId, to: NodeId, reason: MoveReason) {
-        let partition = &self.view.partitions[index];
-        let rate = partition.rate;
-        self.plan.hand_over.push(PlannedMove { step: partition.move_to(to), reason });
-        self.view.in_flight += 1;
         if let Some(movable) = self.movable.get_mut(&from) {
-            movable.remove(&(rate, index));
+            movable.remove(&(self.view.partitions[index].rate, index));
         }
-        if let Some(load) = self.view.nodes.get_mut(&from) {
-            load.remove(partition);
-        }
-        if let Some(seat) = self.view.nodes.get_mut(&to) {
-            seat.add_incoming(partition);
-        }
+        self.plan.hand_over.push(self.view.hand_over(index, to, reason));
     }
+}
+
+fn mean_rate_of<'a>(loads: impl Iterator<Item = &'a NodeLoad>) -> u64 {
+    let (nodes, rates) =
+        loads.fold((0u64, 0u64), |(nodes, rates), load| (nodes + 1, rates.saturating_add(load.rate)));
+    rates / nodes.max(1)
 }
 
 /// Returns the movable partition whose rate is nearest to `wanted`.

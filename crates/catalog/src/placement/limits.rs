@@ -61,8 +61,8 @@ pub const RATE_STOP_PERCENT: u64 = 10;
 pub const RATE_START_MIN: u64 = 1024 * 1024;
 pub const RATE_STOP_MIN: u64 = 512 * 1024;
 
-/// From this many bytes per second, a partition is placed by its rate and not by its source broker. Owners report no
-/// smaller change of a rate.
+/// From this many bytes per second, a partition is placed by its rate and not by its source broker. Owners that
+/// keep up report no smaller change of a rate.
 pub const BUSY_RATE_MIN: u64 = 64 * 1024;
 
 /// The longest time between two plans while several nodes accept partitions. A change in rates does not

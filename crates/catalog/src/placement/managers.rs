@@ -17,7 +17,7 @@ pub struct ManagerMove {
     pub reason: MoveReason,
 }
 
-/// Plans the next moves from the liveness and the reachability in `input`.
+/// Plans the next moves from the liveness, the reachability and the slow nodes in `input`.
 pub fn plan(catalog: &Catalog, input: &PlacementInput) -> Vec<ManagerMove> {
     if !catalog.supports(Feature::Managers) {
         return Vec::new();
@@ -71,6 +71,7 @@ impl Planner<'_> {
                 node.state == NodeState::Stopping,
                 node.state == NodeState::Draining,
                 self.is_cut_off(link, id),
+                self.input.slow.contains(&id),
                 self.count(id),
             )
         });
@@ -89,6 +90,8 @@ impl Planner<'_> {
             NodeState::Draining => Some(MoveReason::OwnerDrains),
             NodeState::Active if self.is_cut_off(link, to) => None,
             NodeState::Active if must_leave => Some(MoveReason::OwnerCutOff),
+            NodeState::Active if self.input.slow.contains(&to) => None,
+            NodeState::Active if self.input.slow.contains(&from) => Some(MoveReason::OwnerBehind),
             NodeState::Active => (is_settled && self.count(from) > self.count(to) + 1 && is_at_rest(link))
                 .then_some(MoveReason::Count),
         }

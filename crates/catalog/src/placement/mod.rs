@@ -7,6 +7,7 @@
 //! - `view`: the load of each member, and the action that each partition needs.
 //! - `affinity`: keeps the partitions of one source broker together.
 //! - `repair`: immediately moves the partitions that cannot stay with their owner.
+//! - `relieve`: moves the partitions that exceed the limit of a node that has fallen behind.
 //! - `balance`: gradually moves other partitions, when the imbalance justifies it.
 //! - [`managers`]: a separate plan for the managers of links.
 //! - [`voters`]: a separate plan for the Raft membership.
@@ -17,6 +18,7 @@ mod affinity;
 mod balance;
 mod limits;
 pub mod managers;
+mod relieve;
 mod repair;
 mod shutdown;
 mod view;
@@ -26,6 +28,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
 
 use crate::PersistentMap;
 use crate::command::{Action, Move};
@@ -47,8 +51,15 @@ pub struct PlacementInput {
     pub now: Duration,
     /// The liveness of each member. A member without an entry is [`NodeLiveness::Unknown`].
     pub nodes: BTreeMap<NodeId, NodeLiveness>,
-    /// The measured throughput in bytes per second. A partition without an entry counts as zero.
+    /// The demand of each partition in bytes per second, whether or not its owner meets it. A partition without an
+    /// entry counts as zero.
     pub rates: BTreeMap<PartitionKey, u64>,
+    /// The nodes that do not meet their demand, for any reason. They have no room, however low that demand is.
+    pub behind: BTreeSet<NodeId>,
+    /// The nodes that may not have their full share of the partitions.
+    pub limits: BTreeMap<NodeId, NodeLimit>,
+    /// The nodes that have proved slower than others. They manage no links.
+    pub slow: BTreeSet<NodeId>,
     /// The time at which each partition last got a new owner. Entries older than [`MOVE_COOLDOWN`] may be
     /// dropped.
     pub changed: PersistentMap<PartitionKey, Duration>,
@@ -60,6 +71,27 @@ pub struct PlacementInput {
     pub unreachable: BTreeMap<LinkId, CutOffNodes>,
     /// The known leaders at each link's source.
     pub leaders: BTreeMap<LinkId, TopicLeaders>,
+}
+
+/// What a node may own after it has fallen behind. Nodes exchange this type, so add new variants at the end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeLimit {
+    /// The node hands over a few busy partitions, whose progress elsewhere shows whether the node is the cause.
+    Probing { partitions: usize },
+    /// The node keeps only what it has shown that it can copy.
+    Reduced { partitions: usize, bytes_per_second: u64 },
+    /// The node receives partitions again, up to this number.
+    Returning { partitions: usize },
+}
+
+impl NodeLimit {
+    pub fn partitions(self) -> usize {
+        match self {
+            Self::Probing { partitions }
+            | Self::Reduced { partitions, .. }
+            | Self::Returning { partitions } => partitions,
+        }
+    }
 }
 
 /// The id of the broker that normally leads each partition, by source topic.
@@ -122,13 +154,15 @@ pub enum MoveReason {
     OwnerStops,
     /// The owner cannot reach a cluster that other nodes can reach.
     OwnerCutOff,
+    /// The owner falls behind while other nodes keep up.
+    OwnerBehind,
     /// The receiver of a handover can no longer accept the partition.
     ReceiverGone,
     /// The owner is live but has not released the partition within [`HAND_OVER_MAX`].
     NotReleased,
     /// The owner has more partitions than other nodes.
     Count,
-    /// The owner mirrors more bytes per second than other nodes.
+    /// The owner's partitions need more bytes per second than those of other nodes.
     Rate,
 }
 
@@ -142,6 +176,7 @@ impl MoveReason {
             Self::OwnerDrains => "owner-drains",
             Self::OwnerStops => "owner-stops",
             Self::OwnerCutOff => "owner-cut-off",
+            Self::OwnerBehind => "owner-behind",
             Self::ReceiverGone => "receiver-gone",
             Self::NotReleased => "not-released",
             Self::Count => "count",
@@ -228,7 +263,8 @@ pub fn plan(catalog: &Catalog, input: &PlacementInput) -> PlacementPlan {
         return plan;
     }
     let needs_repair = repair::repair(&mut view, &mut plan);
-    let unfinished = needs_repair || balance::balance(&mut view, &mut plan);
+    let unfinished =
+        needs_repair || relieve::relieve(&mut view, &mut plan) || balance::balance(&mut view, &mut plan);
     plan.replan_after = replan_after(&view, unfinished);
     plan
 }

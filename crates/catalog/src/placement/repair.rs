@@ -113,11 +113,11 @@ fn urgent_receiver(
     share: usize,
     incoming_max: usize,
 ) -> Option<NodeId> {
-    let reaches = view.reaches(partition);
+    let suits = view.suits(partition);
     let is_warm = |load: &NodeLoad| !load.is_in_slow_start(view.now);
-    let any_warm = view.receivers().any(|(id, seat)| reaches(id) && is_warm(seat));
+    let any_warm = view.receivers().any(|(id, seat)| suits(id) && is_warm(seat));
     best_receiver(view, share, |id, seat| {
-        reaches(id) && seat.incoming < incoming_max && (seat.room > 0 || is_warm(seat) || !any_warm)
+        suits(id) && seat.incoming < incoming_max && (seat.room > 0 || is_warm(seat) || !any_warm)
     })
 }
 
@@ -127,8 +127,8 @@ fn receiver_with_room(view: &FleetView<'_>, partition: &Partition<'_>, share: us
     if view.in_flight >= HAND_OVERS_MAX {
         return None;
     }
-    let reaches = view.reaches(partition);
-    best_receiver(view, share, |id, load| reaches(id) && load.room > 0)
+    let suits = view.suits(partition);
+    best_receiver(view, share, |id, load| suits(id) && load.room > 0)
 }
 
 /// Returns the eligible node with the lowest rate among those below their share of partitions. If none is

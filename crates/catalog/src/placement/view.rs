@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::affinity::SourceBroker;
 use super::limits::{self, HAND_OVER_MAX, MOVE_COOLDOWN};
-use super::{CutOffNodes, MoveReason, NodeLiveness, PlacementInput};
+use super::{CutOffNodes, MoveReason, NodeLimit, NodeLiveness, PlacementInput, PlannedMove};
 use crate::command::Move;
 use crate::fleet::{NodeState, PartitionKey};
 use crate::model::{Assignment, Catalog, Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
@@ -22,6 +22,7 @@ pub(super) struct FleetView<'a> {
     pub is_rebalancing: bool,
     pub now: Duration,
     unreachable: &'a BTreeMap<LinkId, CutOffNodes>,
+    limits: &'a BTreeMap<NodeId, NodeLimit>,
 }
 
 /// A member and the load that it will have once all handovers in progress are complete.
@@ -30,6 +31,8 @@ pub(super) struct NodeLoad {
     pub liveness: NodeLiveness,
     pub count: usize,
     pub rate: u64,
+    pub is_behind: bool,
+    pub limit: Option<NodeLimit>,
     /// The number of further handovers to this node that may start.
     pub room: usize,
     /// The number of handovers to this node that are in progress.
@@ -71,6 +74,20 @@ impl NodeLoad {
     /// Returns true if the node may be given partitions.
     pub fn accepts_partitions(&self) -> bool {
         self.state == NodeState::Active && self.is_live()
+    }
+
+    /// Returns true unless the node's limit forbids another partition.
+    pub fn may_grow(&self) -> bool {
+        match self.limit {
+            None => true,
+            Some(NodeLimit::Returning { partitions }) => self.count < partitions,
+            Some(NodeLimit::Probing { .. } | NodeLimit::Reduced { .. }) => false,
+        }
+    }
+
+    /// Returns true if nothing suggests that the node is at its capacity.
+    pub fn keeps_up(&self) -> bool {
+        !self.is_behind && self.limit.is_none()
     }
 
     pub fn is_live(&self) -> bool {
@@ -150,6 +167,8 @@ impl<'a> FleetView<'a> {
                 liveness,
                 count: 0,
                 rate: 0,
+                is_behind: input.behind.contains(id),
+                limit: input.limits.get(id).copied(),
                 room: 0,
                 incoming: 0,
                 count_by_broker: BTreeMap::new(),
@@ -162,8 +181,15 @@ impl<'a> FleetView<'a> {
         let reachability = &input.unreachable;
         let is_recent = input.handed_over.is_some_and(|at| now < at + limits::REBALANCE_LINGER);
         let is_rebalancing = in_flight > 0 || is_recent;
-        let mut view =
-            Self { partitions: Vec::new(), nodes, in_flight, is_rebalancing, now, unreachable: reachability };
+        let mut view = Self {
+            partitions: Vec::new(),
+            nodes,
+            in_flight,
+            is_rebalancing,
+            now,
+            unreachable: reachability,
+            limits: &input.limits,
+        };
         view.read_partitions(catalog, input);
         view.count_load();
         view
@@ -274,6 +300,32 @@ impl<'a> FleetView<'a> {
         let reachability =
             self.unreachable.get(&partition.link.id).filter(|unreached| self.is_reachable_by_any(unreached));
         move |node| !reachability.is_some_and(|unreached| unreached.nodes.contains(&node))
+    }
+
+    /// Narrows [`Self::reaches`] to the nodes without a limit, if there are any. A slow owner is better than none.
+    pub fn suits(&self, partition: &Partition<'_>) -> impl Fn(NodeId) -> bool + use<'a> {
+        let reaches = self.reaches(partition);
+        let limits = self.limits;
+        let has_choice = self.receivers().any(|(id, load)| reaches(id) && load.limit.is_none());
+        move |node| reaches(node) && !(has_choice && limits.contains_key(&node))
+    }
+
+    /// Returns true if the partition may leave an owner that could also keep it.
+    pub fn is_movable(&self, partition: &Partition<'_>) -> bool {
+        partition.receiver.is_none() && !partition.awaits_trim && !self.is_unreachable(partition)
+    }
+
+    /// Counts the handover of the partition at `index`, and returns its move.
+    pub fn hand_over(&mut self, index: usize, to: NodeId, reason: MoveReason) -> PlannedMove {
+        let partition = &self.partitions[index];
+        self.in_flight += 1;
+        if let Some(load) = partition.owner().and_then(|owner| self.nodes.get_mut(&owner)) {
+            load.remove(partition);
+        }
+        if let Some(load) = self.nodes.get_mut(&to) {
+            load.add_incoming(partition);
+        }
+        PlannedMove { step: partition.move_to(to), reason }
     }
 
     fn is_reachable_by_any(&self, reachability: &CutOffNodes) -> bool {

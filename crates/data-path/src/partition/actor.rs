@@ -29,6 +29,7 @@ use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStop
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 use crate::pipeline::filler::{self, PrefixFill};
+use crate::status::load::BrokerPair;
 use crate::status::metrics::AppendMetrics;
 use crate::status::registry::{FillerKind, PartitionState};
 use crate::support::supervision::named;
@@ -307,6 +308,9 @@ impl PartitionActorState {
             _ => stats.record_log_ends(position, resume_point.source_high_watermark, clusters.now_ms()),
         }
         stats.begin_run(resume_point.first_offset, clusters.now_ms());
+        let brokers =
+            BrokerPair { source: resume_point.source_leader, destination: resume_point.destination_leader };
+        *stats.brokers.lock() = matches!(feeder, Feeder::Fetcher(_)).then_some(brokers);
         self.last_end = position;
         let handle = Arc::new(PartitionHandle(myself.clone()));
         let writes_cleaner_fillers = queue.writes_cleaner_fillers();

@@ -10,6 +10,7 @@ pub mod flow;
 pub mod group_states;
 pub(crate) mod lag;
 pub mod link_metrics;
+pub mod load;
 pub mod metrics;
 pub mod outages;
 pub mod partition;

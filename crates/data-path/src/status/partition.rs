@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use crate::status::causes::Causes;
 use crate::status::copy_work::CopyMeter;
 use crate::status::lag::LagHistory;
+use crate::status::load::{BrokerPair, LoadReading};
 use crate::status::progress::{Progress, ProgressView};
 use crate::status::throttle::QuotaWait;
 use crate::status::transactions::{FetchedRange, SourceTransactions};
@@ -120,6 +121,8 @@ pub struct PartitionStats {
     trend: Mutex<TrendHistory>,
     copy: Mutex<Option<CopyMeter>>,
     progress: Progress,
+    /// The brokers of the latest run, if it fetches from the source.
+    pub(crate) brokers: Mutex<Option<BrokerPair>>,
     pub guarded: AtomicBool,
     /// True if the partition was asked to stop and has exceeded the time allowed for that.
     pub is_stop_overdue: AtomicBool,
@@ -171,6 +174,7 @@ impl Default for PartitionStats {
             trend: Mutex::default(),
             copy: Mutex::default(),
             progress: Progress::default(),
+            brokers: Mutex::default(),
             guarded: AtomicBool::new(false),
             is_stop_overdue: AtomicBool::new(false),
             throttle: QuotaWait::default(),
@@ -390,6 +394,38 @@ impl PartitionStats {
     /// end the run of an idle partition. The run ends only when the next batch arrives.
     pub(crate) fn needs_lease(&self) -> bool {
         self.is_running() && !self.guarded.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn load_reading(&self, now_ms: i64) -> LoadReading {
+        let state = self.state();
+        let is_off = matches!(state, PartitionState::Stopped | PartitionState::Failed { .. });
+        // A slow network restarts runs, so their checks are part of the work.
+        let is_working = matches!(state, PartitionState::Running | PartitionState::Checking);
+        let mirror_end = self.mirror_end.load(Ordering::Relaxed);
+        let progress = self.progress.view(mirror_end, now_ms);
+        let source_end_at_ms = self.last_response_ms();
+        let behind_since_ms = self.lag.lock().since_ms();
+        let waits_since_ms = behind_since_ms.map_or(source_end_at_ms, |since_ms| {
+            since_ms.min(self.source_response_ms.load(Ordering::Relaxed))
+        });
+        // A slow network causes timeouts. Only a source that withholds its records reports one cause as both.
+        let has_other_fault =
+            progress.fault.is_some() && (progress.slowness.is_none() || progress.slowness == progress.fault);
+        LoadReading {
+            checking_ms: if state == PartitionState::Checking { progress.idle_ms } else { 0 },
+            brokers: if is_off { None } else { *self.brokers.lock() },
+            appended_bytes: self.appended_bytes.load(Ordering::Relaxed),
+            mirror_end,
+            source_end: self.source_high_watermark.load(Ordering::Relaxed),
+            source_end_at_ms,
+            waited_ms: now_ms - waits_since_ms,
+            is_held: !is_working
+                || progress.is_source_throttled
+                || progress.awaits_transaction
+                || progress.park_error.is_some()
+                || has_other_fault
+                || self.slow_chunks.load(Ordering::Relaxed) > 0,
+        }
     }
 
     pub fn view(&self, partition: u32, now_ms: i64) -> PartitionView {

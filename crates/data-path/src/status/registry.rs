@@ -82,6 +82,7 @@ pub struct StatusRegistry {
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
     pub readings: Readings,
+    slow_nodes: Mutex<BTreeMap<NodeId, String>>,
 }
 
 type PipelineStatus = (Arc<dyn CreditStatus>, Arc<dyn PacerStatus>);
@@ -112,6 +113,7 @@ impl StatusRegistry {
             inner: Mutex::default(),
             outages: Mutex::default(),
             readings: Readings::default(),
+            slow_nodes: Mutex::default(),
         }
     }
 
@@ -221,6 +223,15 @@ impl StatusRegistry {
             (key, stats.appended_bytes.load(Ordering::Relaxed))
         };
         all.map(total).collect()
+    }
+
+    /// Returns the description of each slow node. Only the coordinator knows of any.
+    pub fn slow_nodes(&self) -> BTreeMap<NodeId, String> {
+        self.slow_nodes.lock().clone()
+    }
+
+    pub fn set_slow_nodes(&self, nodes: BTreeMap<NodeId, String>) {
+        *self.slow_nodes.lock() = nodes;
     }
 
     /// Returns the number of mirror partitions that run on this node.

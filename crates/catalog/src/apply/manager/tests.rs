@@ -60,6 +60,10 @@ fn links_are_spread_over_the_nodes_that_can_manage_them() {
     assert_eq!(settle(&mut catalog, &input), [0, 3, 3]);
     input.now = MOVE_COOLDOWN;
     assert_eq!(settle(&mut catalog, &input), [2, 2, 2]);
+    input.slow.insert(NODES[2]);
+    assert_eq!(settle(&mut catalog, &input), [3, 3, 0]);
+    input.slow.clear();
+    assert_eq!(settle(&mut catalog, &input), [2, 2, 2]);
     let cut_off = CutOffNodes { nodes: [NODES[1]].into(), must_hand_over: [NODES[1]].into() };
     input.unreachable = (0..6).map(|number| (id(number), cut_off.clone())).collect();
     assert_eq!(settle(&mut catalog, &input), [3, 0, 3]);

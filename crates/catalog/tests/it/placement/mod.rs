@@ -3,5 +3,6 @@
 mod affinity;
 mod balancing;
 mod fleet_model;
+mod node_limits;
 mod properties;
 mod repair;
