@@ -104,6 +104,10 @@ pub struct NodeRow {
     /// The error that caused the state `SILENT`.
     #[schema(required = true)]
     pub state_message: Option<String>,
+    /// Present while the fleet limits the node's work, because it fell behind while other nodes did not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub slow_message: Option<String>,
     /// `MIRRORS` (active), `DRAINS` (drained by an operator) or `STOPS` (shutting down).
     pub duty: NodeDuty,
     /// `LEADER`, `VOTER` or `LEARNER`.

@@ -52,6 +52,9 @@ pub struct StatusResponse {
     pub relays: Option<HubStatus>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub measures: Option<NodeMeasures>,
+    /// The slow nodes with their descriptions. Only the coordinator sends any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub slow_nodes: Vec<(NodeId, String)>,
 }
 
 /// The serializable form of [`peers::tls::Trust`].
@@ -149,6 +152,8 @@ pub struct FleetSnapshot {
     pub unresponsive: BTreeMap<NodeId, String>,
     /// The nodes that responded but whose data plane has not started yet.
     pub starting: BTreeSet<NodeId>,
+    /// The nodes that the coordinator has found slow, with their descriptions.
+    pub slow_nodes: BTreeMap<NodeId, String>,
     /// The mirrors whose source topic this node has just failed to read. Their owners may not know that yet.
     pub unreadable_sources: BTreeSet<MirrorKey>,
 }
@@ -251,6 +256,7 @@ impl FleetSnapshot {
         self.trust.extend(response.trust.map(|trust| (node, trust)));
         self.relays.extend(response.relays.map(|relays| (node, relays)));
         self.measures.extend(response.measures.map(|measures| (node, measures)));
+        self.slow_nodes.extend(response.slow_nodes);
         self.starting.extend(response.is_starting.then_some(node));
     }
 

@@ -225,9 +225,10 @@ fn table(rows: &[NodeRow]) -> String {
 }
 
 fn description(node: &NodeRow) -> String {
-    let state = match &node.state_message {
-        Some(message) => format!("{}: {message}", node.state),
-        None => node.state.to_string(),
+    let state = match (&node.state_message, &node.slow_message) {
+        (Some(message), _) => format!("{}: {message}", node.state),
+        (None, Some(message)) => format!("{}, but slow: {message}", node.state),
+        (None, None) => node.state.to_string(),
     };
     output::fields(&[
         ("Name", node.name.clone()),

@@ -1,8 +1,8 @@
 //! `lockstep status`: prints a summary of the fleet, its nodes and its links.
 
 use api_model::states::{Health, LinkState, MirrorStatus};
-use api_model::text::printable;
-use api_model::{FleetBody, LinkRow, LostMajority, OperationKind, OperationState};
+use api_model::text::{printable, quote};
+use api_model::{FleetBody, LinkRow, LostMajority, NodeRow, OperationKind, OperationState};
 use clap::Args;
 
 use super::Remote;
@@ -45,6 +45,16 @@ fn outage(link: &LinkRow) -> Option<String> {
     })
 }
 
+fn slow_node(node: &NodeRow) -> Option<String> {
+    let message = printable(node.slow_message.as_ref()?);
+    Some(format!(
+        "Node '{}' is slow: {message}.\nCheck its network and its CPU. To keep all work off it until it is repaired:\n  \
+         lockstep node drain {}",
+        printable(&node.name),
+        quote(&node.name)
+    ))
+}
+
 fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let blocks = links.iter().filter_map(|link| {
         block::notice(&link.link_name, &link.destination_cluster, link.operation.as_ref()?)
@@ -53,7 +63,10 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let lost = LostMajority::of(&fleet.nodes);
     let recovery =
         lost.iter().map(|lost| format!("{}\n{}\n  {}", lost.message, printable(&lost.fix), lost.command));
-    let urgent = recovery.chain(links.iter().filter_map(outage)).chain(blocks);
+    let urgent = recovery
+        .chain(links.iter().filter_map(outage))
+        .chain(blocks)
+        .chain(fleet.nodes.iter().filter_map(slow_node));
     let urgent: String = urgent.map(|notice| notice + "\n\n").collect();
     let is_leader_gone = super::node::is_leader_gone(&fleet.nodes);
     let protection = if links.is_empty() {
@@ -172,6 +185,15 @@ Start or reconnect the silent voters (n0, n1). If they are lost for good, stop t
 The source";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.contains("Raft leader    none within reach") && !text.contains("LEADER"), "{text}");
+    }
+
+    #[test]
+    fn a_slow_node_is_named_with_the_command_that_drains_it() {
+        let mut fleet = fleet(0);
+        fleet.nodes[1].slow_message = Some("it fell behind".into());
+        let text = show(&fleet, &[]);
+        assert!(text.starts_with("Node 'n1' is slow: it fell behind.\n"), "{text}");
+        assert!(text.contains("\n  lockstep node drain n1\n"), "{text}");
     }
 
     #[test]

@@ -63,6 +63,11 @@ table! {
          save the settings with 'lockstep export'. Delete each link from it with --failover-mirrors, each link to it \
          with --abandon-mirrors, and then the cluster. Create the cluster, links and mirrors again.";
 
+    NodeSlow in Network: Warning =>
+        "Check the network and the CPU of this node. To keep all work off it until it is repaired, drain it.";
+    NodeDistant in Network: Warning =>
+        "Check whether the network of these nodes is saturated. If they are farther away on purpose, set \
+         socket.send.buffer.bytes=-1 on the source's brokers.";
     SendBufferUnknown in Network: NotChecked => advice::FOR_SEND_BUFFER;
     SendBufferSmall in Network: Warning => advice::FOR_SEND_BUFFER;
 

@@ -115,6 +115,7 @@ pub fn node_rows(catalog: &Catalog, status: &Status, snapshot: &FleetSnapshot) -
             version: node.version.to_string(),
             state,
             state_message: error.cloned(),
+            slow_message: snapshot.slow_nodes.get(id).cloned(),
             duty: node.state.name().into(),
             raft_role: role,
             starts: node.starts,

@@ -271,12 +271,26 @@ fn the_forecast_never_takes_unknown_for_good() {
 fn small_buffers_matter_only_at_a_distance() {
     let found = |round_trip_ms, bytes| {
         problems(&link(1, &[]), |facts| {
+            facts.source.reach.insert("n1".into(), Ok(reach(round_trip_ms / 2)));
             facts.source.reach.insert("n2".into(), Ok(reach(round_trip_ms)));
             facts.source.broker_configs.insert(SEND_BUFFER.into(), bytes);
         })
     };
     assert!(found(80, 102_400)[0].message.ends_with("about 1.3 MB/s"));
     assert_eq!([found(1, 102_400), found(80, -1), found(80, 8 << 20)].concat(), []);
+}
+
+#[test]
+fn a_slow_node_is_named_instead_of_the_brokers() {
+    let found = problems(&link(1, &[]), |facts| {
+        facts.source.reach.insert("n2".into(), Ok(reach(200)));
+        facts.source.broker_configs.insert(SEND_BUFFER.into(), 102_400);
+        facts.snapshot.slow_nodes.insert(NodeId(2), "it fell behind".into());
+    });
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert_eq!(found[0].commands, [format!("lockstep node drain {}", NodeId(2))]);
+    assert!(found[1].message.contains("200 ms from node 'n2', but 1 ms"), "{found:?}");
+    assert!(found[1].commands.is_empty());
 }
 
 #[test]

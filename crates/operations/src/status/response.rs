@@ -56,6 +56,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
         links: request.links.iter().filter_map(link).collect(),
         mirrors: request.mirrors.iter().filter_map(mirror).collect(),
         measures: (!request.measures.is_empty()).then(|| measures::read(registry, &request.measures)),
+        slow_nodes: registry.slow_nodes().into_iter().collect(),
         ..StatusResponse::default()
     }
 }

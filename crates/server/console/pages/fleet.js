@@ -5,7 +5,7 @@ import { leaderOf } from '../stage.js';
 import { h } from '../ui/dom.js';
 import { count, number, sentence, words } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { card, codeBadge, command, empty, loaded, muted, pageHeader } from '../ui/widgets.js';
+import { badge, card, codeBadge, command, empty, loaded, muted, pageHeader } from '../ui/widgets.js';
 
 const DUTIES = { MIRRORS: 'Mirrors', DRAINS: 'Drained', STOPS: 'Shutting down' };
 
@@ -25,8 +25,8 @@ function nodeTable(fleet) {
   return table('nodes', {
     rows: fleet.nodes.toSorted((a, b) => a.name.localeCompare(b.name)),
     columns: [
-      { title: 'Node', style: 'main', cell: node => [node.name, h('p.reason', sentence(node.state_message ?? ''))], sort: node => node.name },
-      { title: 'State', cell: node => codeBadge('node state', node.state), sort: node => node.state },
+      { title: 'Node', style: 'main', cell: node => [node.name, h('p.reason', sentence(node.state_message ?? node.slow_message ?? ''))], sort: node => node.name },
+      { title: 'State', cell: node => [codeBadge('node state', node.state), node.slow_message && badge('SLOW')], sort: node => node.state },
       { title: 'Duty', cell: node => DUTIES[node.duty] ?? words(node.duty) },
       { title: 'Raft role', cell: node => words(node.raft_role === 'LEADER' && !leaderOf(fleet) ? 'VOTER' : node.raft_role) },
       { title: 'Peer address', cell: node => (node.address ? h('code', node.address) : muted('none')) },

@@ -56,13 +56,14 @@ function tiles(links) {
   const rates = links.map(lastRate);
   const stopped = sum(links.map(stoppedCount));
   const live = fleet?.nodes.filter(node => node.state === 'LIVE').length;
+  const slow = fleet?.nodes.filter(node => node.slow_message).map(node => node.name).join(', ');
   return h('div.tiles',
     tile('Links', number(links.length), troubled > 0 ? `${troubled} in need of attention` : 'None needs attention', troubled > 0 ? 'bad' : 'good'),
     tile('Mirror topics', number(sum(links.map(runningCount))),
       stopped > 0 ? `${number(stopped)} stopped` : fleet && count(fleet.mirror_partitions, 'partition'), stopped > 0 && 'warn'),
     tile('Throughput', rate(rates.some(value => value == null) ? null : sum(rates)), 'Over all links'),
     tile('Live nodes', fleet ? `${live} of ${fleet.nodes.length}` : number(null),
-      fleet && `${leaderOf(fleet) ?? 'No node'} leads`, live < fleet?.nodes.length && 'bad'));
+      slow ? `Slow: ${slow}` : fleet && `${leaderOf(fleet) ?? 'No node'} leads`, live < fleet?.nodes.length ? 'bad' : Boolean(slow) && 'warn'));
 }
 
 export const direction = link =>

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api_model::Finding;
 use api_model::text::quote;
+use assessment::snapshot::{FleetSnapshot, node_name};
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 use codes::doctor::{Check, Diagnosis};
 use data_path::clusters::capabilities::weaker_guarantees;
@@ -19,6 +20,8 @@ use crate::shell::{self, flag};
 const DISTANT_FROM_MS: u64 = 10;
 /// A buffer that allows this rate on one connection is rarely the limit.
 const ENOUGH_MB_PER_SECOND: f64 = 25.0;
+/// A round trip of this many times that of the nearest node is a property of the node, and not of the cluster.
+const DISTANT_NODE_FACTOR: u64 = 4;
 
 /// `update` returns the command that changes the cluster's client configs with the given flags.
 pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Vec<Finding> {
@@ -98,8 +101,37 @@ pub fn socket_buffers(source: &ClusterFacts) -> Vec<Finding> {
     if source.relay.is_some() {
         return Vec::new();
     }
-    let farthest = source.reach.values().flatten().filter_map(|reach| reach.round_trip_ms).max();
-    let Some(round_trip_ms) = farthest.filter(|ms| *ms >= DISTANT_FROM_MS) else { return Vec::new() };
+    let round_trips =
+        source.reach.iter().filter_map(|(node, reach)| Some((node, reach.as_ref().ok()?.round_trip_ms?)));
+    let nearest_ms = round_trips.clone().map(|(_, ms)| ms).min().unwrap_or_default();
+    let distant_from_ms = DISTANT_FROM_MS.max(nearest_ms * DISTANT_NODE_FACTOR);
+    let (distant, usual): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        round_trips.partition(|(_, ms)| *ms >= distant_from_ms);
+    let mut findings = send_buffer(source, usual.into_values().max().unwrap_or_default());
+    if let Some(&farthest_ms) = distant.values().max()
+        && !source.broker_configs.get(SEND_BUFFER).is_some_and(|bytes| is_enough(*bytes, farthest_ms))
+    {
+        findings.push(Diagnosis::NodeDistant.finding(format!(
+            "a round trip to {} takes up to {farthest_ms} ms from {}, but {nearest_ms} ms from the nearest node",
+            source.label(),
+            named("node", distant.keys())
+        )));
+    }
+    findings
+}
+
+fn mb_per_second(buffer_bytes: i64, round_trip_ms: u64) -> f64 {
+    buffer_bytes as f64 / round_trip_ms as f64 / 1_000.0
+}
+
+fn is_enough(buffer_bytes: i64, round_trip_ms: u64) -> bool {
+    buffer_bytes < 0 || mb_per_second(buffer_bytes, round_trip_ms) >= ENOUGH_MB_PER_SECOND
+}
+
+fn send_buffer(source: &ClusterFacts, round_trip_ms: u64) -> Vec<Finding> {
+    if round_trip_ms < DISTANT_FROM_MS {
+        return Vec::new();
+    }
     let distance = format!("a round trip to {} takes {round_trip_ms} ms", source.label());
     let Some(&bytes) = source.broker_configs.get(SEND_BUFFER) else {
         let message = format!(
@@ -107,8 +139,8 @@ pub fn socket_buffers(source: &ClusterFacts) -> Vec<Finding> {
         );
         return vec![Diagnosis::SendBufferUnknown.finding(message)];
     };
-    let mb_per_second = bytes as f64 / round_trip_ms as f64 / 1_000.0;
-    if bytes < 0 || mb_per_second >= ENOUGH_MB_PER_SECOND {
+    let mb_per_second = mb_per_second(bytes, round_trip_ms);
+    if is_enough(bytes, round_trip_ms) {
         return vec![Check::Network.passed(format!("{distance}, and its socket buffers are large enough"))];
     }
     let message =
@@ -118,6 +150,16 @@ pub fn socket_buffers(source: &ClusterFacts) -> Vec<Finding> {
             .finding(message)
             .with_commands([format!("printf '\\n{SEND_BUFFER}=-1\\n' >> server.properties")]),
     ]
+}
+
+pub fn slow_nodes(catalog: &Catalog, snapshot: &FleetSnapshot) -> Vec<Finding> {
+    let findings = snapshot.slow_nodes.iter().map(|(node, description)| {
+        let name = node_name(catalog, *node);
+        Diagnosis::NodeSlow
+            .finding(format!("node '{name}' is slow: {description}"))
+            .with_commands([shell::lockstep("node drain", &name, "")])
+    });
+    findings.collect()
 }
 
 pub fn link_limit(cluster: &Cluster, links: usize) -> Vec<Finding> {

@@ -50,6 +50,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         access::permissions(destination),
         clusters::link_capabilities(scope, facts),
         clusters::restores(facts),
+        clusters::slow_nodes(scope.catalog, &facts.snapshot),
         clusters::socket_buffers(source),
         mirrors::limits(scope, facts),
         mirrors::partitions(scope, facts),
