@@ -50,6 +50,8 @@ pub enum Observation<'a> {
     OffsetRewound(&'a OffsetRewind),
     /// The result of a link's stop promises ordered offsets.
     StoppedInOrder,
+    /// The node's bandwidth has changed, in a run with a steady load and no other fault.
+    BandwidthChanged(NodeId),
     /// The latency of one request of a destination client.
     ClientLatency(Duration),
     /// An event of a run with a relay.

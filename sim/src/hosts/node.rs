@@ -22,6 +22,7 @@ use runtime::entropy::Entropy;
 use server::api::auth::AccessControl;
 use server::metrics::Exporter;
 use server::wiring::Wiring;
+use test_client::Bandwidth;
 use tokio::sync::{oneshot, watch};
 
 use crate::checks::checker::{Checker, ProcessObserver};
@@ -47,6 +48,8 @@ pub struct NodeHost {
     pub hosts: &'static [&'static str],
     pub disk: Disk,
     pub clock: MachineClock,
+    /// Limits the node's direct connections to brokers.
+    pub bandwidth: Bandwidth,
     pub rng: SharedRng,
     pub checker: Checker,
     pub operator: Arc<dyn RemovalScheduler>,
@@ -114,6 +117,7 @@ impl NodeHost {
             snapshot_policy,
             uses_up_fill_ids,
             relay,
+            bandwidth: Bandwidth::default(),
             founded: AtomicBool::new(false),
             joins: AtomicBool::new(place > 0),
             membership: Arc::default(),
@@ -223,7 +227,7 @@ impl NodeHost {
 
     /// Returns the node's dialer. Only a run with a relay starts the hub's tasks.
     async fn dial(&self, hub: &Hub, consensus: &Consensus) -> std::io::Result<Arc<dyn Dial>> {
-        let direct = Arc::new(SimDial::new(self.rng.clone()));
+        let direct = Arc::new(SimDial::new(self.rng.clone(), self.bandwidth.clone()));
         let Some(model) = self.relay.clone() else { return Ok(direct) };
         NodeRelays { node: self.name, model, checker: self.checker.clone() }
             .start(hub, consensus, direct)

@@ -23,7 +23,7 @@ pub const BESIDE_KAFKA: [&str; 4] =
     ["seeds --seed=14 --count=1", "two-fleets --count=1", "ordered --count=1", "waves --count=1"];
 /// The first of the reserved seeds that restart the Raft leader, refuse a stop, have prepared logs or aim a fault.
 const SCRIPTS: &str = "replay 12000000000 15000000000 17000000000 17000000001 20000000000 20000000001 20000000002 \
-    22000000000 16000011000 16000012000 16000013000 16000014000 16000015000 16000016000";
+    22000000000 16000011000 16000012000 16000013000 16000014000 16000015000 16000016000 16000017000 16000018000";
 /// These modes get a random seed if none is given.
 const SEEDED_MODES: [&str; 5] = ["meta", "scenes", "seeds", "swarm", "transitions"];
 /// The longest run of the suite takes minutes, but in the second tier its low priority can make it wait until the tests

@@ -284,6 +284,7 @@ impl Invariant for CommandsAreDurable {
             Observation::PreparingCommand
             | Observation::Applied(_)
             | Observation::Owners(..)
+            | Observation::BandwidthChanged(_)
             | Observation::ClientLatency(_)
             | Observation::Relay(_)
             | Observation::StoppedInOrder

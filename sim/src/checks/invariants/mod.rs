@@ -32,6 +32,7 @@ mod lv2_transitions_finish;
 mod lv3_no_starvation;
 mod ow1_healthy_owners_keep_partitions;
 mod ow2_one_fleet_writes;
+mod ow3_no_flapping;
 mod rl1_reads_only;
 mod rl2_allowed_routes;
 mod rl3_deletion_cuts_off;
@@ -121,6 +122,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<dp6_late_writes_reported::LateWritesAreNamed>::default(),
         Box::<ignores_recreated_topic::IgnoresRecreatedTopic>::default(),
         Box::<ow1_healthy_owners_keep_partitions::HealthyOwnersKeepPartitions>::default(),
+        Box::<ow3_no_flapping::NoFlapping>::default(),
         Box::<lv2_transitions_finish::TransitionsFinish>::default(),
         Box::<lv1_mirrors_converge::Converges>::default(),
         Box::<lv3_no_starvation::NoStarvation>::default(),

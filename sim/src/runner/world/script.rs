@@ -54,6 +54,13 @@ impl World<'_> {
                     let which = self.fleet.slot_of(node).context("the node to restart does not run")?;
                     self.insert(ScheduledFault { at, kind: restart(which) });
                 }
+                Effect::Bandwidth(node, bytes_per_second) => {
+                    let which = self.fleet.slot_of(node).context("the node to limit does not run")?;
+                    let host = &self.fleet.slots[which as usize].node_host;
+                    tracing::info!("fault: the bandwidth of {} is {bytes_per_second:?}", host.name);
+                    host.bandwidth.set(bytes_per_second);
+                    self.checker.observe(Observation::BandwidthChanged(node));
+                }
                 Effect::StoppedInOrder => self.checker.observe(Observation::StoppedInOrder),
                 Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),
             }

@@ -4,8 +4,10 @@
 //! - `writes` holds the cases about batches, markers and fillers.
 //! - `prepared` holds the case of logs that start above offset 0.
 //! - `stops` holds the cases in which a mirror is not ready for its stop.
+//! - `bandwidth` holds the cases in which nodes cannot carry their load.
 //! - `control` holds the cases about the fleet, the API, promotions and the syncs.
 
+mod bandwidth;
 mod control;
 mod prepared;
 mod stops;
@@ -44,9 +46,11 @@ pub enum Case {
     ConsumersAhead,
     UnguardedRefused,
     PreparedLogs,
+    SlowNode,
+    ChangingBandwidth,
 }
 
-const CASES: [Case; 17] = [
+const CASES: [Case; 19] = [
     Case::ResponseLost,
     Case::OldBatchBeforeFresh,
     Case::TakeoverInDoubt,
@@ -64,6 +68,8 @@ const CASES: [Case; 17] = [
     Case::PromotionWithFillers,
     Case::ConsumersAhead,
     Case::UnguardedRefused,
+    Case::SlowNode,
+    Case::ChangingBandwidth,
 ];
 
 /// Returns the options of a reserved seed, or `None` for any other seed.
@@ -89,6 +95,7 @@ impl Case {
             Self::FillersAgain | Self::PromotionWithFillers => writes::configure_fillers(options),
             Self::CoordinatorLost => control::configure_lost_coordinator(options),
             Self::PreparedLogs => prepared::configure(options),
+            Self::SlowNode | Self::ChangingBandwidth => bandwidth::configure(options),
             Self::CommandInDoubt => {}
             Self::StaleSourceLeader => control::configure_stale_leader(options),
             Self::AclsBehind => control::configure_acls(options),
@@ -110,6 +117,8 @@ impl Case {
             Self::CommandInDoubt => control::delay_command(stage).await,
             Self::StaleSourceLeader => control::promote_with_stale_leader(stage).await,
             Self::PreparedLogs => prepared::run(stage).await,
+            Self::SlowNode => bandwidth::slow_one_node(stage).await,
+            Self::ChangingBandwidth => bandwidth::change_at_random(stage).await,
             Self::AclsBehind => control::list_some_acls(stage).await,
             Self::OffsetReset => control::reset_offset(stage).await,
             Self::SnapshotInHandover => control::restart_during_handover(stage).await,

@@ -46,6 +46,8 @@ pub enum Effect {
         crash: Crash,
         down_for: Duration,
     },
+    /// The node's connections to brokers share this many bytes per second in each direction, or have no limit.
+    Bandwidth(NodeId, Option<u32>),
     /// The node is killed and starts again at once.
     Restart(NodeId),
     /// The Raft leader is killed and starts again at once, with a linearizable read. `read` fires after that read.
