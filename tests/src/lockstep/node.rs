@@ -4,7 +4,7 @@
 //! log.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -46,6 +46,8 @@ pub struct Node {
     directory: PathBuf,
     api: PortLease,
     peer: PortLease,
+    /// Replaces loopback as the address of the peer port.
+    peer_host: Option<IpAddr>,
     /// The flags that are passed at every start.
     settings: Vec<String>,
     environment: Vec<(String, String)>,
@@ -101,6 +103,7 @@ impl Node {
             directory,
             api: PortLease::take()?,
             peer: PortLease::take()?,
+            peer_host: None,
             settings: Vec::new(),
             environment: Vec::new(),
             probes: None,
@@ -147,7 +150,12 @@ impl Node {
 
     /// Returns the address on which the node listens for its peers.
     pub fn peer_address(&self) -> SocketAddr {
-        self.peer.address()
+        self.peer_host.map_or(self.peer.address(), |host| SocketAddr::new(host, self.peer.port()))
+    }
+
+    /// Sets the address at which peers reach a node in its own network namespace.
+    pub fn set_peer_host(&mut self, host: IpAddr) {
+        self.peer_host = Some(host);
     }
 
     /// Chooses a new peer port, which takes effect at the next start.
@@ -188,6 +196,7 @@ impl Node {
             directory,
             api: PortLease::take()?,
             peer: PortLease::take()?,
+            peer_host: self.peer_host,
             settings: self.settings.clone(),
             environment: self.environment.clone(),
             probes: self.probes.as_ref().map(|_| PortLease::take()).transpose()?,
@@ -370,7 +379,7 @@ impl Node {
             .arg("--data-dir")
             .arg(self.data())
             .args(["--listen", &self.api.address().to_string()])
-            .args(["--peer-listen", &self.peer.address().to_string()])
+            .args(["--peer-listen", &self.peer_address().to_string()])
             .envs(self.environment.iter().cloned())
             .env("RUST_BACKTRACE", "1");
         if let Some(probes) = &self.probes {

@@ -64,7 +64,7 @@ impl Namespace {
     /// Creates two namespaces that a veth pair connects. The addresses must be in one /24 network.
     pub fn connected_pair(addresses: [Ipv4Addr; 2]) -> Result<[Namespace; 2]> {
         let pair = [Namespace::create()?, Namespace::create()?];
-        let other = format!("/proc/{}/fd/{}", std::process::id(), pair[1].handle.as_raw_fd());
+        let other = pair[1].path();
         let veth = ["type", "veth", "peer", "name", INTERFACE, "netns", &other];
         pair[0].command("ip", &[&["link", "add", "name", INTERFACE], &veth[..]].concat())?;
         for (namespace, address) in pair.iter().zip(addresses) {
@@ -72,6 +72,11 @@ impl Namespace {
             namespace.command("ip", &["link", "set", INTERFACE, "up"])?;
         }
         Ok(pair)
+    }
+
+    /// Returns the path by which `ip` finds the namespace.
+    pub fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.handle.as_raw_fd())
     }
 
     /// Runs `body` on a thread inside the namespace. The sockets, threads and processes that it creates stay there.
@@ -97,7 +102,8 @@ impl Namespace {
         count.and_then(|count| count.parse().ok()).with_context(|| format!("no counter in {rules}"))
     }
 
-    fn command(&self, program: &str, arguments: &[&str]) -> Result<String> {
+    /// Runs a program inside the namespace, and returns its output.
+    pub fn command(&self, program: &str, arguments: &[&str]) -> Result<String> {
         self.run(|| {
             let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
             let output =

@@ -3,7 +3,6 @@
 mod transactions;
 
 use std::net::SocketAddr;
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -146,7 +145,12 @@ impl Client {
     }
 
     /// Writes the same batch to each of the partitions, in one request.
-    pub fn produce_to_each(&mut self, topic: &str, partitions: Range<i32>, records: &[Record]) -> Result<()> {
+    pub fn produce_to_each(
+        &mut self,
+        topic: &str,
+        partitions: impl Iterator<Item = i32>,
+        records: &[Record],
+    ) -> Result<()> {
         let data =
             PartitionProduceData::default().with_records(Some(batch::write(records, BatchIdentity::NONE)));
         self.send(topic, partitions.map(|index| data.clone().with_index(index)).collect(), None)

@@ -27,6 +27,7 @@ mod relay;
 mod report;
 mod runner;
 mod scale;
+mod scale_out;
 mod schemas;
 mod stats;
 mod timing_tests;
@@ -148,6 +149,8 @@ enum Benchmark {
     /// Measure the resource use of thousands of mirror partitions, and how soon they recover after node
     /// failures
     Scale(scale::Arguments),
+    /// Measure how the rate grows with nodes whose networks are capped, and how soon work leaves a slow node. Needs root
+    ScaleOut(scale_out::Arguments),
     /// Measure how a link copies a large schema registry, and how soon a new version arrives
     Schemas(schemas::Arguments),
     /// Measure how soon new topics and partitions are mirrored
@@ -170,6 +173,7 @@ fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Region(arguments)) => return region::run(arguments),
         Some(Benchmark::Relay(arguments)) => return relay::run(arguments),
         Some(Benchmark::Scale(arguments)) => return scale::run(arguments),
+        Some(Benchmark::ScaleOut(arguments)) => return scale_out::run(arguments),
         Some(Benchmark::Schemas(arguments)) => return schemas::run(arguments),
         Some(Benchmark::Topics(arguments)) => return timing_tests::run(&timing_tests::TOPICS, arguments),
         None => {}
