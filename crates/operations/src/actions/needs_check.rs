@@ -1,6 +1,7 @@
 //! Checks the needs of an operation before it blocks, stops or deletes anything.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use access_rules::grants::{Topics, covers_any, grants_write};
@@ -17,7 +18,7 @@ use catalog::acls::AclState;
 use catalog::command::NewMirror;
 use catalog::stop::StopKind;
 use catalog::write_blocks::BlockState;
-use catalog::{Catalog, Link, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::config::link_size::LinkSize;
 use futures_util::future::BoxFuture;
@@ -140,18 +141,25 @@ impl<'a> NeedsCheck<'a> {
         }
     }
 
-    /// Warns if the destination does not show where the mirrors end, for which a promotion would wait.
+    /// Warns if a cluster does not show where the topics end, for which a promotion would wait.
     pub async fn add_log_ends(&mut self, mirrors: &[&MirrorTopic]) {
-        let mut topics = BTreeMap::new();
+        let Ok((source, destination)) = self.api.clients.both(self.catalog, self.link) else { return };
+        let mut at_source = BTreeMap::new();
+        let mut at_destination = BTreeMap::new();
         for mirror in mirrors.iter().filter(|mirror| mirror.producer.is_some() && !is_stop_final(mirror)) {
-            topics.insert(mirror.name.clone(), mirror.destination_topic_id);
+            at_source.insert(mirror.source_topic.clone(), mirror.source_topic_id);
+            at_destination.insert(mirror.name.clone(), mirror.destination_topic_id);
         }
-        let Ok(destination) = self.api.clients.destination(self.catalog, self.link) else { return };
+        self.read_log_ends(&source, source_name(self.catalog, self.link), at_source).await;
+        self.read_log_ends(&destination, self.link.destination.to_string(), at_destination).await;
+    }
+
+    async fn read_log_ends(&mut self, client: &Client, cluster: String, topics: BTreeMap<Arc<str>, TopicId>) {
         if topics.is_empty() {
             return;
         }
         let limit = self.deadline - Instant::now();
-        let read = Box::pin(log_offsets::read_within(&destination, &topics, OffsetKind::LogEnd, limit));
+        let read = Box::pin(log_offsets::read_within(client, &topics, OffsetKind::LogEnd, limit));
         let found = read.await.unwrap_or_default();
         let mut unread = Vec::from_iter(topics.keys());
         unread.retain(|name| {
@@ -159,9 +167,8 @@ impl<'a> NeedsCheck<'a> {
         });
         if !unread.is_empty() {
             self.verdict.warn(format!(
-                "the log ends of {} in '{}' cannot be read, and the promotion would wait for them",
-                text::named("topic", unread.iter(), MESSAGE_NAMES_MAX),
-                self.link.destination
+                "the log ends of {} in '{cluster}' cannot be read, and the promotion would wait for them",
+                text::named("topic", unread.iter(), MESSAGE_NAMES_MAX)
             ));
         }
     }

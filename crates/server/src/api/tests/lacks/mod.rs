@@ -8,6 +8,7 @@
 
 mod application;
 mod lack;
+mod single_mirrors;
 mod trip;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
