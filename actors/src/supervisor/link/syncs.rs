@@ -73,7 +73,8 @@ impl LinkContext {
             self.rounds(|_| WriteBlockTask::default()),
             self.rounds(|_| RegistryMirrorRemoval::default()),
             self.rounds(|_| SourceWatch::default()),
-            self.rounds(|_| ListProbe::new(List::Topics)),
+            // A task cancels an earlier one with the same name, so each probe has its own.
+            self.internal("TopicListProbe", |context| runner::run(context, ListProbe::new(List::Topics))),
             self.rounds(|_| ListProbe::new(List::Groups)),
             self.rounds(|_| UpstreamWatch),
         ]
