@@ -10,8 +10,9 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::acls::authorizers::{KnownRules, LinkRules};
+use super::acls::authorizers::LinkRules;
 use super::acls::patterns::ReadyMirrors;
+use super::visibility::ProbeMemory;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.
@@ -30,8 +31,7 @@ pub struct SyncLocks {
     taken_over: Mutex<u64>,
     commit_ledger: Mutex<Ledger>,
     commits_in_doubt_until: Mutex<Option<Instant>>,
-    /// The source's rules as the probes of its lists have found them, from fewer ACLs than the sync reads.
-    pub(crate) probed_rules: KnownRules,
+    pub(crate) probes: ProbeMemory,
     pub(crate) ready_for_acls: ReadyMirrors,
     pub(crate) authorizers: LinkRules,
     /// The remark about the share groups that the last round could not sync. A failover cannot ask the source.
@@ -48,7 +48,7 @@ impl SyncLocks {
             taken_over: Mutex::default(),
             commit_ledger: Mutex::default(),
             commits_in_doubt_until: Mutex::default(),
-            probed_rules: KnownRules::default(),
+            probes: ProbeMemory::default(),
             ready_for_acls: ReadyMirrors::default(),
             authorizers: LinkRules::default(),
             share_group_remark: Mutex::default(),

@@ -13,6 +13,7 @@ use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::api::fetch::TopicPartition;
 use offset_rules::plan::{LEGACY_MARK, is_marked};
+use offset_rules::settings::OffsetSettings;
 use runtime::backoff::ExponentialBackoff;
 use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
@@ -107,6 +108,14 @@ pub async fn sweep(
 ) -> SweepResult {
     context.locks.commit_ledger().open(mirrors);
     let (marked, mut errors) = find(destination, mirrors).await;
+    let link = context.applied.catalog.links.get(&context.link);
+    if let Some(settings) = link.and_then(|link| OffsetSettings::of(&link.configs)) {
+        // With DESCRIBE on the cluster, the list also has groups for which the link needs no grant.
+        let is_unselected = |group: &Arc<str>| settings.at_source(group).is_none();
+        errors.retain(|error| {
+            error.kind != ProblemKind::NotAuthorized || !error.subject.name().is_some_and(is_unselected)
+        });
+    }
     if !marked.is_empty() && matches!(context.writer, SyncWriter::Stop(_)) {
         // Taking the lock waits for the commits that a round started before the fence.
         drop(context.locks.sync_writes().write().await);

@@ -23,7 +23,7 @@ use settings::filters::Filters;
 use tokio::time::{Instant, timeout_at};
 
 use self::probe::Probe;
-use crate::sync::acls::authorizers::KnownRules;
+pub(crate) use self::probe::ProbeMemory;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
@@ -74,12 +74,12 @@ impl List {
         RiskChange::of_link(kind, describe(hidden).map(ObservedRisk::new))
     }
 
-    /// Probes the list for a dry run. Without a response by `deadline`, the task's last result stands.
+    /// Probes the list for a dry run. Unless it finds a hidden name by `deadline`, the task's last result stands.
     pub async fn forecast(self, source: &Client, link: &Link, deadline: Instant) -> Option<RiskChange> {
         let filters = self.filters(link)?;
-        let probe = Probe { source, rules: &KnownRules::default(), broker: 0 };
+        let probe = Probe { source, memory: &ProbeMemory::default(), broker: 0 };
         let probed = timeout_at(deadline, Box::pin(probe.run(self.kind(), &filters))).await.ok()?.ok()?;
-        Some(self.risk(&probed.hidden))
+        (!probed.hidden.is_empty()).then(|| self.risk(&probed.hidden))
     }
 
     /// Probes the list at the broker with this index, and publishes the result. Returns the pause before the next
@@ -102,8 +102,7 @@ impl List {
     ) -> Result<Duration, String> {
         let Some(filters) = self.filters(link) else { return Ok(PAUSE) };
         let began = Instant::now();
-        let probe =
-            Probe { source: context.clusters.group_source(), rules: &context.locks.probed_rules, broker };
+        let probe = Probe { source: context.clusters.group_source(), memory: &context.locks.probes, broker };
         let probed = probe.run(self.kind(), &filters).await.map_err(|error| error.to_string())?;
         let pause = PAUSE + PAUSE_PER_ACL * probed.acls_listed as u32;
         match probed.hidden.is_empty() {

@@ -9,6 +9,7 @@ use kafka::api::groups::{self, OffsetQuery};
 use kafka::authorizer::Resource;
 use kafka::authorizer::inquiry::Usage;
 use kafka::{Client, Connection, Error, ErrorCode};
+use parking_lot::Mutex;
 use settings::filters::Filters;
 
 use crate::sync::acls::authorizers::KnownRules;
@@ -28,9 +29,18 @@ pub struct Probed {
     pub acls_listed: usize,
 }
 
+/// What the probes of a link remember.
+#[derive(Default)]
+pub struct ProbeMemory {
+    /// The ACL sync has its own copy, because it derives the rules from more ACLs.
+    rules: KnownRules,
+    /// The ACLs behind the last refusals. Their names are probed again, even if the ACLs have become unreadable.
+    hiding: Mutex<BTreeSet<Acl>>,
+}
+
 pub struct Probe<'a> {
     pub source: &'a Client,
-    pub rules: &'a KnownRules,
+    pub memory: &'a ProbeMemory,
     /// The index of the broker to ask.
     pub broker: usize,
 }
@@ -55,13 +65,22 @@ impl Probe<'_> {
             }
         }
         probed.acls_listed += acls.len();
-        let probes = probes(kind, filters, &acls, may_be_open);
+        let mut known = self.memory.hiding.lock().clone();
+        let again = probes(kind, filters, &known, true);
+        let mut probes = probes(kind, filters, &acls, may_be_open);
+        probes.extend(again);
         let names: Vec<&str> = probes.keys().map(String::as_str).collect();
         let refused = match kind {
             ResourceType::Topic => refused_topics(&connection, &names).await?,
             _ => refused_groups(&connection, &names).await?,
         };
         probed.hidden = refused.into_iter().map(|name| probes[name].clone()).collect();
+        let hidden = BTreeSet::from_iter(&probed.hidden);
+        known.append(&mut acls);
+        known.retain(|acl| hidden.contains(&Resource::of(acl)));
+        let mut hiding = self.memory.hiding.lock();
+        hiding.retain(|acl| acl.resource_type != kind);
+        hiding.append(&mut known);
         Ok(probed)
     }
 
@@ -82,7 +101,7 @@ impl Probe<'_> {
         let all = AclQuery { resource_type: Some(kind), ..AclQuery::default() };
         let denies = AclQuery { permission: Some(Permission::Deny), ..all.clone() };
         *acls = acls::describe_matching(connection, &denies).await?.acls;
-        let rules = self.rules.current(self.source, acls, Usage::Reading).await?;
+        let rules = self.memory.rules.current(self.source, acls, Usage::Reading).await?;
         if !rules.may_be_open() || rules.is_super_user == Some(true) {
             return Ok(false);
         }

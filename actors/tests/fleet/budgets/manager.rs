@@ -122,9 +122,11 @@ async fn a_new_interval_applies_while_a_task_waits() {
     };
     set_interval("3600000");
     sleep(5 * SECOND).await;
-    assert_eq!(world.measure(sleep(20 * SECOND)).await.requests_of(ApiKey::DescribeAcls), 0);
+    // The probes of the lists read the source's ACLs too, but only the sync reads the destination's.
+    let has_synced = |cost: Cost| cost.west.contains_key(&(ApiKey::DescribeAcls as i16));
+    assert!(!has_synced(world.measure(sleep(20 * SECOND)).await));
     set_interval("10000");
-    assert!(world.measure(sleep(SECOND)).await.requests_of(ApiKey::DescribeAcls) > 0);
+    assert!(has_synced(world.measure(sleep(SECOND)).await));
 }
 
 async fn idle_minute(shape: Shape) -> Cost {

@@ -6,6 +6,7 @@ use catalog::cuts::STAGING_PREFIX;
 use catalog::ownership::RECORD_PREFIX;
 use catalog::{Capabilities, Capability};
 use data_path::clusters::capabilities::TRIAL_TOPIC_PREFIX;
+use data_path::config::auto_create::filters_of;
 use kafka::api::acls::Operation::{
     self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write,
 };
@@ -62,6 +63,9 @@ pub static RULES: &[Rule] = &[
         .with_key(&ACL_SYNC_ENABLE)
         .required(&[Mirroring])
         .wanted(MIRRORS_AND_PROMOTION),
+    grant(Source, Cluster, &[Describe], "find the topics and groups that an ACL hides")
+        .when(selects_by_pattern)
+        .wanted(&[Mirroring, Promotion]),
     grant(Source, Cluster, &[Alter, Describe], BLOCK).required(&[WriteBlock]),
     grant(Source, Cluster, &[Describe], "read the sizes of logs, and compare SCRAM users")
         .with_key(&ACL_SYNC_ENABLE),
@@ -203,6 +207,11 @@ impl Rule {
     const fn wanted(self, wanted_by: &'static [Step]) -> Self {
         Self { wanted_by, ..self }
     }
+}
+
+fn selects_by_pattern(subject: &Subject<'_>) -> bool {
+    let groups = OffsetSettings::of(&subject.link.configs).map(|settings| settings.filters);
+    [filters_of(subject.link), groups].iter().flatten().any(|filters| !filters.has_only_literal_names())
 }
 
 fn syncs_back(subject: &Subject<'_>) -> bool {

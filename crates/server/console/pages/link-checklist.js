@@ -17,7 +17,7 @@ const aspectsOf = protection => (protection?.level === 'UNPROTECTED' ? undefined
  */
 function item(name, { state, age_ms: age = 0, cause }) {
   const label = h('strong', sentence(name));
-  if (state === 'CHECKED') return h('li.good', icon('good'), label, age < 1_000 ? 'checked now' : `checked ${duration(age)} ago`);
+  if (state === 'CHECKED') return h('li.good', icon('good'), label, age < 1_000 ? 'just now' : `${duration(age)} ago`);
   if (state === 'OFF') return h('li', { title: cause }, icon('info'), label, 'off');
   return h('li.warn', { title: cause }, icon('warn'), label, 'unknown');
 }

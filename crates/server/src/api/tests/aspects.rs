@@ -3,21 +3,24 @@
 use std::time::Duration;
 
 use broker::{Acl, Caller, Fault};
+use kafka::api::acls::Operation;
+use kafka::api::acls::ResourceType::{self, Cluster, Group, Topic, TransactionalId};
 use kafka_protocol::messages::ListGroupsRequest;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::clusters::{Network, read_grant};
+use super::clusters::{Network, TestCluster, read_grant};
 use super::{LINKS, MIRRORS, TestNode};
 
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
 const HOUR_MS: &str = "3600000";
 
-/// Returns a node whose link syncs the group `app` and the configs at this interval.
+/// Returns a node whose link selects all topics, and syncs the group `app` and the configs at this interval.
 async fn protecting(interval_ms: &str) -> TestNode {
     let node = TestNode::with_mirror().await;
     node.east().commit("app", "orders", 0, 3);
-    node.sync_groups().await;
+    let selection = json!({"selection": {"topics": ["*"], "groups": ["*"]}});
+    assert_eq!(node.put(&format!("{LINK}/configs:alter"), selection).await.status, 200);
     let keys = ["consumer.offset.sync.ms", "topic.config.sync.ms"];
     let data = keys.map(|name| json!({"name": name, "value": interval_ms}));
     let altered = node.put(&format!("{LINKS}/east-west/configs:alter"), json!({"data": data})).await;
@@ -110,15 +113,11 @@ async fn the_plan_of_a_failover_finds_a_commit_that_the_sync_has_not_seen() {
 
 #[tokio::test(start_paused = true)]
 async fn no_stop_is_complete_if_the_source_hides_groups() {
-    const ALL: i8 = 2;
     for stop in ["promote", "failover"] {
         let node = TestNode::with_mirror().await;
         node.east().commit("app", "orders", 0, 3);
         node.sync_groups().await;
-        node.east().with(|state| {
-            state.acls = Some([Acl { operation: ALL, ..read_grant("User:link") }].into());
-            state.principals = [("lockstep".to_owned(), "User:link".to_owned())].into();
-        });
+        limit_to(node.east(), &[(Topic, "orders")]);
         node.start_data_plane().await;
         sleep(Duration::from_secs(20)).await;
         let protection = node.get(LINK).await.body["protection"].take();
@@ -129,4 +128,32 @@ async fn no_stop_is_complete_if_the_source_hides_groups() {
         assert_eq!(result["complete"], false);
         assert!(result["summary"].to_string().contains(cause), "{result:#}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_needs_no_grant_on_a_group_that_the_link_does_not_select() {
+    let node = TestNode::with_mirror().await;
+    node.put(&format!("{LINK}/configs:alter"), json!({"selection": {"groups": ["app"]}})).await;
+    node.west().add_topic("local");
+    node.west().commit("other", "local", 0, 1);
+    let grants = [(Topic, "*"), (Group, "app"), (Cluster, "kafka-cluster"), (TransactionalId, "*")];
+    limit_to(node.west(), &grants);
+    node.start_data_plane().await;
+    node.wait_for(LINK, is_protected).await;
+    let result = stop_orders(&node, MIRRORS, "promote").await;
+    assert_eq!(result["complete"], true, "{result:#}");
+}
+
+/// Makes Lockstep an ordinary user, who may use only these resources.
+fn limit_to(cluster: &TestCluster, resources: &[(ResourceType, &str)]) {
+    let grant = |(kind, name): &(ResourceType, &str)| Acl {
+        resource_type: kind.code(),
+        resource_name: (*name).to_owned(),
+        operation: Operation::All.code(),
+        ..read_grant("User:link")
+    };
+    cluster.with(|state| {
+        state.acls = Some(resources.iter().map(grant).collect());
+        state.principals = [("lockstep".to_owned(), "User:link".to_owned())].into();
+    });
 }

@@ -33,7 +33,9 @@ fn a_link_that_may_not_see_everything_is_not_protected() {
         let deny = ["DENY User:bob DESCRIBE TOPIC PREFIXED orders-eu *"];
         acls::create(&east, &["DENY User:alice ALL TOPIC LITERAL orders-us *", deny[0]])?;
         wait_unknown(&fixture, &[("topics", "describe the topic prefix 'orders-eu' at")])?;
-        acls::delete(&east, &[deny[0], ON_GROUPS, ON_CLUSTER])?;
+        acls::delete(&east, &[ON_CLUSTER, ON_GROUPS])?;
+        wait_unknown(&fixture, &[("topics", "orders-eu"), ("offsets", "all groups")])?;
+        acls::delete(&east, &deny)?;
         wait_unknown(&fixture, &[("offsets", "all groups")])?;
 
         // The group has left the list, but nobody has deleted it.
