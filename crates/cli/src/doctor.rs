@@ -25,7 +25,7 @@ const WIDTH: usize = 100;
 /// The number of commands that are shown for one finding.
 const COMMANDS_MAX: usize = 10;
 const INDENT: &str = "    ";
-const WAY_BACK: &str = "THE WAY BACK: only --block-writes, --reverse and a failback need the rest, which lets Lockstep change the source.";
+const WAY_BACK: &str = "THE WAY BACK: only a write block, a reversal and a failback need the rest, which lets Lockstep change the source.";
 const ADMIN_FILES: &str =
     "Each *-admin.properties stands for the client configs of an administrator of that cluster.";
 

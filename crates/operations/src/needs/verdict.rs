@@ -155,7 +155,7 @@ impl Verdict {
         (!deletes_topics).then(|| {
             format!(
                 "'{name}' has {TOPIC_DELETION_KEY}=false, so Lockstep cannot {purpose}; set it to true on the brokers \
-                 and controllers and restart them, or leave the topic out with --skip-topics"
+                 and controllers and restart them, or skip the topic"
             )
         })
     }
