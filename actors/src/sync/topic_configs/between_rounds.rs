@@ -134,7 +134,13 @@ impl ConfigSync {
         let writer = self.writer();
         let round = self.new_round(&include, &writer);
         let mut records = Vec::new();
-        for read in topics.iter().filter(|read| self.syncs(link, read.mirror)) {
+        // After a restart, the partitions may not have noticed yet that a source topic without an id was recreated.
+        let is_same_topic = |mirror: &MirrorTopic| {
+            !mirror.source_topic_id.is_none()
+                || mirror.facts.destination.is_none()
+                || self.has_reading(mirror)
+        };
+        for read in topics.iter().filter(|read| self.syncs(link, read.mirror) && is_same_topic(read.mirror)) {
             records.extend(read.source.map(|(configs, _)| round.record_held_at_source(read.mirror, configs)));
         }
         join_all(records).await;
