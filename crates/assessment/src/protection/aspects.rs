@@ -55,7 +55,9 @@ pub(super) struct Evidence<'a> {
 
 impl Evidence<'_> {
     /// `loss` is that of the mirrors alone. The search for new topics matters only to the whole link.
-    pub fn aspects(mut self, loss: &Loss, is_whole_link: bool) -> Aspects {
+    ///
+    /// Returns `None` while the fleet has an older node, which sends no readings.
+    pub fn aspects(mut self, loss: &Loss, is_whole_link: bool) -> Option<Aspects> {
         let configs = &self.facts.link.configs;
         let topics = match is_whole_link {
             true => self.topics(),
@@ -70,7 +72,15 @@ impl Evidence<'_> {
             false => off(&ACL_SYNC_ENABLE),
         };
         let configs = self.of_checks(&[Check::Configs]);
-        Aspects { topics, records: self.records(loss), offsets, access, configs, schemas: self.schemas() }
+        let aspects = Aspects {
+            topics,
+            records: self.records(loss),
+            offsets,
+            access,
+            configs,
+            schemas: self.schemas(),
+        };
+        self.facts.catalog.supports(Feature::Routes).then_some(aspects)
     }
 
     fn topics(&mut self) -> Aspect {
@@ -169,9 +179,6 @@ impl Evidence<'_> {
             (Some(task), _) if observed.problems_of(task).any(Problem::is_error) => {
                 format!("the task {task} is in error")
             }
-            _ if !catalog.supports(Feature::Routes) => {
-                "some checks are not reported until every node runs this version".to_owned()
-            }
             (Some(task), _) => format!("the task {task} has not completed a recent round"),
             (_, Check::TopicProbe) => {
                 "the source has not confirmed that it lists all selected topics".to_owned()
@@ -182,7 +189,12 @@ impl Evidence<'_> {
             _ => "a node has not read the source's log ends recently".to_owned(),
         };
         let is_listed = task.is_some() && self.findings.iter().any(|finding| finding.task.as_deref() == task);
-        if !is_listed {
+        // A link stays PROTECTED through an upgrade, during which a first round is all that older nodes can show.
+        let has_first_round = || match check {
+            Check::Configs => self.mirrors.iter().all(|mirror| mirror.facts.destination.is_some()),
+            _ => task.is_none_or(|task| observed.reported_tasks.contains(task)),
+        };
+        if !is_listed && (catalog.supports(Feature::Routes) || !has_first_round()) {
             self.findings
                 .push(Finding::new(if is_about_topics { LossNotChecked } else { NotChecked }, &cause));
         }
