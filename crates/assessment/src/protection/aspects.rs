@@ -65,11 +65,11 @@ impl Evidence<'_> {
         };
         let offsets = match OFFSET_SYNC_ENABLE.is_enabled(configs) {
             true => self.of_list(GroupsHidden, [Check::Offsets, Check::GroupProbe]),
-            false => off(&OFFSET_SYNC_ENABLE),
+            false => off(OFFSET_SYNC_ENABLE),
         };
         let access = match ACL_SYNC_ENABLE.is_enabled(configs) {
             true => self.of_checks(&[Check::Acls]),
-            false => off(&ACL_SYNC_ENABLE),
+            false => off(ACL_SYNC_ENABLE),
         };
         let configs = self.of_checks(&[Check::Configs]);
         let aspects = Aspects {
@@ -91,7 +91,7 @@ impl Evidence<'_> {
         match link::ended_auto_create(self.facts) {
             Some(_) => unknown(ENDED),
             None if AUTO_CREATE_ENABLE.is_enabled(&self.facts.link.configs) => left_out(ENDED),
-            None => off(&AUTO_CREATE_ENABLE),
+            None => off(AUTO_CREATE_ENABLE),
         }
     }
 
@@ -108,7 +108,7 @@ impl Evidence<'_> {
         let Facts { catalog, link, snapshot } = self.facts;
         let provider = catalog.schema_provider(link);
         if !provider.syncs_schemas() {
-            return off(&SCHEMA_SYNC_ENABLE);
+            return off(SCHEMA_SYNC_ENABLE);
         }
         if let Some(opposite) = catalog.opposite_schema_sync(provider) {
             return left_out(format!("link '{}' copies the schemas in the other direction", opposite.name));
