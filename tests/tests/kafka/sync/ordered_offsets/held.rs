@@ -179,7 +179,8 @@ impl Case<'_> {
         wait_until(condition, LIMIT, || {
             let protection = self.fixture.protection(LINK)?;
             let summary = protection["summary"].as_str().unwrap_or_default();
-            ensure!(summary.contains("; the synced group offsets are "), "{protection:#}");
+            let is_notable = protection["offsets_age_ms"].as_u64() >= Some(10_000);
+            ensure!(summary.contains("; the synced group offsets are ") == is_notable, "{protection:#}");
             ensure!(protection["offsets_age_ms"].as_u64().is_some_and(&is_expected), "{protection:#}");
             Ok(())
         })
