@@ -93,7 +93,7 @@ impl LinkAvailability {
     pub fn moved_address(&self, catalog: &Catalog, link: &Link) -> Option<String> {
         let (_, Error::WrongCluster { found, .. }) = self.state_and_cause().1? else { return None };
         let other = catalog.clusters.values().find(|cluster| *cluster.cluster_id == **found)?;
-        // Whoever may see the link may not know the fleet's other clusters.
+        // A caller with access to the link may have none to the fleet's other clusters.
         let label = match [&link.source_cluster_id, &link.destination_cluster_id].contains(&&other.cluster_id)
         {
             true => format!("the registered cluster '{}'", other.name),
