@@ -55,6 +55,9 @@ enum Verb {
         /// Validate the request without applying it
         #[arg(long)]
         dry_run: bool,
+        /// Accepted for scripts. This command asks for no confirmation
+        #[arg(long, visible_alias = "force")]
+        yes: bool,
     },
 }
 
@@ -119,7 +122,7 @@ impl ClusterCommand {
                 output::show(remote.output, &row.json, || describe(&row))
             }
             Verb::Update(update) => update.run(&remote),
-            Verb::Delete { name, dry_run } => {
+            Verb::Delete { name, dry_run, yes: _ } => {
                 let row = remote.client().delete_cluster(&name, dry_run)?;
                 print_message(&format!(
                     "{} cluster '{name}'.",

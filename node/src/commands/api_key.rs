@@ -68,6 +68,9 @@ enum Operation {
         name: String,
         #[command(flatten)]
         target: Target,
+        /// Accepted for scripts. This command asks for no confirmation
+        #[arg(long)]
+        yes: bool,
     },
 }
 
@@ -106,7 +109,7 @@ impl ApiKeyCommand {
                     output::table(&["NAME", "ROLE", "CLUSTERS", "SOURCES"], keys.iter().map(table_row))
                 })
             }
-            Operation::Delete { name, target } => {
+            Operation::Delete { name, target, yes: _ } => {
                 let key = remove(&target.file, &name)?;
                 output::print_message(&format!("Deleted API key '{name}' from {}.", target.file.display()));
                 output::show(target.output, &describe(&key), String::new)

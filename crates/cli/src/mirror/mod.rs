@@ -343,7 +343,14 @@ impl TopicSelection {
             false => client.alter_named_mirrors(&link, action, &selection.topics, selection.dry_run)?,
         };
         let [would, done] = verb;
-        let did = if selection.dry_run { would } else { done };
+        // A resume has a warning only if the link is paused.
+        let stays_paused = matches!(action, MirrorAction::Resume) && !print_warnings(&rows, &[]).is_empty();
+        let did = match (stays_paused, selection.dry_run) {
+            (true, true) => "Would wait for the link:",
+            (true, false) => "Waiting for the link:",
+            (false, true) => would,
+            (false, false) => done,
+        };
         selection.require_match(remote, &rows)?;
         let mut failed = 0;
         for row in &rows {

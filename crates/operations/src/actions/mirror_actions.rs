@@ -12,7 +12,7 @@ use super::topic_results::{TopicOutcomes, TopicResults, select_topics};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::needs::verdict::Verdict;
-use crate::views;
+use crate::{shell, views};
 
 /// The maximum number of actions that a request proposes at once. They share Raft entries, which saves time
 /// because a node scans all of the link's topics after each entry.
@@ -60,6 +60,14 @@ impl MirrorAction<'_> {
 pub(super) fn landing<'a>(link: &Link, topics: impl Iterator<Item = &'a str>) -> Option<Action> {
     let has_running = link.mirrors.values().any(|mirror| mirror.producer.is_some() && !is_stop_final(mirror));
     (has_running && lands_on_cut(link, topics)).then(|| Action::LandOnCut { link: link.id.clone() })
+}
+
+/// Explains why a resumed mirror of this link would not run, if the link is paused.
+pub fn describe_paused_link(link: &Link) -> Option<String> {
+    link.is_paused().then(|| {
+        let command = shell::lockstep("link resume", &link.name, &shell::flag("cluster", &link.destination));
+        format!("link '{}' is paused, so its mirrors copy nothing until you run '{command}'", link.name)
+    })
 }
 
 /// Applies `action` to each selected mirror topic.
@@ -120,6 +128,11 @@ pub fn apply<'a>(
             for row in rows.data.iter_mut().filter(|row| row.body.error_code.is_none()) {
                 row.body.warnings.extend(describe_cleared(link, &row.body.mirror_topic_name, key));
             }
+        }
+        if action == MirrorAction::Resume {
+            let mut outcomes = rows.finish();
+            outcomes.warn(describe_paused_link(link));
+            return Ok(outcomes);
         }
         let Some(kind) = action.stop_kind() else { return Ok(rows.finish()) };
         // Only the dry run of a failover reads anything, and its reads share one time limit.

@@ -219,7 +219,7 @@ fn register_documented_examples(
             [("https://login.example.com/token", endpoint.as_str()), ("SASL_SSL", "SASL_PLAINTEXT")];
         let file = write_login_example(name, &kafka.address(), directory, &replacements)?;
         node.cli(&["cluster", "create", name, "--config", &file])?;
-        node.cli(&["cluster", "delete", name])?;
+        node.cli(&["cluster", "delete", name, "--yes"])?;
     }
     Ok(())
 }

@@ -50,6 +50,14 @@ fn require_prefixed_name(link: &Link, body: &CreateMirror) -> ApiResult<()> {
     Err(ApiError::invalid("mirror_topic_name", message))
 }
 
+/// The provider ignores warnings, so it would wait five minutes for a mirror of a paused link to become ACTIVE.
+fn require_unpaused(link: &Link) -> ApiResult<()> {
+    match mirror_actions::describe_paused_link(link) {
+        Some(message) => Err(ApiError::invalid("status", message)),
+        None => Ok(()),
+    }
+}
+
 /// Turns the first refused topic into an error. The provider acts on one topic and ignores the rows, so it would poll
 /// for five minutes and name no cause. The status is never 404, which means a deleted resource to the provider.
 fn require_accepted(results: &[Resource<AlterMirrorRow>]) -> ApiResult<()> {
@@ -112,6 +120,9 @@ pub async fn resume(
     ApiQuery(query): ApiQuery<ActionQuery>,
     ApiJson(body): ApiJson<AlterMirrors>,
 ) -> HttpResult<Json<Page<ActionResult>>> {
+    if address.is_terraform {
+        require_unpaused(find_link(&api.catalog().catalog, &cluster, &link)?)?;
+    }
     let outcomes =
         mirror_actions::apply(&api, &cluster, &link, &body, MirrorAction::Resume, query.validate_only)
             .await?;

@@ -259,3 +259,28 @@ async fn terraform_gets_a_refused_action_as_an_error_status() {
     node.add_running("running").await;
     assert_eq!(node.post_as_terraform(&path, &json!({"mirror_topic_names": ["running"]})).await.status, 200);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_resume_on_a_paused_link_is_an_error_for_terraform_and_a_warning_for_others() {
+    let node = TestNode::with_mirror().await;
+    let body = json!({"mirror_topic_names": ["orders"]});
+    let root = format!("{LINKS}/east-west");
+    let paused = format!("{root}/configs/cluster.link.paused");
+    let resume = format!("{WEST}/links/east-west/mirrors:resume");
+    let is_mirror_paused = || node.link().mirrors["orders"].status == catalog::MirrorStatus::Paused;
+    node.post(&format!("{root}/mirrors:pause"), body.clone()).await;
+    node.put(&paused, json!({"value": "true"})).await;
+    let cause = "link 'east-west' is paused, so its mirrors copy nothing until you run 'lockstep link resume \
+                 east-west --cluster west'";
+
+    let refused = node.post_as_terraform(&resume, &body).await;
+    assert_eq!(refused.error(), (400, 40002, format!("status: {cause}").as_str()));
+    assert!(is_mirror_paused());
+
+    let accepted = node.post(&format!("{root}/mirrors:resume"), body.clone()).await;
+    assert_eq!(accepted.body["data"][0]["warnings"], json!([cause]));
+    assert!(!is_mirror_paused());
+
+    node.put(&paused, json!({"value": "false"})).await;
+    assert_eq!(node.post_as_terraform(&resume, &body).await.status, 200);
+}
