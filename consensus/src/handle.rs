@@ -145,6 +145,11 @@ impl Consensus {
         Self::start_on(backend, options, StartMode::Bootstrap).await
     }
 
+    /// Creates a Raft group of one node that stores nothing on disk.
+    pub async fn in_memory(node_name: &str) -> Result<Self, OpenError> {
+        Self::bootstrap_on(redb::backends::InMemoryBackend::new(), Options::new("memory", node_name)).await
+    }
+
     /// Works like [`Consensus::join`] on a storage backend that the simulation supplies.
     pub async fn join_on(backend: impl StorageBackend, options: Options) -> Result<Self, OpenError> {
         Self::start_on(backend, options, StartMode::Join).await

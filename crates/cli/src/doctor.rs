@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api_model::text::printable;
-use api_model::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
+use api_model::{AclGrant, DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 use clap::Args;
 use serde_json::json;
 
@@ -26,7 +26,7 @@ const WIDTH: usize = 100;
 const COMMANDS_MAX: usize = 10;
 const INDENT: &str = "    ";
 const WAY_BACK: &str = "THE WAY BACK: only a write block, a reversal and a failback need the rest, which lets Lockstep change the source.";
-const ADMIN_FILES: &str =
+pub const ADMIN_FILES: &str =
     "Each *-admin.properties stands for the client configs of an administrator of that cluster.";
 
 #[derive(Debug, Args)]
@@ -87,8 +87,14 @@ fn script(report: &DoctorReport) -> String {
     if report.acl_grants.is_empty() {
         lines.extend_from_slice(&report.acl_commands);
     }
-    let way_back = report.acl_grants.iter().position(|grant| grant.way_back);
-    for (index, grant) in report.acl_grants.iter().enumerate() {
+    lines.iter().map(|line| printable(line) + "\n").collect::<String>() + &grants(&report.acl_grants)
+}
+
+/// Returns the commands of the grants, with their purposes as comments.
+pub fn grants(grants: &[AclGrant]) -> String {
+    let mut lines = Vec::new();
+    let way_back = grants.iter().position(|grant| grant.way_back);
+    for (index, grant) in grants.iter().enumerate() {
         if Some(index) == way_back {
             lines.extend(["#".to_owned(), format!("# {WAY_BACK}")]);
         }
@@ -163,7 +169,7 @@ fn effects(findings: &[&Finding]) -> Vec<String> {
     by_cause.into_values().collect()
 }
 
-fn problem(finding: &Finding) -> String {
+pub fn problem(finding: &Finding) -> String {
     let mut text =
         wrap("", INDENT, &format!("{} {}: {}", label(finding.severity), finding.check, finding.message));
     text.extend(finding.advice.iter().map(|advice| wrap("  > ", INDENT, advice)));
@@ -236,7 +242,7 @@ fn count(number: i64, noun: &str) -> String {
 }
 
 /// Returns `text` as printable lines. The first line begins with `start`, and the others with `indent`.
-fn wrap(start: &str, indent: &str, text: &str) -> String {
+pub fn wrap(start: &str, indent: &str, text: &str) -> String {
     let width = terminal::stdout_size().map_or(WIDTH, |size| size.columns.min(WIDTH));
     let (mut lines, mut line) = (String::new(), start.to_owned());
     for (index, word) in printable(text).split(' ').enumerate() {

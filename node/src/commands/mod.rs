@@ -4,6 +4,7 @@
 #[cfg(test)]
 mod advice;
 mod api_key;
+mod check;
 mod completions;
 mod explain;
 mod man_pages;
@@ -52,6 +53,8 @@ enum Command {
     /// Run a self-contained demo on this machine that mirrors a topic and verifies every record
     #[command(after_help = DEMO_EXAMPLE)]
     Demo(DemoCommand),
+    /// Check two clusters without a node: logins, missing grants, and what a link would mirror
+    Check(check::CheckCommand),
     /// Run a node
     #[command(after_help = SERVER_EXAMPLE)]
     Server(Box<ServerArgs>),
@@ -105,6 +108,7 @@ pub fn run() -> ExitCode {
     let matches = Cli::command().get_matches_from(&arguments);
     let result = match Cli::parse_from(arguments).command {
         Command::Demo(command) => return command.run().unwrap_or_else(Failure::report),
+        Command::Check(command) => command.run(),
         Command::Server(args) => serve(*args),
         Command::Cluster(command) => command.run(),
         Command::Link(command) => command.run(),

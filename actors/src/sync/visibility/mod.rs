@@ -24,6 +24,7 @@ use tokio::time::{Instant, timeout_at};
 
 use self::probe::Probe;
 pub(crate) use self::probe::ProbeMemory;
+pub use self::probe::refused_groups;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
@@ -76,10 +77,24 @@ impl List {
 
     /// Probes the list for a dry run. Unless it finds a hidden name by `deadline`, the task's last result stands.
     pub async fn forecast(self, source: &Client, link: &Link, deadline: Instant) -> Option<RiskChange> {
-        let filters = self.filters(link)?;
+        let hidden = self.hidden(source, link, deadline).await.ok()?;
+        (!hidden.is_empty()).then(|| self.risk(&hidden))
+    }
+
+    /// Returns the selected names and patterns that Lockstep may not describe.
+    pub async fn hidden(
+        self,
+        source: &Client,
+        link: &Link,
+        deadline: Instant,
+    ) -> Result<Vec<Resource>, String> {
+        let Some(filters) = self.filters(link) else { return Ok(Vec::new()) };
         let probe = Probe { source, memory: &ProbeMemory::default(), broker: 0 };
-        let probed = timeout_at(deadline, Box::pin(probe.run(self.kind(), &filters))).await.ok()?.ok()?;
-        (!probed.hidden.is_empty()).then(|| self.risk(&probed.hidden))
+        match timeout_at(deadline, Box::pin(probe.run(self.kind(), &filters))).await {
+            Ok(Ok(probed)) => Ok(probed.hidden),
+            Ok(Err(error)) => Err(error.to_string()),
+            Err(_) => Err("the source did not respond in time".to_owned()),
+        }
     }
 
     /// Probes the list at the broker with this index, and publishes the result. Returns the pause before the next
@@ -118,7 +133,7 @@ impl List {
     }
 }
 
-pub(crate) fn describe(hidden: &[Resource]) -> Option<String> {
+pub fn describe(hidden: &[Resource]) -> Option<String> {
     hidden.first()?;
     let mut named = Vec::from_iter(hidden.iter().take(SUMMARY_NAMES_MAX).map(Resource::to_string)).join(", ");
     if hidden.len() > SUMMARY_NAMES_MAX {

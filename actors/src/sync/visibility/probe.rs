@@ -125,7 +125,7 @@ async fn refused_topics<'a>(connection: &Connection, names: &[&'a str]) -> Resul
 
 /// A broker checks the permission before it looks for the group, so it need not be the coordinator. FindCoordinator
 /// would make a new cluster create its offsets topic.
-async fn refused_groups<'a>(connection: &Connection, names: &[&'a str]) -> Result<Vec<&'a str>, Error> {
+pub async fn refused_groups<'a>(connection: &Connection, names: &[&'a str]) -> Result<Vec<&'a str>, Error> {
     let mut refused = Vec::new();
     let size = if groups::reads_many_groups(connection) { NAMES_PER_REQUEST } else { 1 };
     for some in names.chunks(size) {

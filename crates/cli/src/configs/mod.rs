@@ -171,6 +171,19 @@ impl Input {
         Ok(input)
     }
 
+    /// Reads the client file of a new cluster.
+    pub fn of_client_file(path: &Path) -> Result<Self, Failure> {
+        let mut input = Self::read(&[], Target::New(Owner::Cluster))?;
+        input.add_file(Some(path), &file::read(Some(path))?)?;
+        input.prepare();
+        Ok(input)
+    }
+
+    /// Keeps [`entries`](Self::entries) from printing the warnings so far.
+    pub fn discard_warnings(&mut self) {
+        self.warnings.clear();
+    }
+
     fn add_file(&mut self, path: Option<&Path>, bytes: &[u8]) -> Result<(), Failure> {
         let parsed = file::parse(path, bytes, self.target.owner());
         let names: Vec<&str> = parsed.settings.iter().map(|setting| setting.name.as_str()).collect();

@@ -17,7 +17,7 @@ use settings::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE, SCHEMA_SYNC_
 use settings::validate::{self, Dialect, spelling};
 
 use super::clusters::check_cluster_id;
-use super::{rebuilt_cluster, schema_sync, selection};
+use super::{link_access, rebuilt_cluster, schema_sync, selection};
 use crate::api::paging::{self, PageQuery, SelectedPage};
 use crate::api::{Api, find_cluster, find_link, links_on};
 use crate::error::{ApiError, ApiResult};
@@ -40,8 +40,22 @@ pub fn create<'a>(
     api: &'a Api,
     cluster: &'a str,
     name: Option<&'a str>,
+    body: CreateLinkRequest,
+    options: CreateOptions,
+) -> BoxFuture<'a, ApiResult<Resource<LinkRow>>> {
+    let wants_plan = options.validate_only || body.selection.is_some();
+    let has_plan = wants_plan && options.should_probe && options.dialect == Dialect::Lockstep;
+    submit(api, cluster, name, body, options, has_plan)
+}
+
+/// Works like [`create`]. The source's topics are planned only with `has_plan`.
+pub(crate) fn submit<'a>(
+    api: &'a Api,
+    cluster: &'a str,
+    name: Option<&'a str>,
     mut body: CreateLinkRequest,
     options: CreateOptions,
+    has_plan: bool,
 ) -> BoxFuture<'a, ApiResult<Resource<LinkRow>>> {
     Box::pin(async move {
         let CreateOptions { validate_only, should_probe, half, dialect } = options;
@@ -156,8 +170,11 @@ pub fn create<'a>(
         let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
         row.body.warnings = [left_out, checked.warnings, selected.warnings].concat();
         row.body.selected_configs = selected.configs;
-        if should_probe && dialect == Dialect::Lockstep && (validate_only || body.selection.is_some()) {
+        if has_plan {
             row.body.plan = selection::plan(api, &applied.catalog, &link, validate_only).await;
+        }
+        if has_plan && validate_only {
+            Box::pin(link_access::add_to(&mut row.body, api, &applied.catalog, &link, &at_source)).await;
         }
         if should_probe && link.is_read_only() {
             let planned = row.body.plan.iter().flat_map(|plan| &plan.mirrored);

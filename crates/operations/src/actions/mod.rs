@@ -22,6 +22,7 @@ mod fixture;
 mod giving_up;
 pub mod group_offsets;
 pub mod kept_copies;
+pub(crate) mod link_access;
 pub mod link_configs;
 pub mod link_deletion;
 pub mod link_operation;

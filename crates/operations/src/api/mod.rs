@@ -20,10 +20,13 @@ use std::sync::Arc;
 use actors::lifecycle::preflight::MirrorPlanner;
 use api_model::LostMajority;
 use catalog::audit::Change;
+use catalog::command::NodeDescription;
 use catalog::{Action, Catalog, Cluster, Command, Link, Outcome};
 use consensus::{Consensus, SubmitError};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::status::registry::StatusRegistry;
+use kafka::LoginContext;
+use kafka::client::NodeDial;
 use runtime::clock::WallClock;
 use runtime::entropy::Entropy;
 
@@ -55,6 +58,32 @@ pub struct Api {
 }
 
 impl Api {
+    /// Returns a fleet of one node with an empty catalog in memory. It has no data plane, so its links do nothing.
+    pub async fn in_memory() -> anyhow::Result<Self> {
+        const NODE_NAME: &str = "local";
+        let consensus = Consensus::in_memory(NODE_NAME).await?;
+        let node = consensus.node_id();
+        let description = NodeDescription {
+            name: NODE_NAME.into(),
+            address: None,
+            level: catalog::fleet::LEVEL,
+            version: env!("CARGO_PKG_VERSION").into(),
+        };
+        consensus.submit(Action::RecordStart { node, description }).await?;
+        let secrets = SecretStore::default();
+        Ok(Self {
+            consensus,
+            clients: LinkClients::new(Arc::new(NodeDial(LoginContext::new(secrets.access())))),
+            planner: Arc::default(),
+            fleet: StatusCollector::new(node, Arc::new(peers::NoPeers)),
+            clock: WallClock::system(),
+            entropy: Entropy::system(),
+            caller: Caller::unrestricted(),
+            secrets,
+            audit: AuditLog::default(),
+        })
+    }
+
     /// Returns the state for one request of `caller`. Its connections to brokers close with its last clone.
     pub fn for_request(&self, caller: Caller) -> Self {
         Self { caller, clients: self.clients.separate(), ..self.clone() }

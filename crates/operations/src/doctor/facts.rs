@@ -15,7 +15,7 @@ use settings::filters::Filters;
 use settings::link_keys::AUTO_CREATE_FILTERS;
 
 use super::reach::{Cause, Reach};
-use crate::needs::Grants;
+use crate::needs::{Grants, Necessity, Reason};
 use crate::registries::RegistryProbe;
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";
@@ -27,6 +27,16 @@ pub struct Scope<'a> {
     pub link: &'a Link,
     pub topic: Option<&'a str>,
     pub mirrors: Vec<&'a MirrorTopic>,
+    pub planned: Option<Planned>,
+}
+
+/// What is known of a link that does not run yet.
+pub struct Planned {
+    /// The source topics that it would try to mirror.
+    pub topics: Vec<String>,
+    /// The selected topics and groups that the source hides.
+    pub hidden: Vec<Resource>,
+    pub wants_trial: bool,
 }
 
 impl<'a> Scope<'a> {
@@ -36,7 +46,7 @@ impl<'a> Scope<'a> {
             Some(mirror) => vec![&**mirror],
             None => all.filter(|mirror| topic.is_none_or(|topic| *mirror.source_topic == *topic)).collect(),
         };
-        Self { catalog, link, topic, mirrors }
+        Self { catalog, link, topic, mirrors, planned: None }
     }
 
     /// Returns the requested topic if it has no mirror.
@@ -81,7 +91,11 @@ pub struct ClusterFacts {
     pub is_reached: bool,
     pub capabilities: Capabilities,
     pub needs: Grants,
+    /// The permissions that only a write block, a reversal or a failback needs.
+    pub way_back: Grants,
     pub allowed: BTreeMap<Resource, BTreeMap<Operation, bool>>,
+    /// The first reason why a probe of a permission got no answer.
+    pub probe_failure: Option<String>,
     pub topics: BTreeMap<String, Result<TopicMetadata, ErrorCode>>,
     pub min_in_sync: BTreeMap<String, usize>,
     /// The numeric configs of one broker.
@@ -105,6 +119,40 @@ impl ClusterFacts {
 
     pub fn is_allowed(&self, resource: &Resource, operation: Operation) -> Option<bool> {
         self.allowed.get(resource)?.get(&operation).copied()
+    }
+
+    /// Returns the permissions of both directions.
+    pub fn all_needs(&self) -> Grants {
+        let mut all = self.needs.clone();
+        for (resource, reasons) in &self.way_back {
+            all.entry(resource.clone()).or_default().extend(reasons);
+        }
+        all
+    }
+
+    /// Returns the permissions among `grants` for which [`Self::is_allowed`] gives this answer.
+    pub fn answered<'a>(
+        &self,
+        grants: &'a Grants,
+        answer: Option<bool>,
+    ) -> Vec<(&'a Resource, Operation, Reason)> {
+        let mut found = Vec::new();
+        for (resource, reasons) in grants {
+            for (operation, reason) in reasons {
+                if reason.is_checked() && self.is_allowed(resource, *operation) == answer {
+                    found.push((resource, *operation, *reason));
+                }
+            }
+        }
+        found
+    }
+
+    /// Returns true if a refused permission leaves present or future topics or groups unprotected. Hosted services keep
+    /// some optional permissions on the cluster to themselves.
+    pub fn lacks_essentials(&self) -> bool {
+        self.answered(&self.needs, Some(false)).iter().any(|(resource, _, reason)| {
+            reason.necessity == Necessity::Required || resource.kind != ResourceType::Cluster
+        })
     }
 
     pub fn is_own(&self, principal: &str) -> bool {

@@ -85,16 +85,17 @@ pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Clie
     }
 }
 
-/// Probes the permissions in `facts.needs`, and reads the topics and the limits. ACLs are read with `reads_acls`, or
+/// Probes the permissions of both directions, and reads the topics and the limits. ACLs are read with `reads_acls`, or
 /// if a permission is missing, because a DENY may be the cause.
 pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool, deadline: Instant) {
     if !facts.is_reached {
         return;
     }
-    let grants = Questions { grants: facts.needs.clone(), asks_for_deletion: false };
+    let grants = Questions { grants: facts.all_needs(), asks_for_deletion: false };
     let evidence = probe::ask(client, &facts.capabilities, grants, deadline).await;
     facts.allowed = evidence.allowed;
     facts.topics = evidence.topics;
+    facts.probe_failure = evidence.failure;
     let questions = async {
         // Each step is independent, and gets a new connection if the step before it lost one.
         let _ = read_broker(client, facts).await;
@@ -119,7 +120,7 @@ async fn read_broker(client: &Client, facts: &mut ClusterFacts) -> Result<(), Er
     let configs =
         topics::broker_configs(client, broker, &[SEND_BUFFER, REQUEST_BYTES, TOPIC_DELETION_KEY]).await;
     let cluster = Resource::cluster();
-    let needed = facts.needs.get(&cluster).cloned().unwrap_or_default();
+    let needed = facts.all_needs().remove(&cluster).unwrap_or_default();
     let allowed = facts.allowed.entry(cluster).or_default();
     if needed.contains_key(&Operation::DescribeConfigs) {
         let answer = authorized::is_allowed(&configs, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::AclGrant;
+use catalog::write_blocks::BlockState;
 use catalog::{Capabilities, Link};
-use kafka::api::acls::Operation;
+use kafka::api::acls::{Operation, ResourceType};
 use kafka::authorizer::Resource;
 use settings::filters::Filters;
 use settings::link_keys::{AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS};
@@ -12,7 +13,7 @@ use settings::link_keys::{AUTO_CREATE_ENABLE, AUTO_CREATE_FILTERS};
 use super::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::actions::failback::reverse_link;
 use crate::needs::verdict::list;
-use crate::needs::{Necessity, Need, Needs, Requirement, Side, Step, Subject, Topic};
+use crate::needs::{Grants, Necessity, Need, Needs, Requirement, Side, Step, Subject, Topic};
 
 /// Returns the needs of the running mirrors, and of those that the link has yet to create.
 pub fn checked(
@@ -23,12 +24,13 @@ pub fn checked(
 ) -> Needs {
     let mut subject = Subject::new(scope.link, source, destination);
     subject.groups = groups.to_vec();
+    subject.hidden = hidden(scope);
     if scope.topic.is_none() {
         subject.topic_filters = scope.topic_filters().unwrap_or_default();
     }
     subject.topics = scope.running().map(Topic::of).chain(unmirrored(scope)).collect();
     let mut needs = Needs::of(&[Step::Mirroring], &subject);
-    if destination.needs_trial() {
+    if destination.needs_trial() || scope.planned.as_ref().is_some_and(|planned| planned.wants_trial) {
         needs.extend(Needs::of(&[Step::Trial], &subject).at_most(Necessity::Optional));
     }
     let pending = scope.running().filter(|mirror| mirror.producer.is_none());
@@ -47,38 +49,121 @@ pub fn of_trial(cluster: &ClusterFacts) -> Needs {
     Needs::of(&[Step::Trial], &Subject::new(&Link::default(), &cluster.capabilities, &cluster.capabilities))
 }
 
-fn unmirrored(scope: &Scope<'_>) -> Option<Topic> {
-    let name = scope.unmirrored()?;
-    Some(Topic { source: name.into(), destination: scope.link.mirror_name(name).into() })
+/// Adds what only the way back needs. A source that cannot become a destination for this caller gets no such probes.
+pub fn add_way_back(
+    scope: &Scope<'_>,
+    source: &mut ClusterFacts,
+    destination: &mut ClusterFacts,
+    groups: &[String],
+) {
+    if source.name.is_none() || source.bootstrap.is_none() || scope.catalog.source_relay(scope.link).is_some()
+    {
+        return;
+    }
+    let back = reverse_link::expected(scope.catalog, scope.link);
+    let (forward, backward) = subjects(scope, &back, source, destination, groups);
+    let mut steps = vec![
+        Step::Mirroring,
+        Step::Creation,
+        Step::Reversal,
+        Step::Restore,
+        Step::Promotion,
+        Step::WriteBlock,
+    ];
+    steps.extend(source.capabilities.needs_trial().then_some(Step::Trial));
+    let needs = Needs::of(&steps, &backward).at_most(Necessity::Optional);
+    let mut at_source = needs.grants(Side::Destination);
+    for (resource, reasons) in
+        Needs::of(&[Step::WriteBlock], &forward).at_most(Necessity::Optional).grants(Side::Source)
+    {
+        at_source.entry(resource).or_default().extend(reasons);
+    }
+    // A write block refuses Lockstep too, which proves no lack.
+    for (topic, reasons) in at_source.iter_mut().filter(|(resource, _)| resource.kind == ResourceType::Topic)
+    {
+        let block = scope.catalog.block_state(&scope.link.source_cluster_id, &topic.name);
+        if block.is_some_and(|state| state != BlockState::Lifted) {
+            reasons.remove(&Operation::Write);
+        }
+    }
+    source.way_back = without(at_source, &source.needs);
+    destination.way_back = without(needs.grants(Side::Source), &destination.needs);
 }
 
-pub fn printed_for_cluster(cluster: &ClusterFacts) -> Vec<AclGrant> {
-    Script::new(cluster).add(of_trial(cluster).at(Side::Destination), false)
+fn without(mut grants: Grants, others: &Grants) -> Grants {
+    grants.retain(|resource, reasons| {
+        reasons
+            .retain(|operation, _| others.get(resource).is_none_or(|other| !other.contains_key(operation)));
+        !reasons.is_empty()
+    });
+    grants
 }
 
-/// Returns the grants of the link, and then those that a write block and the reverse link add.
-pub fn printed_for_link(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<AclGrant> {
-    let (of_source, of_destination) = (&facts.source.capabilities, &facts.destination.capabilities);
+fn unmirrored(scope: &Scope<'_>) -> Vec<Topic> {
+    let planned = scope.planned.iter().flat_map(|planned| &planned.topics).map(String::as_str);
+    let names = planned.chain(scope.unmirrored());
+    names
+        .map(|name| Topic { source: name.into(), destination: scope.link.mirror_name(name).into() })
+        .collect()
+}
+
+fn hidden(scope: &Scope<'_>) -> Vec<Resource> {
+    scope.planned.as_ref().map(|planned| planned.hidden.clone()).unwrap_or_default()
+}
+
+/// Returns the subjects of the link and of its reverse link `back`.
+fn subjects<'a>(
+    scope: &Scope<'a>,
+    back: &'a Link,
+    source: &'a ClusterFacts,
+    destination: &'a ClusterFacts,
+    groups: &[String],
+) -> (Subject<'a>, Subject<'a>) {
     // A revert or a failback needs the stopped mirrors too, and resumes auto-create.
     let forward = Subject {
         topics: scope.mirrors.iter().map(|mirror| Topic::of(mirror)).chain(unmirrored(scope)).collect(),
         topic_filters: configured_filters(scope, scope.link),
-        ..Subject::new(scope.link, of_source, of_destination)
+        groups: groups.to_vec(),
+        hidden: hidden(scope),
+        ..Subject::new(scope.link, &source.capabilities, &destination.capabilities)
     };
-    let mut source = Script::new(&facts.source);
-    let mut destination = Script::new(&facts.destination);
+    let backward = Subject {
+        topics: forward.topics.iter().cloned().map(Topic::reversed).collect(),
+        topic_filters: configured_filters(scope, back),
+        groups: groups.to_vec(),
+        hidden: hidden(scope),
+        ..Subject::new(back, &destination.capabilities, &source.capabilities)
+    };
+    (forward, backward)
+}
+
+/// The grants that a script has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Coverage {
+    All,
+    Missing,
+}
+
+pub fn printed_for_cluster(cluster: &ClusterFacts) -> Vec<AclGrant> {
+    Script::new(cluster, Coverage::All).add(of_trial(cluster).at(Side::Destination), false)
+}
+
+/// Returns the grants of the link, and then those that a write block and the reverse link add.
+pub fn printed_for_link(scope: &Scope<'_>, facts: &LinkFacts, coverage: Coverage) -> Vec<AclGrant> {
+    let groups: &[String] = match coverage {
+        Coverage::All => &[],
+        Coverage::Missing => facts.source_groups.as_deref().unwrap_or_default(),
+    };
+    let back = reverse_link::expected(scope.catalog, scope.link);
+    let (forward, backward) = subjects(scope, &back, &facts.source, &facts.destination, groups);
+    let mut source = Script::new(&facts.source, coverage);
+    let mut destination = Script::new(&facts.destination, coverage);
     let needs = Needs::of_link(&forward);
     let mut grants = source.add(needs.at(Side::Source), false);
     grants.extend(destination.add(needs.at(Side::Destination), false));
     if scope.catalog.source_relay(scope.link).is_some() {
         return grants;
     }
-    let back = reverse_link::expected(scope.catalog, scope.link);
-    let backward = Subject {
-        topics: forward.topics.iter().cloned().map(Topic::reversed).collect(),
-        topic_filters: configured_filters(scope, &back),
-        ..Subject::new(&back, of_destination, of_source)
-    };
     let block = Needs::of(&[Step::WriteBlock], &forward);
     let mut needs = Needs::of_link(&backward);
     needs.extend(Needs::of(&[Step::WriteBlock], &backward));
@@ -101,17 +186,21 @@ type Purposes = Vec<(&'static str, BTreeSet<Operation>)>;
 /// Writes the commands for one cluster, and remembers what they have granted.
 struct Script<'a> {
     cluster: &'a ClusterFacts,
+    coverage: Coverage,
     granted: BTreeMap<Resource, BTreeSet<Operation>>,
 }
 
 impl<'a> Script<'a> {
-    fn new(cluster: &'a ClusterFacts) -> Self {
-        Self { cluster, granted: BTreeMap::new() }
+    fn new(cluster: &'a ClusterFacts, coverage: Coverage) -> Self {
+        Self { cluster, coverage, granted: BTreeMap::new() }
     }
 
     /// Returns the commands for the needs. A resource is left out if it or a wider pattern has all its operations.
     fn add<'n>(&mut self, needs: impl Iterator<Item = &'n Need>, way_back: bool) -> Vec<AclGrant> {
         let mut wanted = by_resource(needs);
+        if self.coverage == Coverage::Missing {
+            wanted.retain(|resource, purposes| self.keep_missing(resource, purposes));
+        }
         let mut grants = Vec::new();
         if wanted.contains_key(&Resource::cluster()) && self.would_close_cluster() {
             let purposes =
@@ -142,6 +231,20 @@ impl<'a> Script<'a> {
             grants.push(AclGrant { way_back, purposes: lines.collect(), commands });
         }
         grants
+    }
+
+    /// Removes what Lockstep has, or gets from an earlier command. Returns false unless the brokers have refused
+    /// something on the resource. A permission without a probe is therefore printed only beside a refused one.
+    fn keep_missing(&self, resource: &Resource, purposes: &mut Purposes) -> bool {
+        let answer = |operation: &Operation| self.cluster.is_allowed(resource, *operation);
+        let is_refused = operations(purposes).iter().any(|operation| answer(operation) == Some(false));
+        let granted = self.granted.get(resource);
+        for (_, operations) in purposes.iter_mut() {
+            operations.retain(|operation| answer(operation) != Some(true));
+            operations.retain(|operation| granted.is_none_or(|granted| !granted.contains(operation)));
+        }
+        purposes.retain(|(_, operations)| !operations.is_empty());
+        is_refused && !purposes.is_empty()
     }
 
     fn would_close_cluster(&self) -> bool {

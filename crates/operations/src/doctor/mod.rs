@@ -1,6 +1,6 @@
 //! Checks a link or a cluster for `lockstep doctor`.
 //!
-//! `requests` has the entry points.
+//! `requests` has the entry points, and `survey` applies the checks to a link that does not exist yet.
 //! `reach` and `gather` ask nodes and brokers, within fixed time limits. The other modules are pure: `facts` holds the
 //! responses, `grants` chooses and prints the needs, `checks` derives the findings, and `shell` writes their commands.
 
@@ -14,6 +14,7 @@ mod grants;
 pub mod reach;
 pub mod requests;
 mod shell;
+pub mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -118,6 +119,7 @@ async fn ask_clusters(
             grants::checked(scope, &facts.source.capabilities, &facts.destination.capabilities, groups);
         facts.source.needs = needs.grants(Side::Source);
         facts.destination.needs = needs.grants(Side::Destination);
+        grants::add_way_back(scope, &mut facts.source, &mut facts.destination, groups);
         tokio::join!(
             gather::inspect(source, &mut facts.source, syncs_acls, deadline),
             gather::inspect(destination, &mut facts.destination, true, deadline),
@@ -146,7 +148,7 @@ async fn ask_clusters(
         facts.dry_run = timeout_at(deadline, api.planner.plan(&clients, catalog, link, &request)).await.ok();
     };
     let offsets = async {
-        if reaches_both && syncs_groups {
+        if reaches_both && syncs_groups && scope.planned.is_none() {
             let report = group_offsets::compare(api, catalog, link);
             facts.offsets = Some(within(deadline, report).await);
         }

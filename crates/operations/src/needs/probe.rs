@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use actors::sync::visibility::refused_groups;
 use catalog::Capabilities;
 use futures_util::future::{BoxFuture, join_all};
 use kafka::api::acls::{self, AclQuery, Operation, ResourceType};
 use kafka::api::topics::TopicAdminError;
 use kafka::api::{authorized, create_topics};
 use kafka::authorizer::Resource;
-use kafka::client::coordinator;
 use kafka::{Client, Connection, Error, ErrorCode, TopicMetadata};
 use tokio::time::{Instant, timeout_at};
 
@@ -178,11 +178,9 @@ impl Probe<'_> {
     async fn groups(&mut self) -> Result<(), Error> {
         for chunk in self.resources(ResourceType::Group).chunks(PROBES_IN_FLIGHT) {
             let names: Vec<&str> = chunk.iter().map(|(_, name)| name.as_str()).collect();
-            let found = coordinator::find_for_groups(self.client, &names).await?;
+            let refused = refused_groups(&self.client.any_broker().await?, &names).await?;
             for (resource, name) in chunk {
-                let allowed =
-                    found.get(name).map(|found| *found != Err(ErrorCode::GROUP_AUTHORIZATION_FAILED));
-                self.note(resource, Operation::Describe, allowed);
+                self.note(resource, Operation::Describe, Some(!refused.contains(&name.as_str())));
             }
             // Another broker might create the group for a commit that it refuses.
             if self.capabilities.looks_like_apache_kafka {

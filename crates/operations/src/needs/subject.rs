@@ -52,6 +52,8 @@ pub struct Subject<'a> {
     pub topic_filters: Filters,
     /// The source's groups that are known to be concerned. Those that the link does not sync are ignored.
     pub groups: Vec<String>,
+    /// The selected topics and groups that the source hides. Only a link without a prefix may name any.
+    pub hidden: Vec<Resource>,
     /// The destination's groups whose offsets a restore commits again.
     pub restored_groups: Vec<String>,
     /// True if the link is known to have ACLs that the steps must create or delete.
@@ -70,6 +72,7 @@ impl<'a> Subject<'a> {
             topics: Vec::new(),
             topic_filters: Filters::default(),
             groups: Vec::new(),
+            hidden: Vec::new(),
             restored_groups: Vec::new(),
             changes_acls: false,
             had_write_block: false,
@@ -95,11 +98,13 @@ impl<'a> Subject<'a> {
         necessity: Necessity,
     ) -> Vec<(Resource, Necessity)> {
         let topic = |name: &str| Resource::literal(ResourceType::Topic, name);
+        let hidden = |kind| self.hidden.iter().filter(move |resource| resource.kind == kind).cloned();
         let mut of_filters = Vec::new();
         let named = match target {
             Target::Topics => {
                 let prefix = if side == Side::Source { "" } else { self.link.prefix() };
                 of_filters.extend(included(&self.topic_filters, ResourceType::Topic, prefix));
+                of_filters.extend(hidden(ResourceType::Topic));
                 self.topics.iter().map(|known| topic(known.name(side))).collect()
             }
             Target::Groups => {
@@ -108,6 +113,7 @@ impl<'a> Subject<'a> {
                 };
                 let prefix = if side == Side::Source { "" } else { Link::group_prefix(&self.link.configs) };
                 of_filters.extend(included(&filters, ResourceType::Group, prefix));
+                of_filters.extend(hidden(ResourceType::Group));
                 groups(self.groups.iter().filter(|group| filters.includes(group)), prefix)
             }
             Target::RestoredGroups => groups(self.restored_groups.iter(), ""),

@@ -30,6 +30,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("cli/src/output", &["apply", "link delete", "link failover", "mirror delete", "node remove"]),
     ("/verify", &["verify"]),
     ("kafka/src/auth/sasl/login", &["verify"]),
+    ("commands/check/", &["check"]),
     ("commands/recover", &["node recover"]),
     ("commands/mod", &["events"]),
     ("commands/spelling", &["link failover"]),

@@ -22,21 +22,27 @@ pub struct Clusters {
 }
 
 impl Clusters {
-    /// Starts the clusters `east` and `west`, and links them through `node`.
-    pub fn link(node: &Node) -> Result<Clusters> {
+    /// Starts the clusters `east` and `west`.
+    pub fn start() -> Result<Clusters> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let start = |name: &str, seed| -> Result<TcpCluster> {
             let settings = |brokers| Settings::new(name, brokers, seed);
             let ports = BROKERS.map(|_| 0);
             let listen = TcpCluster::listen(Ipv4Addr::LOCALHOST.into(), &ports, settings, system_clock());
-            let cluster = runtime.block_on(listen)?;
-            node.cli(&["cluster", "create", name, "--bootstrap-server", &cluster.bootstrap])?;
-            Ok(cluster)
+            Ok(runtime.block_on(listen)?)
         };
-        let (east, west) = (start("east", 1)?, start(WEST, 2)?);
+        Ok(Clusters { east: start("east", 1)?, west: start(WEST, 2)?, _runtime: runtime })
+    }
+
+    /// Starts the clusters, and links them through `node`.
+    pub fn link(node: &Node) -> Result<Clusters> {
+        let clusters = Self::start()?;
+        for (name, cluster) in [("east", &clusters.east), (WEST, &clusters.west)] {
+            node.cli(&["cluster", "create", name, "--bootstrap-server", &cluster.bootstrap])?;
+        }
         let replicas = "--config=mirror.replication.factor=source";
         node.cli(&["link", "create", LINK, "--source", "east", "--destination", WEST, replicas])?;
-        Ok(Clusters { east, west, _runtime: runtime })
+        Ok(clusters)
     }
 
     /// Creates a source topic with ten records in each partition.

@@ -14,33 +14,15 @@ use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, EVERY_PRINCIPAL, Requester, Resource, concerns};
 
 use super::{count, or_ok};
-use crate::doctor::facts::{ClusterFacts, Scope};
-use crate::needs::{Necessity, Reason, verdict};
+use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
+use crate::doctor::grants::{self, Coverage};
+use crate::needs::{Grants, Necessity, Reason, verdict};
 
 /// The search for writers ends after this many, because each may be compared with every mirror.
 const WRITERS_MAX: usize = 100;
 
 pub fn permissions(cluster: &ClusterFacts) -> Vec<Finding> {
-    let mut alike: BTreeMap<_, Vec<&Resource>> = BTreeMap::new();
-    let mut checked = 0;
-    let mut unknown = Vec::new();
-    for (resource, needs) in &cluster.needs {
-        let mut missing = Vec::new();
-        for (operation, need) in needs.iter().filter(|(_, need)| need.is_checked()) {
-            checked += 1;
-            match cluster.is_allowed(resource, *operation) {
-                Some(false) => missing.push((*operation, *need)),
-                None if !cluster.has_no_authorizer() => unknown.push((resource, operation)),
-                _ => {}
-            }
-        }
-        if !missing.is_empty() {
-            alike
-                .entry((resource.kind, resource.pattern, resource.prefix().is_some(), missing))
-                .or_default()
-                .push(resource);
-        }
-    }
+    let checked = cluster.needs.values().flat_map(BTreeMap::values).filter(|need| need.is_checked()).count();
     if checked == 0 {
         return Vec::new();
     }
@@ -48,16 +30,85 @@ pub fn permissions(cluster: &ClusterFacts) -> Vec<Finding> {
     if !cluster.is_reached {
         return vec![Check::Permissions.not_checked(format!("{label} cannot be asked"))];
     }
+    let refusals = refusals(cluster, &cluster.needs);
     let mut findings: Vec<_> =
-        alike.iter().map(|((.., missing), resources)| lacks(cluster, resources, missing)).collect();
-    findings.extend(unknown.first().map(|(resource, operation)| {
-        let number = count(unknown.len(), "permission");
-        let example = describe(&[resource]);
-        Check::Permissions
-            .not_checked(format!("{label} did not report {number}, such as {operation} on {example}"))
-    }));
+        refusals.iter().map(|refusal| lacks(cluster, &refusal.resources, &refusal.missing)).collect();
+    findings.extend(unreported(cluster, &cluster.needs));
     let who = cluster.shown_principal().unwrap_or("Lockstep");
     or_ok(findings, Check::Permissions, format!("{who} has what it needs at {label} ({checked} checked)"))
+}
+
+/// Reports the permissions of both directions that a DENY overrides, or that are unknown.
+pub fn beyond_grants(cluster: &ClusterFacts) -> Vec<Finding> {
+    let needs = cluster.all_needs();
+    let mut findings = Vec::new();
+    for Refusal { resources, missing } in refusals(cluster, &needs) {
+        let operations = Vec::from_iter(missing.iter().map(|(operation, _)| *operation));
+        if !denies(cluster, &resources, &operations).is_empty() {
+            findings.push(lacks(cluster, &resources, &missing));
+        }
+    }
+    findings.extend(unreported(cluster, &needs));
+    findings
+}
+
+/// All missing grants share one warning, because an operator may withhold them on purpose.
+pub fn way_back(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut lacking = Vec::new();
+    for cluster in [&facts.source, &facts.destination].into_iter().filter(|cluster| cluster.is_reached) {
+        findings.extend(unreported(cluster, &cluster.way_back));
+        if !cluster.answered(&cluster.way_back, Some(false)).is_empty() {
+            lacking.push(cluster);
+        }
+    }
+    if lacking.is_empty() {
+        return findings;
+    }
+    let missing = &MissingPermission {
+        deny: None,
+        are_acls_known: false,
+        includes_cluster_action: false,
+        is_principal_known: lacking.iter().all(|cluster| cluster.shown_principal().is_some()),
+    };
+    let message = format!(
+        "the way back needs more access at {}; only a write block, a reversal and a failback use it",
+        Vec::from_iter(lacking.iter().map(|cluster| cluster.label())).join(" and ")
+    );
+    let grants = grants::printed_for_link(scope, facts, Coverage::Missing);
+    let commands = grants.into_iter().flat_map(|grant| grant.commands);
+    findings.push(Diagnosis::OptionalPermissionMissing { missing }.finding(message).with_commands(commands));
+    findings
+}
+
+/// Resources of one type on which the same permissions are refused.
+struct Refusal<'a> {
+    resources: Vec<&'a Resource>,
+    missing: Vec<(Operation, Reason)>,
+}
+
+fn refusals<'a>(cluster: &ClusterFacts, needs: &'a Grants) -> Vec<Refusal<'a>> {
+    let mut alike: BTreeMap<_, Vec<&Resource>> = BTreeMap::new();
+    for refused in cluster.answered(needs, Some(false)).chunk_by(|one, other| one.0 == other.0) {
+        let (resource, ..) = refused[0];
+        let missing = Vec::from_iter(refused.iter().map(|(_, operation, reason)| (*operation, *reason)));
+        alike
+            .entry((resource.kind, resource.pattern, resource.prefix().is_some(), missing))
+            .or_default()
+            .push(resource);
+    }
+    alike.into_iter().map(|((.., missing), resources)| Refusal { resources, missing }).collect()
+}
+
+fn unreported(cluster: &ClusterFacts, needs: &Grants) -> Option<Finding> {
+    let unknown = cluster.answered(needs, None);
+    let (resource, operation, _) = unknown.first().filter(|_| !cluster.has_no_authorizer())?;
+    Some(Check::Permissions.not_checked(format!(
+        "{} did not report {}, such as {operation} on {}",
+        cluster.label(),
+        count(unknown.len(), "permission"),
+        describe(&[resource])
+    )))
 }
 
 fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation, Reason)]) -> Finding {
@@ -77,21 +128,10 @@ fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation,
         cluster.label(),
         Vec::from_iter(purposes).join(" or "),
     );
-    let is_cause = |acl: &&Acl| {
-        acl.permission == Permission::Deny
-            && (cluster.is_own(&acl.principal) || &*acl.principal == EVERY_PRINCIPAL)
-            && operations.iter().any(|operation| concerns(acl, *operation))
-            && {
-                let denied = Resource::of(acl);
-                resources.iter().any(|resource| denied.covers(resource))
-            }
-    };
-    // A caller without access to the cluster does not see its ACLs.
-    let acls = if cluster.bootstrap.is_some() { cluster.listed_acls() } else { None };
-    let denies: Vec<&Acl> = acls.into_iter().flatten().filter(is_cause).collect();
+    let denies = denies(cluster, resources, &operations);
     let missing = &MissingPermission {
         deny: denies.first().map(ToString::to_string),
-        are_acls_known: acls.is_some(),
+        are_acls_known: shown_acls(cluster).is_some(),
         includes_cluster_action: operations.contains(&Operation::ClusterAction),
         is_principal_known: cluster.shown_principal().is_some(),
     };
@@ -102,6 +142,25 @@ fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation,
     let commands =
         denies.iter().map(|deny| cluster.revoke(deny)).chain(cluster.grant(resources, &operations));
     diagnosis.finding(message).with_commands(commands)
+}
+
+/// A caller without access to the cluster does not see its ACLs.
+fn shown_acls(cluster: &ClusterFacts) -> Option<&BTreeSet<Acl>> {
+    cluster.listed_acls().filter(|_| cluster.bootstrap.is_some())
+}
+
+/// Returns the ACLs that override a grant of these permissions.
+fn denies<'a>(cluster: &'a ClusterFacts, resources: &[&Resource], operations: &[Operation]) -> Vec<&'a Acl> {
+    let is_cause = |acl: &&Acl| {
+        acl.permission == Permission::Deny
+            && (cluster.is_own(&acl.principal) || &*acl.principal == EVERY_PRINCIPAL)
+            && operations.iter().any(|operation| concerns(acl, *operation))
+            && {
+                let denied = Resource::of(acl);
+                resources.iter().any(|resource| denied.covers(resource))
+            }
+    };
+    shown_acls(cluster).into_iter().flatten().filter(is_cause).collect()
 }
 
 fn describe(resources: &[&Resource]) -> String {

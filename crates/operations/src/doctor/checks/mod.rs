@@ -23,7 +23,7 @@ use catalog::{Catalog, Cluster};
 use codes::doctor::{self, Check};
 
 use super::facts::{ClusterFacts, LinkFacts, Scope};
-use super::grants;
+use super::grants::{self, Coverage};
 use crate::{shell, views};
 
 /// The number of findings that one check reports. More would not be read.
@@ -48,6 +48,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         clusters::rebuilt(scope.catalog, destination),
         access::permissions(source),
         access::permissions(destination),
+        access::way_back(scope, facts),
         clusters::link_capabilities(scope, facts),
         clusters::restores(facts),
         clusters::slow_nodes(scope.catalog, &facts.snapshot),
@@ -67,7 +68,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
     ];
     findings.push(problems::remaining(scope, &assessed, &findings));
     findings.push(failover::majority(facts));
-    let acl_grants = grants::printed_for_link(scope, facts);
+    let acl_grants = grants::printed_for_link(scope, facts, Coverage::All);
     let topic = scope.topic.map(|topic| format!("topic '{topic}' on ")).unwrap_or_default();
     DoctorReport {
         subject: format!(
@@ -84,6 +85,29 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         acl_commands: commands(&acl_grants),
         acl_grants,
     }
+}
+
+/// Returns the findings that apply before a link runs. The caller reports the permissions that a grant would give.
+pub fn planned_link(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for cluster in [&facts.source, &facts.destination] {
+        findings.push(clusters::connection(cluster, |flags| scope.link_command("update", flags)));
+        findings.push(access::beyond_grants(cluster));
+    }
+    findings.push(clusters::link_capabilities(scope, facts));
+    findings.push(clusters::socket_buffers(&facts.source));
+    // Without its grants, a link cannot read what these checks need.
+    if !facts.source.lacks_essentials() && !facts.destination.lacks_essentials() {
+        findings.push(clusters::restores(facts));
+        // Their advice is about the filters of an existing link.
+        let filters = syncs::filters(scope, facts).into_iter();
+        findings.push(filters.map(|finding| Finding { advice: None, ..finding }).collect());
+    }
+    if let Some(Ok(preview)) = &facts.acl_preview {
+        findings.push(Vec::from_iter(syncs::needed_grants(&facts.destination, &preview.findings)));
+    }
+    findings.push(schemas::registries(scope, facts));
+    ordered(findings)
 }
 
 pub fn cluster(

@@ -179,7 +179,7 @@ fn is_reported_by_task(facts: &LinkFacts, access: &AccessFindings) -> bool {
     reported.any(|problem| Some(problem) == own.as_ref())
 }
 
-fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<Finding> {
+pub fn needed_grants(destination: &ClusterFacts, access: &AccessFindings) -> Option<Finding> {
     let message = access.grants_message()?;
     let closes_cluster = access.needed_grants.contains(&Resource::cluster());
     let mut commands = Vec::from_iter(closes_cluster.then(|| destination.grant_administrator()));

@@ -96,11 +96,13 @@ impl Fixture {
         self.wait(arguments, |report| problem(report, text).is_none().then_some(()))
     }
 
+    /// Waits until the only problem is the way back, whose grants the caller has withheld.
     pub fn wait_all_ok(&self) -> Result<()> {
         self.wait(&["--link", LINK], |report| {
             let is_ready =
                 report["failover"]["readiness"] == "READY" && report["failover"]["lost_offsets"] == 0;
-            (is_ready && problem(report, "").is_none()).then_some(())
+            let problems = findings(report).filter(|finding| finding["severity"] != "OK").count();
+            (is_ready && problems == 1 && problem(report, "the way back needs").is_some()).then_some(())
         })
     }
 
@@ -145,7 +147,7 @@ fn problem<'a>(report: &'a Value, text: &str) -> Option<&'a Value> {
     })
 }
 
-fn send_requests(admin: &str, flags: &[&str]) -> Result<()> {
+pub fn send_requests(admin: &str, flags: &[&str]) -> Result<()> {
     let values =
         |name: &'static str| flags.windows(2).filter(move |pair| pair[0] == name).map(|pair| pair[1]);
     let allowed = values("--allow-principal").map(|who| format!("ALLOW {who}"));

@@ -1,7 +1,7 @@
 //! Tests `lockstep doctor`. Lockstep starts with only the ACLs of `--print-acls`. Each case then takes one thing away,
 //! runs the printed fix, and sees the finding go.
 
-mod fixture;
+pub(crate) mod fixture;
 mod way_back;
 
 use std::fs;
