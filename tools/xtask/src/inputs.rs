@@ -168,16 +168,16 @@ fn imported_modules<'a>(code: &str, own_folder: &str, known: &BTreeSet<&'a str>)
     known.iter().copied().filter(is_named).collect()
 }
 
-/// Returns the files and folders in `docs/` and `deploy/` that string literals name. A path with a placeholder stands
-/// for the folder before the placeholder.
+/// Returns the README, and the files and folders in `docs/` and `deploy/`, if string literals name them. A path with a
+/// placeholder stands for the folder before the placeholder.
 fn named_places(code: &str) -> impl Iterator<Item = &str> {
     let literals = code.split('"').map(|text| text.trim_start_matches("../"));
-    literals.filter(|text| text.starts_with("docs/") || text.starts_with("deploy/")).map(|path| {
-        match path.split_once('{') {
+    literals.filter(|text| ["README.md", "docs/", "deploy/"].iter().any(|start| text.starts_with(start))).map(
+        |path| match path.split_once('{') {
             Some((fixed, _)) => fixed.trim_end_matches(|letter| letter != '/'),
             None => path,
-        }
-    })
+        },
+    )
 }
 
 #[cfg(test)]

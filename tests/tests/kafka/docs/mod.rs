@@ -2,4 +2,5 @@
 
 pub(crate) mod console;
 pub(crate) mod demo;
+mod five_steps;
 pub(crate) mod walkthroughs;

@@ -241,14 +241,18 @@ fn quote(comment: &str) -> Result<String> {
     Ok(commands)
 }
 
-fn shell(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Command {
+pub(super) fn shell(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Command {
     let mut command = Command::new("sh");
     command.args(["-eu", "-c", lines]).current_dir(work).envs(environment);
     command
 }
 
 /// Returns the standard output and the standard error.
-fn run_commands(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Result<(String, String)> {
+pub(super) fn run_commands(
+    lines: &str,
+    work: &Path,
+    environment: &BTreeMap<&str, String>,
+) -> Result<(String, String)> {
     let output = shell(lines, work, environment).output().context("run a shell")?;
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if !output.status.success() {
@@ -259,7 +263,7 @@ fn run_commands(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) 
 }
 
 /// Creates a directory with the `lockstep` binary and Kafka's scripts.
-fn tools(directory: &Path) -> Result<PathBuf> {
+pub(super) fn tools(directory: &Path) -> Result<PathBuf> {
     let bin = directory.join("bin");
     fs::create_dir(&bin).context("make a directory")?;
     symlink(fs::canonicalize(find_binary()?).context("the binary")?, bin.join("lockstep")).context("link")?;
@@ -278,7 +282,7 @@ fn tools(directory: &Path) -> Result<PathBuf> {
     Ok(bin)
 }
 
-fn path(first: &Path) -> Result<String> {
+pub(super) fn path(first: &Path) -> Result<String> {
     Ok(format!("{}:{}", first.display(), std::env::var("PATH").context("PATH")?))
 }
 
