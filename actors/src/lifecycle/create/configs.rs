@@ -7,7 +7,7 @@ use catalog::MirrorTopic;
 use data_path::clusters::topic_configs::{self, alter, search};
 use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
 use data_path::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
-use data_path::config::topic::{self, BOUND_BEFORE_3_6, overrides};
+use data_path::config::topic::{self, BOUND_BEFORE_3_6, inherited, overrides};
 use data_path::support::concurrency::together;
 use kafka::api::create_topics::{self, CreatedTopic};
 use kafka::api::topics::{self, TopicAdminError};
@@ -40,6 +40,14 @@ pub(crate) async fn create(
     include: &BTreeSet<String>,
     validate_only: bool,
 ) -> Result<(Reasons, CreatedTopic), TopicAdminError> {
+    let inherited = inherited::keys(&mirror.configs);
+    if !inherited.is_empty() {
+        match request(destination, mirror, inherited, validate_only).await {
+            // A policy can demand a key that the former topic did not set.
+            Err(TopicAdminError::Refused { code: INVALID_CONFIG | ErrorCode::POLICY_VIOLATION, .. }) => {}
+            other => return other.map(|effective| (Reasons::new(), effective)),
+        }
+    }
     let (code, message) = match request(destination, mirror, BTreeSet::new(), validate_only).await {
         Err(TopicAdminError::Refused {
             code: code @ (INVALID_CONFIG | ErrorCode::POLICY_VIOLATION),

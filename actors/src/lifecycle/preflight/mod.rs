@@ -172,7 +172,7 @@ fn topic_configs(
             Some("an exact copy requires Lockstep's value")
         } else if ALWAYS.contains(&key.as_str()) {
             Some("it always follows the source")
-        } else if key == overrides::KEY {
+        } else if key == overrides::KEY || key == data_path::config::topic::inherited::KEY {
             Some("Lockstep manages this key")
         } else if retention::LIMITS.contains(&key.as_str()) {
             if include.contains(key) {

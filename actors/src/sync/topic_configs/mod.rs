@@ -364,9 +364,11 @@ fn adjust_for_temporary_policy(
             }
         }
     } else if !deletes && temporary_cleanup_policy::is_in_effect(mirror, destination_configs) {
-        // A retention that is synced already has the source's value in `changes`, and keeps it.
+        // If the source has changed a synced retention since the creation, `changes` has its value and keeps it.
         for (key, value) in temporary_cleanup_policy::original_retention(mirror) {
-            changes.entry(key).or_insert(value);
+            if changes.get(&key).is_none_or(|synced| synced.as_ref() == mirror.configs.get(&key)) {
+                changes.insert(key, value);
+            }
         }
     }
 }

@@ -102,3 +102,22 @@ fn a_compacted_mirror_keeps_the_temporary_policy_until_its_prefix_is_trimmed() {
     assert_eq!(change(false, &temporary, false), back, "a stop restores the configs");
     assert_eq!(change(true, &own, true), "");
 }
+
+#[test]
+fn an_inherited_retention_returns_to_the_brokers_after_the_temporary_policy() {
+    let created =
+        [("cleanup.policy", "compact"), ("retention.ms", "5"), (topic::inherited::KEY, "retention.ms")];
+    let prefix = Some(catalog::Prefix { log_start: 9, settled: true });
+    let mirror = MirrorTopic {
+        configs: topic::values(&configs(&created)),
+        partitions: vec![catalog::model::MirrorPartition { prefix, ..Default::default() }],
+        ..MirrorTopic::default()
+    };
+    let temporary = configs(&temporary_cleanup_policy::CONFIGS);
+    for (at_source, expected) in [("5", None), ("6", Some("6"))] {
+        let source = configs(&[created[0], ("retention.ms", at_source)]);
+        let mut changes = changes(["retention.ms"].into_iter(), &source, &temporary);
+        adjust_for_temporary_policy(&mirror, &source, &temporary, true, &mut changes);
+        assert_eq!(changes["retention.ms"].as_deref(), expected);
+    }
+}

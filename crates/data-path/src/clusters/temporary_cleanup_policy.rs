@@ -16,7 +16,7 @@ use catalog::{Catalog, Feature, Link, LinkId, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 use settings::link_keys::GAP_FILL_MARKERS_MAX;
 
-use crate::config::topic::cleaning;
+use crate::config::topic::{cleaning, inherited};
 
 const POLICY: &str = "cleanup.policy";
 const RETENTIONS: [&str; 2] = ["retention.ms", "retention.bytes"];
@@ -64,7 +64,9 @@ pub fn is_in_effect(mirror: &MirrorTopic, destination_configs: &BTreeMap<String,
 /// Returns the retention to restore together with the policy: the values that the mirror was created with, or
 /// `None` for the broker default.
 pub fn original_retention(mirror: &MirrorTopic) -> BTreeMap<String, Option<String>> {
-    RETENTIONS.map(|key| (key.to_owned(), mirror.configs.get(key).cloned())).into()
+    let inherited = inherited::keys(&mirror.configs);
+    let own_value = |key: &str| mirror.configs.get(key).filter(|_| !inherited.contains(key)).cloned();
+    RETENTIONS.map(|key| (key.to_owned(), own_value(key))).into()
 }
 
 /// Returns the changes that restore the original policy and retention without reading the source. They are

@@ -2,7 +2,7 @@
 
 use api_model::ConfigEntry;
 use catalog::{Link, MirrorTopic};
-use data_path::config::topic::{self, overrides, retention};
+use data_path::config::topic::{self, inherited, overrides, retention};
 use settings::topic::synced_topic_configs;
 
 /// Returns the mirror's configs that neither follow the source nor are held by Lockstep.
@@ -13,6 +13,7 @@ pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {
         !(synced.contains(key)
             || settings::topic::ALWAYS.contains(&key.as_str())
             || topic::is_held(key)
+            || key == inherited::KEY
             || key == overrides::KEY)
     });
     // Only a reversal can override other keys.

@@ -107,6 +107,12 @@ fn failback(fixture: &LinkFixture) -> Result<()> {
 fn return_to_east(LinkFixture { east, west, node, .. }: &LinkFixture) -> Result<()> {
     let one = run(node, &format!("mirror reverse-and-start single --link {BACK} --yes --wait=2m"))?;
     let all = run(node, &format!("link promote {BACK} --reverse --yes --wait=2m"))?;
+    // West has changed this one key of the restored topic. East's brokers decide about the others, as before.
+    wait_until("the restored topic sets only one key", LIMIT, || {
+        let own = own_topic_configs(&east.bootstrap(), "restored")?;
+        ensure!(own.keys().eq(["retention.bytes"]), "{own:?}");
+        Ok(())
+    })?;
     let archives = ["archive", "restored", "single"];
     for topic in archives {
         set_topic_config(&east.bootstrap(), topic, RETENTION, WEEK)?;

@@ -163,6 +163,9 @@ impl<'a> Draft<'a> {
             let warning = revert::keep_settings(stopped, self.is_restore(), &mut self.configs);
             self.config_warnings.extend(warning);
         }
+        if self.is_restore() {
+            topic::inherited::record(&mut self.configs, &self.old.configs);
+        }
         Ok(())
     }
 

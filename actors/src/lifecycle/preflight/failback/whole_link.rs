@@ -14,6 +14,7 @@ use consensus::Applied;
 use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
+use data_path::config::topic::inherited;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::concurrency::together;
 use futures_util::future::BoxFuture;
@@ -468,6 +469,9 @@ impl<'a> FailbackPlanner<'a> {
         let mut warnings =
             restore_warnings(&self.clients.source, &self.clients.destination, back, &topics).await;
         for plan in restores {
+            if !self.catalog.supports(Feature::Routes) {
+                plan.command.mirror.configs.remove(inherited::KEY);
+            }
             plan.config_warnings.extend(warnings.remove(&plan.command.mirror.mirror.topic));
         }
         plans

@@ -4,12 +4,14 @@
 //! - [`left_out`] describes a config that a destination has refused or ignored.
 //! - [`retention`] decides whether one set of configs deletes records that another set keeps.
 //! - [`overrides`] holds the values that one mirror has in place of its source's.
+//! - [`inherited`] lists the keys that a restored topic leaves to its brokers.
 //! - [`reversal`] decides which values a former source keeps.
 //! - [`foreign`], [`durability`] and [`unwritable`] find the values that put a mirror at risk.
 
 pub mod cleaning;
 pub mod durability;
 pub mod foreign;
+pub mod inherited;
 pub mod left_out;
 pub mod overrides;
 pub mod retention;
@@ -117,7 +119,7 @@ pub fn values(configs: &BTreeMap<String, ConfigValue>) -> Values {
 
 /// Returns false for the keys that Lockstep stores among a mirror's configs and never sends to a broker.
 pub fn is_topic_config(key: &str) -> bool {
-    ![START_OFFSET.name, GAP_FILL.name, overrides::KEY].contains(&key)
+    ![START_OFFSET.name, GAP_FILL.name, overrides::KEY, inherited::KEY].contains(&key)
 }
 
 pub fn is_held(key: &str) -> bool {
