@@ -108,7 +108,9 @@ impl fmt::Display for Wait {
             Self::Gate => f.write_str("its node to hold a lease: the Raft leader does not respond"),
             Self::PausedLink => f.write_str("the link to be resumed"),
             Self::SetUp(wait) => wait.fmt(f),
-            Self::Prefix => f.write_str("the missing prefix to be filled and durably trimmed"),
+            Self::Prefix => {
+                f.write_str("the offsets before the source's first record to be filled and deleted")
+            }
             Self::Acls { side, cause } => {
                 let step = match side {
                     Side::Source => "the source's ACLs to be read",

@@ -128,4 +128,6 @@ pub struct UnmirroredTopics {
 pub struct UnmirroredTopic {
     pub source_topic_name: String,
     pub reason: String,
+    /// True if the topic is a running mirror of the reverse link.
+    pub reversed: bool,
 }

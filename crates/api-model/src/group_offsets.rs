@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use super::states::GroupOffsetState;
 use crate::open_enum::open_enums;
 
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffsets {
     /// The number of synced groups that have committed offsets in the link's mirrored topics.
     pub consumer_groups: usize,
@@ -29,6 +29,20 @@ pub struct GroupOffsets {
     /// The number of promoted topics, which the comparison leaves out.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promoted_topics: Option<usize>,
+    /// With `stopped`, the consumer groups' offsets in the topics of stopped mirrors, up to 10000. `more_stopped` counts
+    /// the rest. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stopped: Vec<StoppedOffsetRow>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub more_stopped: Option<usize>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct StoppedOffsetRow {
+    pub consumer_group_id: String,
+    pub mirror_topic_name: String,
+    pub partition: i32,
+    pub destination_offset: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

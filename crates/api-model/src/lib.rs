@@ -65,7 +65,7 @@ pub use forecasts::{CopyProgress, FillForecast, TopicFill};
 pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{
     GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsetRow, LateOffsets, LateOutcome, ResetGroup,
-    ResetResult, SyncLateGroup,
+    ResetResult, StoppedOffsetRow, SyncLateGroup,
 };
 pub use kept_copies::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 pub use link_operations::{

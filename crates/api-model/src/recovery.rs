@@ -64,6 +64,9 @@ pub struct RecoveryPlan {
     pub topics: BTreeMap<String, Vec<String>>,
     /// Each `key=value` that a failover may set on one of these topics.
     pub topic_configs: Vec<String>,
+    /// The topics of each entry of `topic_configs` that does not apply to all topics.
+    #[serde(default)]
+    pub topics_by_config: BTreeMap<String, Vec<String>>,
     /// The ACLs that a failover may create, and that the destination is not known to have.
     pub acls: Vec<String>,
     /// The time for which the request waits until the former fleet can change nothing.

@@ -161,6 +161,11 @@ impl<'a> Routes<'a> {
         hops.filter(move |hop| hop.is_copy() && *hop.mirror.source_topic == *topic)
     }
 
+    /// Returns true if a source topic of the link is a running mirror of the reverse link.
+    pub fn is_mirrored_back(self, link: &Link, source_topic: &str) -> bool {
+        self.reversal(link, source_topic).is_some_and(|hop| !hop.mirror.is_fenced())
+    }
+
     /// Returns the mirror that a failback or a reversal has made of a source topic of the link. It may have stopped since.
     pub fn reversal(self, link: &Link, source_topic: &str) -> Option<Hop<'a>> {
         self.mirrors_at(&link.source_cluster_id, source_topic).find(|hop| hop.link.is_reverse_of(link))

@@ -117,7 +117,13 @@ async fn observe(
     consumers.retain(|topic, _| growth.ends.contains_key(topic));
     let mut sentences = Vec::new();
     if !growth.grown.is_empty() {
-        let topics = api_model::text::named("topic", growth.grown.keys(), MESSAGE_NAMES_MAX);
+        // The risk's message starts with all its topics.
+        let place = match consumers.keys().all(|topic| growth.grown.contains_key(topic)) {
+            true => String::new(),
+            false => {
+                format!(" to {}", api_model::text::named("topic", growth.grown.keys(), MESSAGE_NAMES_MAX))
+            }
+        };
         let ids = producer_ids(context, growth).await;
         let ids = if ids.is_empty() {
             String::new()
@@ -125,7 +131,7 @@ async fn observe(
             format!(" (among them the producer ids {})", ids.join(", "))
         };
         sentences.push(format!(
-            "producers{ids} still write to {topics} at the source, and those records are not mirrored"
+            "producers{ids} still write{place} at the source, and those records are not mirrored"
         ));
     }
     if !consumers.is_empty() {

@@ -64,6 +64,7 @@ mod round;
 mod scan;
 pub(crate) mod share_groups;
 mod stop_record;
+pub mod stopped;
 pub(crate) mod task;
 mod unsynced;
 

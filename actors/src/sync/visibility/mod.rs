@@ -72,7 +72,14 @@ impl List {
             Self::Topics => RiskKind::TopicsHidden,
             Self::Groups => RiskKind::GroupsHidden,
         };
-        RiskChange::of_link(kind, describe(hidden).map(ObservedRisk::new))
+        let mut observed = describe(hidden).map(ObservedRisk::new);
+        // The risk lists its groups only if no pattern hides further ones.
+        if let (Self::Groups, Some(risk)) = (self, &mut observed)
+            && hidden.iter().all(|group| group.prefix().is_none())
+        {
+            risk.groups = hidden.iter().map(|group| &group.name).collect();
+        }
+        RiskChange::of_link(kind, observed)
     }
 
     /// Probes the list for a dry run. Unless it finds a hidden name by `deadline`, the task's last result stands.

@@ -84,4 +84,16 @@ pub(super) fn assign(link: &Link, findings: &mut [Finding]) {
         };
         finding.cause = CAUSES.into_iter().find(explains);
     }
+    explain_hidden_groups(findings);
+}
+
+/// The offset sync fails for a hidden group that it has synced before. That error has the fix, and raises the alert.
+fn explain_hidden_groups(findings: &mut [Finding]) {
+    let refusals = findings.iter().filter(|finding| finding.kind == NotAuthorized);
+    let refused: BTreeSet<Arc<str>> = refusals.flat_map(|finding| finding.groups.first.clone()).collect();
+    for finding in findings {
+        if finding.kind == GroupsHidden && finding.has_only_groups(|group| refused.contains(group)) {
+            finding.cause = Some(NotAuthorized);
+        }
+    }
 }

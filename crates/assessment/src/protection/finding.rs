@@ -96,6 +96,13 @@ impl Finding {
         !self.row().is_routine && self.cause.is_none()
     }
 
+    /// Returns true if the problem concerns nothing but groups, and each is named and passes the test.
+    pub fn has_only_groups(&self, test: impl Fn(&str) -> bool) -> bool {
+        let Names { first, count } = &self.groups;
+        let are_all_named = *count > 0 && *count == first.len() as u64;
+        are_all_named && self.topics.count == 0 && first.iter().all(|group| test(group))
+    }
+
     pub fn fix(&self, link: &Link) -> String {
         let only_topic = self.topics.first.first().filter(|_| self.topics.count == 1);
         match self.cause {
@@ -106,6 +113,10 @@ impl Finding {
 
     /// Returns the detail, preceded by the first topics and groups.
     pub fn message(&self) -> String {
+        // This detail names its groups, because it also serves as the cause of an aspect.
+        if self.kind == ProblemKind::GroupsHidden {
+            return self.detail.clone();
+        }
         let names: Vec<String> =
             named("topic", &self.topics).into_iter().chain(named("group", &self.groups)).collect();
         if names.is_empty() { self.detail.clone() } else { format!("{}: {}", names.join(", "), self.detail) }

@@ -207,8 +207,9 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
         Finding::new(MirrorDeleted, "the mirror was deleted or reversed, and is not created again");
     let knows_ids = catalog.supports(Feature::DeletedTopics);
     let is_reversed = |topic: &str| catalog.routes().reversal(link, topic).is_some();
+    let needs_mirror = |topic: &str| lacks_mirror(topic) && !catalog.routes().is_mirrored_back(link, topic);
     let (doubtful, chosen): (Vec<_>, Vec<_>) =
-        deleted.filter(|topic| lacks_mirror(topic)).partition(|topic| {
+        deleted.filter(|topic| needs_mirror(topic)).partition(|topic| {
             knows_ids
                 && link.deleted_mirror_id(topic).is_none()
                 && !is_reversed(topic)

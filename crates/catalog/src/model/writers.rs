@@ -56,8 +56,8 @@ impl FenceDecision {
         let Self::Needed(reason) = self else { return None };
         ends.iter().any(|end| end.log_end > end.records_end).then(|| {
             format!(
-                "it ends in a fence marker, because {reason}; a reader that waits for the record at the last offset \
-                 needs one more record in each partition"
+                "it ends in an empty offset that blocks late copies, because {reason}; a reader that waits for that \
+                 offset needs one more record in each partition"
             )
         })
     }

@@ -51,16 +51,20 @@ impl LinkRecord {
         synced.chain(stops.flat_map(|stop| &stop.steps.acls).flat_map(|owed| &owed.value))
     }
 
-    /// Returns each key and value that the recovered link may set on one of its topics without its source.
-    pub fn topic_configs(&self) -> BTreeSet<(&String, &String)> {
-        let mut configs = BTreeSet::new();
+    /// Returns each key and value that the recovered link may set without its source, and the topics that may get it.
+    pub fn topic_configs(&self) -> BTreeMap<(&String, &String), BTreeSet<&str>> {
+        let mut configs: BTreeMap<_, BTreeSet<&str>> = BTreeMap::new();
         for mirror in self.link.mirrors.values().chain(self.link.kept_copies.values()) {
-            configs.extend(mirror.configs.iter().chain(&mirror.overridden_source_configs));
-            configs.extend(mirror.replaced_configs.iter().map(|(key, replaced)| (key, &replaced.original)));
+            let originals = mirror.replaced_configs.iter().map(|(key, replaced)| (key, &replaced.original));
+            for config in mirror.configs.iter().chain(&mirror.overridden_source_configs).chain(originals) {
+                configs.entry(config).or_default().insert(&mirror.name);
+            }
         }
-        let stops = self.rest.unfinished.values().flat_map(|stops| stops.topics.values());
-        for (key, owed) in stops.flat_map(|stop| &stop.steps.configs).flat_map(|owed| &owed.value) {
-            configs.extend(owed.wanted.iter().map(|value| (key, value)));
+        for (topic, stop) in self.rest.unfinished.values().flat_map(|stops| stops.topics.iter()) {
+            for (key, owed) in stop.steps.configs.iter().flat_map(|owed| &owed.value) {
+                let Some(value) = &owed.wanted else { continue };
+                configs.entry((key, value)).or_default().insert(topic);
+            }
         }
         configs
     }

@@ -1,5 +1,6 @@
 //! `lockstep link recover`: lists the recovery records of a cluster, or rebuilds a link from one.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -114,11 +115,25 @@ fn last_change(row: &RecoveryRecordRow) -> String {
     output::or_unknown(written_at_ms.map(|ms| times::with_age(&output::time(ms))))
 }
 
+/// Returns one line for the configs of all topics, and one for each set of topics that has others.
+fn topic_configs(plan: &RecoveryPlan) -> impl Iterator<Item = String> {
+    let mut by_topics: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for config in &plan.topic_configs {
+        by_topics.entry(plan.topics_by_config.get(config)).or_default().push(config);
+    }
+    by_topics.into_iter().map(|(topics, configs)| match topics {
+        Some(topics) => {
+            format!("{} for {}", configs.join(" "), named("topic", topics.iter(), REVIEW_NAMES_MAX))
+        }
+        None => configs.join(" "),
+    })
+}
+
 /// Lists every ACL, because a shortened list could hide a forged one. The summary follows, next to the prompt.
 fn describe(plan: &RecoveryPlan) -> String {
     let mut rows = Vec::from_iter(plan.acls.iter().map(|acl| ("New ACL", acl.clone())));
     rows.extend(plan.configs.iter().map(|(key, value)| ("Config", format!("{key}={value}"))));
-    rows.extend(plan.topic_configs.iter().map(|config| ("Topic config", config.clone())));
+    rows.extend(topic_configs(plan).map(|line| ("Topic config", line)));
     for (status, topics) in &plan.topics {
         rows.push(("Mirrors", format!("{status}: {}", named("topic", topics.iter(), REVIEW_NAMES_MAX))));
     }

@@ -275,12 +275,8 @@ mod tests {
             let status = GroupOffsets {
                 consumer_groups: 2,
                 out_of_step: rows.to_vec(),
-                more_out_of_step: 0,
-                in_step: Vec::new(),
-                more_in_step: None,
                 errors,
-                remarks: Vec::new(),
-                promoted_topics: None,
+                ..GroupOffsets::default()
             };
             outcome("l", &status).err().map(|failure| (failure.message, failure.hint.unwrap_or_default()))
         };

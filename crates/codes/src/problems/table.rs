@@ -73,7 +73,7 @@ table! {
         "If an application needs the topic, run 'lockstep mirror create TOPIC --link LINK'. Otherwise exclude it in \
          auto.create.mirror.topics.filters.";
     MirrorDeleted(Notice, LeavesOut) in TopicNotMirrored:
-        "The mirror of a selected topic was deleted or reversed.",
+        "The mirror of a selected topic was deleted, or was reversed and has stopped since.",
         "Auto-create skips the topic, and the loss does not count it.",
         "If this link should protect the topic again, run 'lockstep mirror create TOPIC --link LINK'.";
     MirrorNotReady(Warning, HidesLoss) in MirrorNotReady:
@@ -326,7 +326,8 @@ table! {
         "The source topic of a stopped mirror grew within the last minute, or a group still consumes it. \
          Lockstep checks every 10 s while the source responds.",
         "Their records and commits do not reach the destination.",
-        "Stop these clients, and start them at the destination. A failback can export their records.";
+        "Stop these clients, and start them at the destination. A failback can export their records. After a \
+         drill, run 'lockstep link revert LINK' instead.";
     OffsetsNotOrdered(Warning, None) in OffsetsNotOrdered:
         "The link orders its offsets, but a mirror may lack results of the work that they cover.",
         "A group can skip work after a failover.",

@@ -5,8 +5,8 @@
 
 use actors::lifecycle::preflight::PreflightError;
 use actors::sync::group_offsets::report::{self, OffsetReport};
-use actors::sync::group_offsets::{late, reset};
-use api_model::{LateOffsets, ResetResult};
+use actors::sync::group_offsets::{late, reset, stopped};
+use api_model::{GroupOffsets, LateOffsets, ResetResult};
 use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
@@ -78,4 +78,9 @@ pub async fn compare(api: &Api, catalog: &Catalog, link: &Link) -> Result<Offset
     let owners = snapshot.links.remove(&link.id).and_then(|link| link.group_states).unwrap_or_default();
     let comparison = report::compare(&api.clients, catalog, link, &owners, api.clock.now_ms());
     within(CHECK_TIMEOUT, either_cluster_of(link), comparison).await
+}
+
+/// Reads the destination's offsets in the topics of stopped mirrors.
+pub async fn of_stopped(api: &Api, catalog: &Catalog, link: &Link) -> Result<GroupOffsets, PreflightError> {
+    within(CHECK_TIMEOUT, destination_of(link), stopped::read(&api.clients, catalog, link)).await
 }

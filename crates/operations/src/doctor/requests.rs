@@ -93,6 +93,7 @@ pub fn unmirrored_topics<'a>(
         let observed = snapshot.link(link);
         let row = |name: String| UnmirroredTopic {
             reason: why_unmirrored(link, filters.as_ref(), observed.as_ref(), &name),
+            reversed: catalog.routes().is_mirrored_back(link, &name),
             source_topic_name: name,
         };
         Ok(UnmirroredTopics { topics: names.into_iter().take(UNMIRRORED_MAX).map(row).collect(), more })

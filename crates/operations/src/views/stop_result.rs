@@ -257,6 +257,6 @@ mod tests {
         mirror.stop.as_mut().unwrap().ends[0].log_end = 11;
         let result = of(&mirror).unwrap();
         assert_eq!(result.fence_reason.as_deref(), Some("node 'n2' did not acknowledge the stop"));
-        assert!(result.summary.contains("ends in a fence marker, because node 'n2'"), "{}", result.summary);
+        assert!(result.summary.contains("blocks late copies, because node 'n2'"), "{}", result.summary);
     }
 }

@@ -43,7 +43,7 @@ pub const CONTEXTS: &[(&str, &[&str])] = &[
     ("/failback", &["link failback"]),
     ("/failback/revert", &["link revert"]),
     ("/promotion", &["link promote"]),
-    ("views/link_operation/plan", &["link promote"]),
+    ("views/link_operation/", &["link promote"]),
     ("codes/src/problems/", &["link failover", "link promote", "mirror failover", "mirror promote"]),
     ("codes/src/doctor/", &["doctor"]),
     ("doctor/checks/", &["doctor"]),

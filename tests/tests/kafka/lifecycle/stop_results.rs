@@ -114,12 +114,12 @@ fn failovers(fixture: &mut LinkFixture) -> Result<()> {
     let said = stop(&fixture.node, "failover", &["idle"])?;
     ensure!(said.contains("the last known lag was 0 offsets"), "{said}");
     ensure!(
-        said.contains("ends in a fence marker") && said.contains("could not rule out that a request"),
+        said.contains("ends in an empty offset") && said.contains("could not rule out that a request"),
         "{said}"
     );
     ensure!(reader.log_end("idle", 0)? > i64::from(RECORDS), "the reported fence is not there");
     let described = fixture.node.cli(&["mirror", "describe", "idle", "--link", LINK])?;
-    ensure!(described.contains("fence marker") && described.contains("last known lag"), "{described}");
+    ensure!(described.contains("empty offset") && described.contains("last known lag"), "{described}");
     Ok(())
 }
 

@@ -12,6 +12,7 @@
 pub mod block;
 mod consent;
 pub(super) mod facts;
+mod leftovers;
 mod mirrors;
 mod needs;
 pub(super) mod read;

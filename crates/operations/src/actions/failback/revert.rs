@@ -17,7 +17,7 @@ use settings::filters::Filters;
 use super::consent::Consent;
 use super::facts::{FailbackFacts, FailbackScope, WriteAccess};
 use super::whole_link::hand_over_plans;
-use super::{read, topics};
+use super::{leftovers, read, topics};
 use crate::actions::link_operation::{self, Decision, describe, skipping};
 use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
@@ -50,7 +50,10 @@ pub fn start<'a>(
             true => Some(read::link(api, revert.scope(), &itself, validate_only).await?),
             false => None,
         };
-        let (decision, planned) = revert.decide(facts)?;
+        let (mut decision, planned) = revert.decide(facts)?;
+        if validate_only && decision.plan.refusal().is_none() {
+            decision.plan.warnings.extend(leftovers::warning(api, catalog, link).await);
+        }
         let row = link_operation::start(api, link, decision, validate_only).await?;
         if !validate_only {
             hand_over_plans(api, link, planned).await;
@@ -228,9 +231,8 @@ fn unprotected_warning(planned: &[PlannedTopic]) -> Option<String> {
     let offsets: i64 = restored.iter().map(|topic| topic.copied_offsets).sum();
     let seconds = offsets / ASSUMED_OFFSETS_PER_S + 1;
     Some(format!(
-        "nothing protects {} until up to {offsets} offsets are copied again, which takes {} at {ASSUMED_OFFSETS_PER_S} \
-         records a second, plus any fill",
-        text::named("topic", restored.iter().map(|topic| &topic.name), MESSAGE_NAMES_MAX),
+        "nothing protects the restored topics while they are copied: {} at {ASSUMED_OFFSETS_PER_S} records a second, \
+         plus any fill",
         if seconds < 120 { format!("{seconds} s") } else { format!("{} min", seconds / 60) }
     ))
 }

@@ -84,7 +84,8 @@ impl TopicPlans<'_> {
         if deletion.offsets > 0 {
             self.plan.deletions.push(deletion);
         }
-        self.plan.warnings.extend(chosen.offsets.warning.clone());
+        let own_name = format!("topic '{overwritten}'");
+        let of_offsets = chosen.offsets.warning.as_ref().map(|text| text.replace(&own_name, "the topic"));
         let is_restored = chosen.command.mode == FailbackMode::Restore;
         let downstream =
             self.facts.catalog.routes().next_hops(&self.facts.back, overwritten).filter(|_| is_restored);
@@ -94,7 +95,7 @@ impl TopicPlans<'_> {
                 link.name, link.destination
             )
         });
-        for warning in chosen.config_warnings.iter().cloned().chain(of_chains) {
+        for warning in chosen.config_warnings.iter().cloned().chain(of_offsets).chain(of_chains) {
             self.config_warnings.entry(warning).or_default().insert(overwritten.to_string());
         }
         self.accept(PlannedTopic::swap(chosen, read_at));

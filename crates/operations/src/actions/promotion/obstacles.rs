@@ -51,7 +51,9 @@ fn of_catalog(link: &Link) -> Vec<String> {
         mirror.partitions.iter().filter_map(|partition| partition.prefix).any(|prefix| !prefix.settled)
     };
     if let Some(topics) = running_topics(link, is_filling) {
-        warnings.push(format!("{BLOCKED} until the prefix of {topics} is filled and durably trimmed"));
+        warnings.push(format!(
+            "{BLOCKED} until the offsets before the first record of {topics} are filled and deleted"
+        ));
     }
     if let Some(obstacle) = &link.cuts.obstacle
         && running_topics(link, |mirror| mirror.cut.staging_topic.is_some()).is_some()

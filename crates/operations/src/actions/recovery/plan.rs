@@ -31,7 +31,8 @@ pub fn of(catalog: &Catalog, destination: &Cluster, found: &Found, access: Recor
         addresses,
         configs,
         topics: topics(link),
-        topic_configs: record.topic_configs().iter().map(|(key, value)| format!("{key}={value}")).collect(),
+        topic_configs: record.topic_configs().keys().map(|(key, value)| format!("{key}={value}")).collect(),
+        topics_by_config: topics_by_config(record),
         acls: access.missing_acls.iter().map(ToString::to_string).collect(),
         wait_seconds: RECOVERY_WAIT.as_secs(),
         warnings: warnings(catalog, destination, record),
@@ -46,12 +47,23 @@ pub fn consent(record: &LinkRecord) -> String {
     digest.update(&codec::encode(&(&link.id, &link.name, &link.source, &link.source_cluster_id)));
     digest.update(&codec::encode(&(&link.configs, record.source_configs())));
     digest.update(&codec::encode(&BTreeSet::from_iter(record.acls())));
-    digest.update(&codec::encode(&record.topic_configs()));
+    digest.update(&codec::encode(&BTreeSet::from_iter(record.topic_configs().into_keys())));
     for mirror in link.mirrors.values().chain(link.kept_copies.values()) {
         let is_copy = link.kept_copies.contains_key(&mirror.name);
         digest.update(&codec::encode(&(&mirror.name, &mirror.source_topic, mirror.is_fenced(), is_copy)));
     }
     digest.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn topics_by_config(record: &LinkRecord) -> BTreeMap<String, Vec<String>> {
+    let all = record.link().mirrors.len() + record.link().kept_copies.len();
+    let mut found = BTreeMap::new();
+    for ((key, value), topics) in record.topic_configs() {
+        if topics.len() != all {
+            found.insert(format!("{key}={value}"), topics.into_iter().map(str::to_owned).collect());
+        }
+    }
+    found
 }
 
 fn topics(link: &Link) -> BTreeMap<String, Vec<String>> {

@@ -66,7 +66,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         syncs::acls(scope, facts),
         clients::findings(facts),
     ];
-    findings.push(problems::remaining(scope, &assessed, &findings));
+    findings.push(problems::remaining(scope, source, &assessed, &findings));
     findings.push(failover::majority(facts));
     let acl_grants = grants::printed_for_link(scope, facts, Coverage::All);
     let topic = scope.topic.map(|topic| format!("topic '{topic}' on ")).unwrap_or_default();

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api_model::limits::MESSAGE_NAMES_MAX;
+use api_model::limits::{EXAMPLES_MAX, MESSAGE_NAMES_MAX};
 use api_model::{
     ClientComparison, FillForecast, LinkOperationRow, OperationState, OperationSummary, Protection,
     RiskSeverity, SharedWithWave, TopicDeletion, TopicOutcome, WrittenTopics, text,
@@ -316,7 +316,8 @@ impl OperationPlan {
 fn describe_writes(written: &WrittenTopics, source: &str, destination: &str) -> String {
     let topics = |names: &[String]| match names {
         [] => "no topic".to_owned(),
-        _ => text::named("topic", names.iter(), MESSAGE_NAMES_MAX),
+        _ if names.len() > EXAMPLES_MAX => format!("{} topics", names.len()),
+        _ => text::named("topic", names.iter(), EXAMPLES_MAX),
     };
     format!(
         " Since mirroring ended, '{source}' was written to in {}, and '{destination}' in {}.",

@@ -11,6 +11,7 @@ use catalog::link_operation::{
 use catalog::stop::total_lost;
 use catalog::write_blocks::BlockState;
 use catalog::{Link, MirrorKey, MirrorStatus, MirrorTopic};
+use settings::link_keys::ACL_SYNC_ENABLE;
 
 use super::outcomes::{Outcomes, describe_failback, describe_lost};
 use super::{has_refusal, overwritten_name, source_name, stop_notice, summary};
@@ -98,10 +99,6 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
         total.push_str(&format!(" It deleted {deleted} offsets that only '{overwritten}' held."));
-        total.push_str(
-            " Transaction markers and compacted records count as offsets, so an export can have fewer \
-             records.",
-        );
     }
     let has_last_contact = assessed.as_ref().is_some_and(|assessed| assessed.loss.last_known_at.is_some());
     LinkOperationRow {
@@ -387,7 +384,7 @@ fn next_steps(
         Some(back) => steps.push(format!(
             "Link '{back}' now copies '{destination}' to '{source}', and may still be catching up. To \
              move the clients to '{source}', run: lockstep link promote {back} --cluster {source} \
-             --reverse --wait"
+             --block-writes --reverse --wait"
         )),
         None => steps.extend([
             find_clients(link, source),
@@ -396,6 +393,10 @@ fn next_steps(
                  failback {name} --cluster {destination}"
             ),
         ]),
+    }
+    // A link that syncs ACLs has an authorizer at its destination.
+    if operation.kind == OperationKind::Failback && !ACL_SYNC_ENABLE.is_enabled(&link.configs) {
+        steps.push(format!("Leave out --block-writes if '{destination}' has no authorizer."));
     }
     steps
 }

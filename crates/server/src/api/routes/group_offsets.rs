@@ -24,6 +24,9 @@ pub struct OffsetsQuery {
     /// Also lists the committed offsets that need no sync.
     #[serde(default)]
     include_in_step: bool,
+    /// Compares nothing, and lists the destination's offsets in the topics of stopped mirrors. This needs no source.
+    #[serde(default)]
+    stopped: bool,
 }
 
 /// Lists the committed offsets that differ between the source and the destination.
@@ -38,10 +41,13 @@ pub struct OffsetsQuery {
 pub async fn show(
     Authenticated(api): Authenticated,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
-    ApiQuery(OffsetsQuery { include_in_step }): ApiQuery<OffsetsQuery>,
+    ApiQuery(OffsetsQuery { include_in_step, stopped }): ApiQuery<OffsetsQuery>,
 ) -> HttpResult<Json<GroupOffsets>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
+    if stopped {
+        return Ok(Json(group_offsets::of_stopped(&api, &applied.catalog, link).await?));
+    }
     let OffsetReport {
         groups,
         out_of_sync: out_of_step,
@@ -66,6 +72,7 @@ pub async fn show(
         more_in_step: include_in_step.then_some(more_in_sync),
         errors,
         remarks,
+        ..GroupOffsets::default()
     }))
 }
 

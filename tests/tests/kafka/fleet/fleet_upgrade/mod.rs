@@ -92,7 +92,7 @@ impl Release {
     fn check_failover(&self, node: &Node, topic: &str) -> Result<()> {
         let output = node.cli_output(&["mirror", "failover", topic, "--link", LINK, "--yes", "--wait"])?;
         let lacks_owners =
-            output.stderr.contains("fence marker, because the mirror was created while a node ran an older");
+            output.stderr.contains("late copies, because the mirror was created while a node ran an older");
         ensure!(output.status.success() && lacks_owners == (self.level < 18), "{output:?}");
         Ok(())
     }

@@ -29,7 +29,8 @@ fn a_stop_is_reverted_and_a_rebuilt_source_is_filled() {
             let west = &west_cluster.bootstrap();
             let mut node = Node::bootstrap("node-1", parent)?;
             for topic in TOPICS {
-                create_topic(east, topic, 1, &[])?;
+                let configs = Vec::from_iter((topic == "tested").then_some(("retention.ms", "-1")));
+                create_topic(east, topic, 1, &configs)?;
                 write_keyed(east, topic, 0, 100)?;
             }
             commit_offsets(east, "app", "untouched", &[(0, 40)])?;
@@ -37,6 +38,20 @@ fn a_stop_is_reverted_and_a_rebuilt_source_is_filled() {
             run(&node, &format!("cluster create west --bootstrap-server {west}"))?;
             run(&node, "link create east-west --source east --destination west --all")?;
             wait_in_step(east, west)?;
+            wait_until("a recovery's plan names the topic of a config", LIMIT, || {
+                let plan: Value = serde_json::from_str(&node.cli(&[
+                    "link",
+                    "recover",
+                    "east-west",
+                    "--destination=west",
+                    "--output=json",
+                ])?)?;
+                ensure!(
+                    plan["topics_by_config"]["retention.ms=-1"] == serde_json::json!(["tested"]),
+                    "{plan:#}"
+                );
+                Ok(())
+            })?;
             export_foreign_records(&node, east, west, &parent.join("foreign.jsonl"))?;
             revert(&node, east, west, &parent.join("export"))?;
 
@@ -81,10 +96,16 @@ fn revert(node: &Node, east: &str, west: &str, export: &Path) -> Result<()> {
     let member = Member::join(west, "app", "untouched", &[])?;
     has(&exits_with(1, node, "link revert east-west --discard --yes")?, &["'app' has members on 'west'"])?;
     member.leave()?;
+    create_topic(west, "drill", 1, &[])?;
     let plan = exits_with(2, node, "link revert east-west --yes")?;
     has(
         &plan,
-        &["(untouched) would be resumed", "'east' was written to in topic 'untouched'", "nothing protects"],
+        &[
+            "(untouched) would be resumed",
+            "'east' was written to in topic 'untouched'",
+            "nothing protects",
+            "only 'west' has topic 'drill', which",
+        ],
     )?;
     run(node, &format!("link revert east-west --export {} --yes --wait", export.display()))?;
     let outcomes = column(&export.join("tested.jsonl"), "transaction")?;

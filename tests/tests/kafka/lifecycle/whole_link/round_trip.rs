@@ -193,7 +193,7 @@ impl Journey {
         let text =
             self.fixture.fleet.any()?.cli_output(&[&command[..], &["--yes", "--wait"]].concat())?.stderr;
         // The killed node makes a fence necessary, which is a real exception.
-        let lines = text.lines().filter(|line| !line.contains("fence marker")).count();
+        let lines = text.lines().filter(|line| !line.contains("empty offset")).count();
         ensure!(
             lines <= 6 && text.contains("writable on 'west'") && text.contains(" ago, with a lag of"),
             "{text}"
