@@ -26,11 +26,11 @@ function nodeTable(fleet) {
     rows: fleet.nodes.toSorted((a, b) => a.name.localeCompare(b.name)),
     columns: [
       { title: 'Node', style: 'main', cell: node => [node.name, h('p.reason', sentence(node.state_message ?? node.slow_message ?? ''))], sort: node => node.name },
-      { title: 'State', cell: node => [codeBadge('node state', node.state), node.slow_message && badge('SLOW')], sort: node => node.state },
+      { title: 'State', cell: node => h('span.badges', codeBadge('node state', node.state), node.slow_message && badge('SLOW')), sort: node => node.state },
       { title: 'Duty', cell: node => DUTIES[node.duty] ?? words(node.duty) },
       { title: 'Raft role', cell: node => words(node.raft_role === 'LEADER' && !leaderOf(fleet) ? 'VOTER' : node.raft_role) },
       { title: 'Peer address', cell: node => (node.address ? h('code', node.address) : muted('none')) },
-      { title: 'Version', cell: node => node.version },
+      { title: 'Version', cell: node => h('span.unbroken', node.version) },
       { title: 'Partitions', style: 'number', cell: node => [number(node.assignments), moving(node)], sort: node => node.assignments },
     ],
   });

@@ -18,6 +18,17 @@ function pollOperation(link) {
 }
 
 /**
+ * Returns the operation to recommend for a stopped link. Clients at a source that responded to the failover indicate a
+ * drill. After an outage or a promotion, they may have been forgotten, so neither operation is recommended.
+ * @param {Link} link
+ */
+function wayBack(link) {
+  if (!link.protection.risks.some(risk => risk.kind === 'ACTIVE_AT_SOURCE')) return 'failback';
+  const isDrill = link.operation?.kind === 'FAILOVER' && pollOperation(link).data?.protection?.loss.offsets != null;
+  return isDrill ? 'revert' : undefined;
+}
+
+/**
  * Returns the buttons for the operations that fit the link now.
  * @param {Link} link
  * @param {Link} [successor]
@@ -38,11 +49,13 @@ export function operationButtons(link, successor) {
   if (stage === 'changing') return false;
   if (stage === 'outage') return failOver;
   const canFailBack = stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'FAILBACK');
+  const recommended = !isMirroring && wayBack(link);
   const repeat = () => (kind === 'FAILOVER' ? failOverLink(link) : promoteLink(link, { reverse: Boolean(link.operation?.back_link) }));
   return [
     stage === 'unfinished' && kind !== 'FAILBACK' && kind !== 'REVERT' && !isMirroring && change('operator', `Repeat the ${kind?.toLowerCase()}`, repeat, 'primary'),
-    canFailBack && change('operator', 'Fail back link', () => failBackLink(link), isMirroring ? '' : 'primary'),
-    (stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'REVERT')) && change('operator', 'Revert link', () => revertLink(link)),
+    canFailBack && change('operator', 'Fail back link', () => failBackLink(link), recommended === 'failback' ? 'primary' : ''),
+    (stoppedCount(link) > 0 || (stage === 'unfinished' && kind === 'REVERT'))
+      && change('operator', 'Revert link', () => revertLink(link), recommended === 'revert' ? 'primary' : ''),
     isMirroring && change('operator', 'Promote link', () => promoteLink(link)),
     failOver,
   ];
@@ -66,6 +79,10 @@ function describeStage(link, successor) {
     case 'unfinished':
       return ['bad', `The ${kind} of ${name} has left topics undone`, 'The details name them. Resolve the cause, and repeat the operation.'];
     case 'stopped':
+      if (wayBack(link) === 'revert') {
+        return ['warn', `${name} has failed over to ${destination}`,
+          `Clients still use ${source}, and nothing protects their records. After a drill, revert. Otherwise move them to ${destination}, and fail back.`];
+      }
       return ['warn', `${name} ${stop || 'has stopped mirroring'} to ${destination}`,
         `This link no longer protects ${count(stoppedCount(link), 'topic')} on ${destination}. When ${source} is available, fail back to mirror `
         + `from ${destination} to ${source}. Clients stay on ${destination} meanwhile. If production has stayed on ${source}, revert instead.`];

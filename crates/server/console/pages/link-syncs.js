@@ -3,6 +3,7 @@
 import { changeSettings } from '../actions/links.js';
 import { getSlowly, poll, pollConfigs } from '../api.js';
 import { ACL_FILTERS, GROUP_FILTERS } from '../filters.js';
+import { runningCount, stoppedCount } from '../stage.js';
 import { h } from '../ui/dom.js';
 import { count, number, rate, sentence, words } from '../ui/format.js';
 import { table } from '../ui/table.js';
@@ -20,6 +21,11 @@ const TASKS = {
   LogStartSync: 'Log start offsets',
 };
 const LIMITS = { cap: "The link's limit", clients: "The destination's clients", quota: 'A quota at the destination' };
+const POSITION_COLUMNS = [
+  { title: 'Group', style: 'main', cell: row => row.consumer_group_id, sort: row => row.consumer_group_id },
+  { title: 'Topic', cell: row => row.mirror_topic_name, sort: row => row.mirror_topic_name },
+  { title: 'Partition', style: 'number', cell: row => row.partition },
+];
 
 const findTask = (link, name) => link.tasks.find(task => task.task_name === name);
 
@@ -39,10 +45,24 @@ export function groupsTab(at, link) {
     report.out_of_step.length > 0 || report.in_step ? offsetTable(at, report) : report.errors.length === 0
       && empty('No committed offsets', 'No selected group has an offset in a topic that this link is mirroring.'),
   ];
+  const offsets = flag => poll(`${at.own}/consumer-offsets?${flag}=true`, 10_000, getSlowly);
   const groups = task.state === 'NOT_CONFIGURED'
     ? empty('Consumer offsets are not synced', 'After a failover, consumers would start at their auto.offset.reset. Edit the filters to select groups.')
-    : [taskState(task), loaded(poll(`${at.own}/consumer-offsets?include_in_step=true`, 10_000, getSlowly), positions)];
+    : [
+      (runningCount(link) > 0 || stoppedCount(link) === 0) && [taskState(task), loaded(offsets('include_in_step'), positions)],
+      stoppedCount(link) > 0 && loaded(offsets('stopped'), report => stoppedOffsets(at, report)),
+    ];
   return [groups, filterSection(at, link, GROUP_FILTERS)];
+}
+
+function stoppedOffsets(at, { consumer_groups, errors, stopped = [], more_stopped: more }) {
+  if (stopped.length + errors.length === 0) return empty('No offsets in the stopped topics', `No selected consumer group has one on ${at.cluster}.`);
+  return [errors.length > 0 && h('div.padded.stack', notices('bad', errors)), stopped.length > 0 && table('offsets in stopped topics', {
+    rows: stopped,
+    search: row => `${row.consumer_group_id} ${row.mirror_topic_name}`,
+    tools: muted(`${count(consumer_groups, 'group')} in stopped topics, no longer synced${more > 0 ? `. The list leaves out ${count(more, 'offset')}.` : ''}`),
+    columns: [...POSITION_COLUMNS, { title: `On ${at.cluster}`, style: 'number', cell: row => number(row.destination_offset) }],
+  })];
 }
 
 function offsetTable(at, { consumer_groups, out_of_step, more_out_of_step, in_step = [], more_in_step = 0 }) {
@@ -54,9 +74,7 @@ function offsetTable(at, { consumer_groups, out_of_step, more_out_of_step, in_st
     tools: muted(`${count(consumer_groups, 'synced group')}, ${count(out_of_step.length + more_out_of_step, 'offset')} out of step`
       + (more > 0 ? `. The list leaves out ${count(more, 'offset')}.` : '')),
     columns: [
-      { title: 'Group', style: 'main', cell: row => row.consumer_group_id, sort: row => row.consumer_group_id },
-      { title: 'Topic', cell: row => row.mirror_topic_name, sort: row => row.mirror_topic_name },
-      { title: 'Partition', style: 'number', cell: row => row.partition },
+      ...POSITION_COLUMNS,
       { title: `On ${at.source}`, style: 'number', cell: row => (row.source_offset < 0 ? muted('none') : number(row.source_offset)) },
       { title: `On ${at.cluster}`, style: 'number', cell: row => (row.destination_offset == null ? muted('none') : number(row.destination_offset)) },
       { title: 'State', cell: row => codeBadge('offset state', row.state), sort: row => row.state },

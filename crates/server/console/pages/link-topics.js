@@ -6,6 +6,7 @@ import { getSlowly, linkAt, path, poll } from '../api.js';
 import { TOPIC_FILTERS } from '../filters.js';
 import { h } from '../ui/dom.js';
 import { count, duration, needsAttention, number, sentence, urgency } from '../ui/format.js';
+import { shareRemarks } from '../ui/remarks.js';
 import { table } from '../ui/table.js';
 import { change, codeBadge, empty, figure, loaded, muted } from '../ui/widgets.js';
 import { filterSection } from './link-filters.js';
@@ -21,10 +22,12 @@ function mirrorTable(at, link, topics) {
   const alarm = topic => (needsAttention(topic.health) ? urgency(topic.health) : 0);
   // The page shows an outage once, above the table.
   const ownReason = topic => (topic.health === link.health && topic.health.endsWith('_UNAVAILABLE') ? null : topic.health_reason);
+  const remarksOf = topic => (ownReason(topic) ? [ownReason(topic)] : topic.stop_summary?.split('; ') ?? []);
+  const remarks = shareRemarks(new Map(topics.data?.topics.map(topic => [topic.mirror_topic_name, remarksOf(topic)])));
   const name = topic => [
     h('a', { href: at.page + path`/topics/${topic.mirror_topic_name}` }, topic.mirror_topic_name),
     topic.source_topic_name !== topic.mirror_topic_name && muted(` from ${topic.source_topic_name}`),
-    h('p.reason', sentence(ownReason(topic) ?? topic.stop_summary ?? '')),
+    h('p.reason', remarks.own(topic.mirror_topic_name)),
   ];
   const lag = (title, field, format) => ({
     title, style: 'number', sort: topic => (topic.lag ? topic.lag[field] : -1),
@@ -37,7 +40,7 @@ function mirrorTable(at, link, topics) {
   return loaded(topics, data => (data.topics.length === 0
     ? empty('No mirror topics yet', 'A mirror topic is an exact copy of a source topic, with the same offsets.',
       h('a', { href: `${at.page}/unmirrored` }, 'Choose from the topics of the source'))
-    : table('topics', {
+    : [remarks.lines, table('topics', {
       rows: data.topics.toSorted((a, b) => alarm(b) - alarm(a)),
       search: topic => `${topic.mirror_topic_name} ${topic.source_topic_name} ${topic.mirror_status} ${topic.health}`,
       select: { id: topic => topic.mirror_topic_name, actions: chosen => mirrorButtons(at, chosen) },
@@ -49,7 +52,7 @@ function mirrorTable(at, link, topics) {
         lag('Lag in records', 'offsets', number),
         lag('Lag in time', 'ms', duration),
       ],
-    })));
+    })]));
 }
 
 function unmirroredTable(at) {
@@ -62,7 +65,7 @@ function unmirroredTable(at) {
       columns: [
         { title: 'Source topic', style: 'main', cell: topic => topic.source_topic_name },
         { title: 'Reason', style: 'text', cell: topic => muted(sentence(topic.reason)) },
-        { title: 'Action', style: 'number', cell: topic => change('operator', 'Mirror', () => createMirror(at, topic.source_topic_name), 'small') },
+        { title: 'Action', style: 'number', cell: topic => !topic.reversed && change('operator', 'Mirror', () => createMirror(at, topic.source_topic_name), 'small') },
       ],
     })));
 }

@@ -47,7 +47,7 @@ export function linkPage(at, tab = 'topics') {
     actions: link.data && [
       change('operator', isPaused ? 'Resume link' : 'Pause link', () => setLinkPaused(at, !isPaused)),
       change('operator', 'Delete link', () => deleteLink(at)),
-      change('operator', 'Mirror a topic', () => createMirror(at), 'primary'),
+      change('operator', 'Mirror a topic', () => createMirror(at), link.data.auto_create_ended ? '' : 'primary'),
     ],
   });
   const tabs = TABS.filter(([name]) => name !== 'schemas' || name === current || link.data?.protection.schemas);

@@ -5,9 +5,9 @@ import { getAll, linkAt, poll, pollClusters, pollFleet } from '../api.js';
 import { isSourceDown, leaderOf, runningCount, sourceOf, stoppedCount, successorOf } from '../stage.js';
 import { sparkline } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
-import { count, needsAttention, number, protectionState, rate, sentence, sum, urgency } from '../ui/format.js';
+import { count, needsAttention, number, protectionState, rate, sentence, sum, urgency, words } from '../ui/format.js';
 import { topology } from '../ui/topology.js';
-import { badge, card, change, codeBadge, empty, figure, icon, loaded, lossSentence, pageHeader, tile } from '../ui/widgets.js';
+import { badge, card, change, empty, figure, icon, loaded, lossSentence, pageHeader, protectionBadge, tile } from '../ui/widgets.js';
 import { stageCard } from './link-operation.js';
 
 export function overviewPage() {
@@ -70,8 +70,10 @@ export const direction = link =>
   h('span.direction', sourceOf(link), icon('arrow'), h('span.spoken', 'to'), link.destination_cluster);
 
 /** A paused link or topic has the health OFF, which says less than its state. */
-export const linkBadge = link =>
-  [codeBadge('protection level', protectionState(link)), badge(link.link_state === 'PAUSED' && link.health === 'OFF' ? 'PAUSED' : link.health)];
+const healthBadge = ({ link_state, health }) =>
+  (link_state === 'PAUSED' && health === 'OFF' ? badge('PAUSED') : badge(health, `Health: ${words(health)}`));
+
+export const linkBadge = link => [protectionBadge(protectionState(link)), healthBadge(link)];
 
 /** A paused topic does not affect its link's health, although its lag grows. */
 const pausedTopics = link => link.category_counts.filter(row => row.state_category === 'PAUSED')

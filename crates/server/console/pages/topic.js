@@ -6,7 +6,7 @@ import { sourceOf } from '../stage.js';
 import { h } from '../ui/dom.js';
 import { ago, clock, count, duration, number, sentence, tone, withAge } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { card, change, codeBadge, figure, loaded, lossSentence, muted, notices, pageHeader, problemNotices, riskNotices } from '../ui/widgets.js';
+import { card, change, codeBadge, figure, loaded, lossSentence, muted, notices, pageHeader, problemNotices, protectionBadge, riskNotices } from '../ui/widgets.js';
 import { eventTable } from './events.js';
 import { mirrorBadges } from './link-topics.js';
 
@@ -17,7 +17,7 @@ export function topicPage(at, name) {
   const header = pageHeader({
     trail: [['Overview', '#/'], [at.name, at.page]],
     title: name,
-    status: fresh && [codeBadge('protection level', fresh.protection.level), mirrorBadges(fresh)],
+    status: fresh && [protectionBadge(fresh.protection.level), mirrorBadges(fresh)],
     subtitle: data && `Mirror of ${data.source_topic_name} on ${at.cluster} · ${count(data.num_partitions, 'partition')} · `
       + `status changed ${ago(data.state_time_ms)}`,
     actions: data && [change('operator', 'Delete', () => deleteMirror(at, name)), link && mirrorButtons({ ...at, source: sourceOf(link) }, [data])],

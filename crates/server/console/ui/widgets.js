@@ -21,10 +21,13 @@ export const iconPath = name => ICONS[name];
 export const icon = name => h('svg.icon', { viewBox: '0 0 24 24', 'aria-hidden': 'true' }, h('path', { d: ICONS[name] }));
 export const badge = (state, label = words(state)) => h(`span.badge.${tone(state)}`, label);
 /** A badge that explains its code under the pointer. */
-export function codeBadge(family, code) {
+export function codeBadge(family, code, label = words(code)) {
   const entry = explain(family, code);
-  return h(`span.badge.${tone(code)}`, { title: entry ? `${entry.meaning} ${entry.consequence}` : null }, words(code));
+  return h(`span.badge.${tone(code)}`, { title: entry ? `${entry.meaning} ${entry.consequence}` : null }, label);
 }
+/** Names the subject of the levels that say nothing alone. */
+export const protectionBadge = level =>
+  codeBadge('protection level', level, ['UNKNOWN', 'PARTIAL'].includes(level) ? `Protection: ${words(level)}` : words(level));
 export const muted = text => h('span.muted', text);
 /** Shows a formatted value, and makes "unknown" stand out from the numbers. */
 export const figure = text => (text === UNKNOWN ? h('span.unknown', text) : text);

@@ -69,6 +69,7 @@ const FILES: &[(&str, &str)] = files![
     "ui/dom.js",
     "ui/format.js",
     "ui/operation.js",
+    "ui/remarks.js",
     "ui/table.js",
     "ui/topology.js",
     "ui/widgets.js",

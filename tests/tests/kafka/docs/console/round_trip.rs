@@ -140,6 +140,10 @@ impl Desk {
         self.browser.wait_for("Done")?;
         self.browser.reload()?;
         self.browser.wait_for("Next steps")?;
+        let text = self.browser.wait_for("Each of 2 topics")?;
+        ensure!(text.matches("the number of missing offsets is unknown").count() == 1, "{text}");
+        self.browser.click("Groups")?;
+        self.wait_for_row("billing orders 0 42")?;
         self.go("#/", "east-west has failed over to west")?;
         self.browser.wait_for("2 stopped")?;
         self.east.cluster.start_broker(1);
@@ -209,6 +213,12 @@ impl Desk {
         self.cli("link failover east-west --yes --wait")?;
         let written = write_records(&self.west.bootstrap, "orders", 0, 3, Batching::Large)?;
         self.go("#/", "east-west has failed over to west")?;
+        wait_until("the revert is recommended", LIMIT, || {
+            write_records(&self.east.bootstrap, "orders", 0, 1, Batching::Large)?;
+            let label = browser.run("return document.querySelector('.stage .primary')?.textContent")?;
+            ensure!(label == "Revert link", "{label}");
+            Ok(())
+        })?;
         browser.click("Revert link")?;
         browser.click("Review")?;
         self.review("3 records that only west has")?;
