@@ -132,7 +132,7 @@ fn show(report: &DoctorReport) -> String {
         blocks.push(wrap("", "", ADMIN_FILES));
     }
     blocks.extend(
-        report.failover.as_ref().map(|forecast| headline + &failover(forecast, report.protection.is_some())),
+        report.failover.as_ref().map(|forecast| headline + &failover(forecast, report.protection.as_ref())),
     );
     let [errors, warnings, unchecked] = [Severity::Error, Severity::Warning, Severity::NotChecked]
         .map(|severity| number_of(report, severity) as i64);
@@ -190,7 +190,10 @@ pub fn problem(finding: &Finding) -> String {
 }
 
 /// The report of an older node has no assessment, so the loss is then a part of this text.
-fn failover(forecast: &FailoverForecast, is_assessed: bool) -> String {
+fn failover(forecast: &FailoverForecast, assessed: Option<&api_model::Protection>) -> String {
+    let risks = assessed.map_or(&[][..], |assessed| &assessed.risks);
+    let is_effect =
+        |remark: &String| risks.iter().any(|risk| risk.caused_by.is_some() && risk.message == *remark);
     let verdict = match forecast.readiness {
         Readiness::Ready => "READY",
         Readiness::Uncertain => "UNCERTAIN",
@@ -213,8 +216,8 @@ fn failover(forecast: &FailoverForecast, is_assessed: bool) -> String {
         forecast
             .obstacles
             .iter()
-            .chain((!is_assessed).then_some(&loss))
-            .chain(&forecast.remarks)
+            .chain(assessed.is_none().then_some(&loss))
+            .chain(forecast.remarks.iter().filter(|remark| !is_effect(remark)))
             .map(|line| wrap("  - ", INDENT, line)),
     );
     text

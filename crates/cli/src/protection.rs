@@ -1,8 +1,8 @@
 //! Formats a node's assessment of a link, a mirror topic or a stop. A node of an older version sends none.
 
 use api_model::{
-    Aspect, AspectState, LinkRow, Loss, LostMajority, ProblemKind, Protection, ProtectionLevel, Risk,
-    RiskSeverity, SchemaSyncState,
+    Aspect, AspectState, Aspects, LinkRow, Loss, LostMajority, ProblemKind, Protection, ProtectionLevel,
+    Risk, RiskSeverity, SchemaSyncState,
 };
 
 use super::output::{self, counted, or_unknown};
@@ -166,40 +166,50 @@ pub fn fields(protection: Option<&Protection>) -> Vec<Field> {
     fields
 }
 
+/// Returns the aspects of a link that protects topics.
+pub fn checklist(protection: &Protection) -> Option<&Aspects> {
+    protection.aspects.as_deref().filter(|_| protection.level != ProtectionLevel::Unprotected)
+}
+
 /// Works like [`fields`], with a checklist of the aspects in place of the lines that it would repeat.
 pub fn fields_with_checklist(protection: Option<&Protection>) -> Vec<Field> {
-    let running = protection.filter(|assessed| assessed.level != ProtectionLevel::Unprotected);
-    let Some((assessed, aspects)) = running.and_then(|assessed| Some((assessed, assessed.aspects.as_ref()?)))
-    else {
+    let Some((assessed, aspects)) = protection.zip(protection.and_then(checklist)) else {
         return fields(protection);
     };
-    let mut schemas = checklist_item(&aspects.schemas);
-    schemas.extend(schemas_field(protection).map(|(_, sync)| format!("; {sync}")));
-    let mut fields = vec![
-        ("Protection", headline(assessed)),
-        ("- Topics", checklist_item(&aspects.topics)),
-        ("- Records", checklist_item(&aspects.records)),
-        ("- Offsets", checklist_item(&aspects.offsets)),
-        ("- Access", checklist_item(&aspects.access)),
-        ("- Configs", checklist_item(&aspects.configs)),
-        ("- Schemas", schemas),
-    ];
-    fields.extend(cut_field(protection));
     let unchecked = [ProblemKind::NotChecked, ProblemKind::LossNotChecked].map(ProblemKind::code);
     let is_in_checklist = |risk: &Risk| {
         let is_cause = aspects.named().iter().any(|(_, aspect)| aspect.cause.as_ref() == Some(&risk.message));
-        risk.code() == ProblemKind::SyncOff.code() || (is_cause && unchecked.contains(&risk.code()))
+        let has_own_fix = risk.caused_by.is_none() && !unchecked.contains(&risk.code());
+        risk.code() == ProblemKind::SyncOff.code() || (is_cause && !has_own_fix)
     };
-    fields.extend(risk_fields(assessed.risks.iter().filter(|risk| !is_in_checklist(risk))));
+    let risks = Vec::from_iter(assessed.risks.iter().filter(|risk| !is_in_checklist(risk)));
+    let item = |aspect| checklist_item(aspect, &risks);
+    let mut schemas = item(&aspects.schemas);
+    schemas.extend(schemas_field(protection).map(|(_, sync)| format!("; {sync}")));
+    let mut fields = vec![
+        ("Protection", headline(assessed)),
+        ("- Topics", item(&aspects.topics)),
+        ("- Records", item(&aspects.records)),
+        ("- Offsets", item(&aspects.offsets)),
+        ("- Access", item(&aspects.access)),
+        ("- Configs", item(&aspects.configs)),
+        ("- Schemas", schemas),
+    ];
+    fields.extend(cut_field(protection));
+    fields.extend(risk_fields(risks));
     fields
 }
 
-fn checklist_item(aspect: &Aspect) -> String {
+/// `risks` are those that follow the checklist.
+fn checklist_item(aspect: &Aspect, risks: &[&Risk]) -> String {
     let cause = aspect.cause.as_deref().unwrap_or_default();
     match (aspect.state, aspect.age_ms) {
         (AspectState::Checked, Some(age_ms)) => format!("checked {} s ago", age_ms / 1_000),
         (AspectState::Off, _) => format!("off: {cause}"),
-        _ => format!("UNKNOWN: {cause}"),
+        _ => match risks.iter().find(|risk| risk.message == cause) {
+            Some(risk) => format!("UNKNOWN: see {}", risk.code()),
+            None => format!("UNKNOWN: {cause}"),
+        },
     }
 }
 

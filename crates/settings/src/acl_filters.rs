@@ -97,6 +97,10 @@ impl AclFilters {
         given.acl_filters.into_iter().map(Filter::of).collect::<Result<_, _>>().map(Self)
     }
 
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// Returns true if there are no filters, in which case no ACL is selected.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

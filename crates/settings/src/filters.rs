@@ -311,6 +311,15 @@ impl Filter {
         Ok(Self { name, pattern_type, filter_type, regex })
     }
 
+    /// Returns the filter as a quoted glob, or as a regular expression between slashes.
+    pub fn shown(&self) -> String {
+        match self.pattern_type {
+            PatternType::Literal => format!("'{}'", self.name),
+            PatternType::Prefixed => format!("'{}*'", self.name),
+            PatternType::Regex => format!("/{}/", self.name),
+        }
+    }
+
     fn is_regex(&self) -> bool {
         self.pattern_type == PatternType::Regex
     }

@@ -19,6 +19,7 @@
 pub mod acl_filters;
 pub mod cluster_keys;
 pub mod file;
+pub mod filter_summary;
 pub mod filters;
 pub mod idle_syncs;
 pub mod key;

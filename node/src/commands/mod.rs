@@ -24,12 +24,17 @@ use server::config::{ConfigError, ServerArgs};
 
 use crate::demo::DemoCommand;
 
-const EXAMPLE: &str = "Example: mirror topic 'orders' from cluster east to cluster west:\n  lockstep server --data-dir \
-     /var/lib/lockstep --bootstrap &\n  lockstep cluster create east --bootstrap-server east-1:9092\n  \
-     lockstep cluster create west --bootstrap-server west-1:9092\n  lockstep link create east-west --source \
-     east --destination west\n  lockstep mirror create orders --link east-west\n  lockstep mirror describe \
-     orders --link east-west\n\nThe flags --url, -o, --cluster, --api-key, --ca-file, --client-cert and --client-key may also \
-     come\nbefore the command:\n  lockstep --url http://node-1:7780 -o json status";
+const EXAMPLE: &str = "\
+Example: mirror all topics, committed offsets and ACLs from cluster east to cluster west:
+  lockstep server --data-dir /var/lib/lockstep --bootstrap &
+  lockstep cluster create east --bootstrap-server east-1:9092
+  lockstep cluster create west --bootstrap-server west-1:9092
+  lockstep link create east-west --source east --destination west --all
+  lockstep status
+
+The flags --url, -o, --cluster, --api-key, --ca-file, --client-cert and --client-key may also come
+before the command:
+  lockstep --url http://node-1:7780 -o json status";
 
 const SERVER_EXAMPLE: &str = "Examples:\n  lockstep server --data-dir /var/lib/lockstep --bootstrap   first start of a new fleet\n  \
      lockstep server --data-dir /var/lib/lockstep               later starts\n  lockstep server --config \
@@ -50,44 +55,44 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Check two clusters without a node: logins, missing grants, and what a link would mirror
+    Check(check::CheckCommand),
+    /// Show the status of the fleet, its nodes and its links
+    Status(cli::status::StatusCommand),
+    /// Link two clusters, fail over, and come back
+    Link(cli::link::LinkCommand),
+    /// Show and manage single mirror topics
+    Mirror(cli::mirror::MirrorCommand),
+    /// Find out what is wrong with a link or a cluster, and whether a failover would work
+    Doctor(cli::doctor::DoctorCommand),
+    /// Create and update clusters, links and mirrors from a YAML file
+    Apply(cli::declarative::ApplyCommand),
+    /// List recent events with their time, cause and initiator
+    Events(cli::events::EventsCommand),
+    /// Explain a risk, error, state, alert or config key, without a node
+    Explain(explain::ExplainCommand),
     /// Run a self-contained demo on this machine that mirrors a topic and verifies every record
     #[command(after_help = DEMO_EXAMPLE)]
     Demo(DemoCommand),
-    /// Check two clusters without a node: logins, missing grants, and what a link would mirror
-    Check(check::CheckCommand),
     /// Run a node
     #[command(after_help = SERVER_EXAMPLE)]
     Server(Box<ServerArgs>),
     /// Register and manage Kafka clusters
     Cluster(cli::cluster::ClusterCommand),
-    /// Manage links from a source cluster to a destination cluster
-    Link(cli::link::LinkCommand),
-    /// Manage mirror topics
-    Mirror(cli::mirror::MirrorCommand),
-    /// Create and update clusters, links and mirrors from a YAML file
-    Apply(cli::declarative::ApplyCommand),
+    /// Manage the nodes of the fleet
+    Node(cli::node::NodeCommand<recover::RecoverArgs>),
+    /// Compare mirror topics with their sources record by record, using an independent Kafka client
+    Verify(verify::VerifyCommand),
     /// Print the clusters, links and mirrors as a file for 'lockstep apply'
     Export(cli::declarative::ExportCommand),
     /// Convert the configuration of another tool into a file for 'lockstep apply'
     Import(cli::import::ImportCommand),
-    /// Manage the nodes of the fleet
-    Node(cli::node::NodeCommand<recover::RecoverArgs>),
     /// Manage and run relays, which reach a source behind a firewall
     Relay(cli::relay::RelayCommand<run_relay::Run>),
     /// List and rotate the keys that encrypt stored secrets
     SecretKey(cli::secret_key::SecretKeyCommand),
     /// Create, list and delete API keys in a node's API keys file
     ApiKey(api_key::ApiKeyCommand),
-    /// Show the status of the fleet, its nodes and its links
-    Status(cli::status::StatusCommand),
-    /// Find out what is wrong with a link or a cluster, and whether a failover would work
-    Doctor(cli::doctor::DoctorCommand),
-    /// Explain a risk, error, state, alert or config key, without a node
-    Explain(explain::ExplainCommand),
-    /// List recent events with their time, cause and initiator
-    Events(cli::events::EventsCommand),
-    /// Compare mirror topics with their sources record by record, using an independent Kafka client
-    Verify(verify::VerifyCommand),
     /// Print a script that completes commands and flags in a shell
     Completions(completions::CompletionsCommand),
     /// Write a man page for each command into a folder

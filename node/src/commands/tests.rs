@@ -128,3 +128,18 @@ fn every_level_has_help_with_an_example() {
     }
     check(&Cli::command());
 }
+
+#[test]
+fn the_help_starts_with_the_everyday_commands_and_mirrors_everything() {
+    let root = Cli::command();
+    let noun = |name| root.find_subcommand(name).expect("a command");
+    for (command, everyday) in [
+        (&root, ["check", "status", "doctor"]),
+        (noun("link"), ["describe", "failover", "failback"]),
+        (noun("mirror"), ["list", "describe", "resume"]),
+    ] {
+        let first = Vec::from_iter(command.get_subcommands().take(5).map(clap::Command::get_name));
+        assert!(everyday.iter().all(|name| first.contains(name)), "{first:?}");
+        assert!(command.get_after_help().expect("an example").to_string().contains(" --all\n"));
+    }
+}

@@ -104,7 +104,10 @@ impl Create {
             ));
         }
         output::show(remote.output, &row.json, || {
-            let rows = row.selected_configs.iter().map(|entry| vec![entry.name.clone(), entry.value.clone()]);
+            let rows = row.selected_configs.iter().map(|entry| {
+                let summary = settings::filter_summary::of(&entry.name, &entry.value);
+                vec![entry.name.clone(), summary.unwrap_or_else(|| entry.value.clone())]
+            });
             let mut parts = Vec::new();
             if !row.selected_configs.is_empty() {
                 parts.push(output::table(&["CONFIG", "VALUE"], rows));

@@ -3,6 +3,7 @@
 mod copy_progress;
 mod create;
 pub mod delete;
+mod describe;
 mod late_offsets;
 pub(crate) mod operation;
 mod pause;
@@ -27,8 +28,10 @@ use super::output::{self, or_dash, print_message};
 use super::{Remote, Scope};
 
 const EXAMPLE: &str = "\
-Example:
-  lockstep link create east-west --source east --destination west";
+Examples:
+  lockstep link create east-west --source east --destination west --all
+  lockstep link describe east-west
+  lockstep link failover east-west --wait";
 
 const CREATE_EXAMPLE: &str = "\
 Examples:
@@ -61,10 +64,6 @@ enum Verb {
     /// Create a link
     #[command(after_help = CREATE_EXAMPLE)]
     Create(create::Create),
-    /// Start topics at high offsets without fillers, with a script for the destination's brokers
-    #[command(after_help = "Examples:\n  lockstep link prepare east-west --script prepare.sh\n  \
-                            lockstep link prepare east-west --continue --wait")]
-    Prepare(prepare::Prepare),
     /// List all links, or the links of one destination cluster
     #[command(after_help = "Example:\n  lockstep link list --cluster west")]
     List {
@@ -74,7 +73,7 @@ enum Verb {
         #[arg(long)]
         include_topics: bool,
     },
-    /// Show a link and the configs that are set on it
+    /// Show what a failover would lose, and the link's state and configs
     #[command(after_help = "Example:\n  lockstep link describe east-west")]
     Describe {
         /// Name of the link
@@ -84,61 +83,65 @@ enum Verb {
         #[command(flatten)]
         wait: copy_progress::CopyWait,
     },
+    /// Stop every mirror of a link now, also without the source. Records that are not mirrored yet are left behind
+    #[command(after_help = "Examples:\n  lockstep link failover east-west --dry-run\n  \
+                            lockstep link failover east-west --wait")]
+    Failover(operation::Failover),
+    /// After a failover or promotion, make the link's source follow its destination
+    #[command(after_help = "Examples:\n  lockstep link failback east-west --dry-run\n  \
+                            lockstep link failback east-west --export lost-records --wait")]
+    Failback(operation::Failback),
+    /// Stop every mirror of a link once all have caught up
+    #[command(after_help = "Examples:\n  lockstep link promote east-west --block-writes --wait=10m\n  \
+                            lockstep link promote east-west-back --block-writes --reverse --wait=10m\n  \
+                            lockstep link promote east-west --cancel")]
+    Promote(operation::Promote),
+    /// Undo a failover or promotion: make the link's destination follow its source again
+    #[command(after_help = "Examples:\n  lockstep link revert east-west --dry-run\n  \
+                            lockstep link revert east-west --export test-records --wait\n  \
+                            lockstep link revert east-west --topics 'shop.*' --discard")]
+    Revert(operation::Revert),
     /// Change a link's configuration. The change takes effect immediately
     #[command(after_help = UPDATE_EXAMPLE)]
     Update(Update),
-    /// List or change a link's configuration
-    #[command(after_help = UPDATE_EXAMPLE)]
-    Configuration {
-        #[command(subcommand)]
-        verb: ConfigurationVerb,
-    },
-    /// Show a link's tasks that sync topic configs, consumer group offsets and ACLs
-    #[command(after_help = "Example:\n  lockstep link task list east-west")]
-    Task {
-        #[command(subcommand)]
-        verb: TaskVerb,
-    },
-    /// Wait until consumer group offsets at the destination match the source. Exits with 1 if some do not
-    #[command(after_help = "Examples:\n  lockstep link sync-offsets east-west\n  \
-                            lockstep link sync-offsets east-west --reset billing")]
-    SyncOffsets(sync_offsets::SyncOffsets),
-    /// Delete the old copies of recreated source topics, so that the link mirrors the new topics
-    #[command(after_help = "Examples:\n  lockstep link replace-copies east-west --dry-run\n  \
-                            lockstep link replace-copies east-west --wait")]
-    ReplaceCopies(replace_copies::Replace),
     /// Pause mirroring and syncing on a link. You can still fail over its mirror topics
     #[command(after_help = "Example:\n  lockstep link pause east-west")]
     Pause(pause::Pause),
     /// Resume a paused link from where it stopped
     #[command(after_help = "Example:\n  lockstep link resume east-west")]
     Resume(pause::Pause),
-    /// Stop every mirror of a link now, also without the source. Records that are not mirrored yet are left behind
-    #[command(after_help = "Examples:\n  lockstep link failover east-west --dry-run\n  \
-                            lockstep link failover east-west --wait")]
-    Failover(operation::Failover),
-    /// Stop every mirror of a link once all have caught up
-    #[command(after_help = "Examples:\n  lockstep link promote east-west --block-writes --wait=10m\n  \
-                            lockstep link promote east-west-back --block-writes --reverse --wait=10m\n  \
-                            lockstep link promote east-west --cancel")]
-    Promote(operation::Promote),
-    /// After a failover or promotion, make the link's source follow its destination
-    #[command(after_help = "Examples:\n  lockstep link failback east-west --dry-run\n  \
-                            lockstep link failback east-west --export lost-records --wait")]
-    Failback(operation::Failback),
-    /// After the loss of all nodes, rebuild a link from the record at its destination
-    #[command(after_help = "Examples:\n  lockstep link recover --destination west\n  \
-                            lockstep link recover east-west --destination west")]
-    Recover(recover::Recover),
-    /// Undo a failover or promotion: make the link's destination follow its source again
-    #[command(after_help = "Examples:\n  lockstep link revert east-west --dry-run\n  \
-                            lockstep link revert east-west --export test-records --wait\n  \
-                            lockstep link revert east-west --topics 'shop.*' --discard")]
-    Revert(operation::Revert),
     /// Delete a link. Its mirror topics must be STOPPED, unless you use --failover-mirrors
     #[command(after_help = "Examples:\n  lockstep link delete east-west --yes\n  \
                             lockstep link delete east-west --failover-mirrors")]
     Delete(delete::Delete),
+    /// After the loss of all nodes, rebuild a link from the record at its destination
+    #[command(after_help = "Examples:\n  lockstep link recover --destination west\n  \
+                            lockstep link recover east-west --destination west")]
+    Recover(recover::Recover),
+    /// Wait until consumer group offsets at the destination match the source. Exits with 1 if some do not
+    #[command(after_help = "Examples:\n  lockstep link sync-offsets east-west\n  \
+                            lockstep link sync-offsets east-west --reset billing")]
+    SyncOffsets(sync_offsets::SyncOffsets),
+    /// Show a link's tasks that sync topic configs, consumer group offsets and ACLs
+    #[command(after_help = "Example:\n  lockstep link task list east-west")]
+    Task {
+        #[command(subcommand)]
+        verb: TaskVerb,
+    },
+    /// List or change a link's configuration
+    #[command(after_help = UPDATE_EXAMPLE)]
+    Configuration {
+        #[command(subcommand)]
+        verb: ConfigurationVerb,
+    },
+    /// Start topics at high offsets without fillers, with a script for the destination's brokers
+    #[command(after_help = "Examples:\n  lockstep link prepare east-west --script prepare.sh\n  \
+                            lockstep link prepare east-west --continue --wait")]
+    Prepare(prepare::Prepare),
+    /// Delete the old copies of recreated source topics, so that the link mirrors the new topics
+    #[command(after_help = "Examples:\n  lockstep link replace-copies east-west --dry-run\n  \
+                            lockstep link replace-copies east-west --wait")]
+    ReplaceCopies(replace_copies::Replace),
 }
 
 /// The two keys that together make a link delete ACLs that it did not create.
@@ -233,7 +236,8 @@ impl LinkCommand {
             Verb::Describe { name, scope, wait } => {
                 let link = find(&client, &name, &scope)?;
                 wait.follow(&client, &link, 1)?;
-                describe(&remote, &client, &link)
+                let Received { body: (row, configs), json } = client.link_with_configs(&link)?;
+                output::show(remote.output, &json, || describe::text(&row, &configs))
             }
             Verb::Update(update) | Verb::Configuration { verb: ConfigurationVerb::Update(update) } => {
                 update.run(&remote, &client)
@@ -357,37 +361,4 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
     });
     let header = vec!["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"];
     super::protection::table(header, cells.collect(), rows.iter().map(|row| row.protection.as_ref()))
-}
-
-fn describe(remote: &Remote, client: &Client, link: &LinkName) -> Result<(), Failure> {
-    let name = &link.name;
-    let Received { body: (row, config_rows), json } = client.link_with_configs(link)?;
-    output::show(remote.output, &json, || {
-        let counts = row.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
-        let counts: Vec<String> = counts.collect();
-        let mut fields = super::protection::fields_with_checklist(row.protection.as_ref());
-        fields.extend(copy_progress::field(&row));
-        fields.extend([
-            ("Name", row.link_name.clone()),
-            ("Link id", row.cluster_link_id.clone()),
-            ("Source", format!("{} (Kafka cluster id {})", source(&row), row.source_cluster_id)),
-            (
-                "Destination",
-                format!("{} (Kafka cluster id {})", row.destination_cluster, row.destination_cluster_id),
-            ),
-            ("State", row.link_state.to_string()),
-            ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
-            ("Error", format!("{} {}", row.link_error, row.link_error_message.clone().unwrap_or_default())),
-            ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),
-            ("Topic health", health_counts(&row)),
-        ]);
-        fields.extend(row.manager.clone().map(|node| ("Manager", node)));
-        fields.extend(operation::fields(row.operation.as_ref(), row.auto_create_ended));
-        let (defaults, set): (Vec<_>, Vec<_>) =
-            config_rows.iter().partition(|config| config.source == ConfigSource::DefaultConfig);
-        fields.extend(set.iter().map(|config| ("Config", format!("{}={}", config.name, config.value))));
-        let list = format!("lockstep link configuration list {name} --cluster {}", row.destination_cluster);
-        fields.push(("Defaults", format!("{} configs; to see them, run: {list}", defaults.len())));
-        output::fields(&fields)
-    })
 }

@@ -34,8 +34,9 @@ use restore::Restore;
 use stop::Stop;
 
 const EXAMPLE: &str = "\
-Examples:
-  lockstep mirror create orders --link east-west
+Example: mirror all topics, and look at them:
+  lockstep link create east-west --source east --destination west --all
+  lockstep mirror list --link east-west
   lockstep mirror describe orders --link east-west";
 
 #[derive(Debug, Args)]
@@ -49,12 +50,6 @@ pub struct MirrorCommand {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Create a mirror topic
-    #[command(after_help = "Examples:\n  lockstep mirror create orders --link east-west --dry-run\n  \
-                            lockstep mirror create orders --link east-west --config mirror.start.offset.spec=latest\n  \
-                            lockstep mirror create orders --link east-west --adopt\n  \
-                            lockstep mirror create orders-copy --link east-west --source-topic orders")]
-    Create(Create),
     /// List mirror topics
     #[command(after_help = "Examples:\n  lockstep mirror list --link east-west --mirror-status failed\n  \
                             lockstep mirror list --watch")]
@@ -79,6 +74,12 @@ enum Verb {
         #[command(flatten)]
         of: LinkArgs,
     },
+    /// Create a mirror topic
+    #[command(after_help = "Examples:\n  lockstep mirror create orders --link east-west --dry-run\n  \
+                            lockstep mirror create orders --link east-west --config mirror.start.offset.spec=latest\n  \
+                            lockstep mirror create orders --link east-west --adopt\n  \
+                            lockstep mirror create orders-copy --link east-west --source-topic orders")]
+    Create(Create),
     /// Pause mirror topics. They resume from the same offsets
     #[command(after_help = "Example:\n  lockstep mirror pause orders payments --link east-west")]
     Pause(TopicSelection),
@@ -103,6 +104,28 @@ enum Verb {
     #[command(after_help = "Examples:\n  lockstep mirror failover orders --link east-west --wait\n  \
                             lockstep mirror failover --pattern '.*' --link east-west --yes --wait=5m")]
     Failover(Stop),
+    /// Remove a mirror. The destination topic is kept unless you use --delete-topic
+    #[command(after_help = "Examples:\n  lockstep mirror delete orders --link east-west --yes\n  \
+                            lockstep mirror delete orders --link east-west --delete-topic")]
+    Delete {
+        /// Name of the mirror topic
+        topic: String,
+        #[command(flatten)]
+        of: LinkArgs,
+        /// Also delete the destination topic with its records and committed offsets
+        #[arg(long)]
+        delete_topic: bool,
+        /// Abandon the stop of a mirror that is stuck in PENDING_STOPPED because its destination is
+        /// permanently lost
+        #[arg(long, conflicts_with = "delete_topic")]
+        abandon: bool,
+        /// Skip the confirmation prompt (required without a terminal)
+        #[arg(long, visible_alias = "force")]
+        yes: bool,
+        /// Validate the request without applying it
+        #[arg(long)]
+        dry_run: bool,
+    },
     /// Swap the roles of mirror topics and their source topics without copying data. Stop the source's
     /// producers first
     #[command(
@@ -137,28 +160,6 @@ enum Verb {
     StateTransitionError {
         #[command(subcommand)]
         verb: errors::Verb,
-    },
-    /// Remove a mirror. The destination topic is kept unless you use --delete-topic
-    #[command(after_help = "Examples:\n  lockstep mirror delete orders --link east-west --yes\n  \
-                            lockstep mirror delete orders --link east-west --delete-topic")]
-    Delete {
-        /// Name of the mirror topic
-        topic: String,
-        #[command(flatten)]
-        of: LinkArgs,
-        /// Also delete the destination topic with its records and committed offsets
-        #[arg(long)]
-        delete_topic: bool,
-        /// Abandon the stop of a mirror that is stuck in PENDING_STOPPED because its destination is
-        /// permanently lost
-        #[arg(long, conflicts_with = "delete_topic")]
-        abandon: bool,
-        /// Skip the confirmation prompt (required without a terminal)
-        #[arg(long, visible_alias = "force")]
-        yes: bool,
-        /// Validate the request without applying it
-        #[arg(long)]
-        dry_run: bool,
     },
 }
 

@@ -39,6 +39,8 @@ fn teams_move_in_waves_and_their_groups_follow() {
         let text = run(&node, 0, "link promote east-west --topics shop-* --reverse --yes --wait=2m")?.stderr;
         ensure!(text.contains("link promote east-west --cluster west --reverse"), "{text}");
         wait_protected(&node, "east-west-back", &[])?;
+        let described = node.cli(&["link", "describe", LINK])?;
+        ensure!(!described.contains("mirror create") && !described.contains("filterType"), "{described}");
         wait_protected(&node, LINK, &["STOPPED"])
     });
 }

@@ -46,7 +46,7 @@ fn all_syncs_acls_only_between_clusters_with_authorizers() {
         for (side, cluster) in [("source", &clusters.east), ("destination", &clusters.west)] {
             let output = run(&node, 0, &format!("{create} --dry-run"))?;
             ensure!(output.stderr.contains(&format!("the {side} has no authorizer")), "{output:?}");
-            ensure!(output.stdout.contains("groupFilters") && !output.stdout.contains("acl."), "{output:?}");
+            ensure!(output.stdout.contains("all groups") && !output.stdout.contains("acl."), "{output:?}");
             cluster.cluster.with(|state| state.acls = Some(Default::default()));
         }
         run(&node, 2, &format!("{create} --config acl.sync.mode=mirror"))?;
@@ -121,7 +121,8 @@ fn a_failback_deletes_records_only_after_their_export() {
         }
         let output = run(&node, 0, "link failover east-west --yes --wait 4m --verbose -o json")?;
         let row: Value = serde_json::from_str(&output.stdout)?;
-        ensure!(output.stderr.lines().last() == row["total"].as_str(), "{output:?}");
+        ensure!(output.stderr.lines().any(|line| row["total"] == line), "{output:?}");
+        ensure!(output.stderr.trim_end().ends_with("link failback east-west --cluster west"), "{output:?}");
         ensure!(node.cli(&["link", "describe", LINK])?.contains("FAILOVER DONE"));
         write_keyed(&clusters.east.bootstrap, "t2", 0, 3)?;
 
@@ -134,7 +135,10 @@ fn a_failback_deletes_records_only_after_their_export() {
         ensure!(!lost.exists(), "a dry run has exported");
         for _ in 0..2 {
             let text = run(&node, 0, &format!("{failback} {}", lost.display()))?.stderr;
-            ensure!(text.contains("link promote home --cluster east --reverse --wait"), "{text}");
+            ensure!(
+                text.contains("link promote home --cluster east --block-writes --reverse --wait"),
+                "{text}"
+            );
             let exported = fs::read_to_string(lost.join("t2.jsonl"))?;
             ensure!(exported.lines().count() == 3 && lost.read_dir()?.count() == 1, "{exported}");
         }
@@ -142,4 +146,51 @@ fn a_failback_deletes_records_only_after_their_export() {
         ensure!(applied.stderr.contains("No changes."), "{applied:?}");
         Ok(())
     });
+}
+
+#[test]
+fn the_words_of_a_drill_do_not_grow_with_its_topics() {
+    Scenario::share("drill-words", |scenario| {
+        let (node, clusters) = start(scenario)?;
+        run(
+            &node,
+            0,
+            "link update east-west --topics t* --exclude-topics= --config metadata.max.age.ms=1000",
+        )?;
+        let mut topics = Vec::new();
+        let mut counts = Vec::new();
+        // Each round adds more topics than any list names.
+        for round in 0..2 {
+            for number in 0..21 {
+                let topic = format!("t-{round}-{number}");
+                clusters.create_topic(&topic, 1, &[])?;
+                topics.push(topic);
+            }
+            counts.push(words_of_drill(&node, &clusters, &topics)?);
+        }
+        ensure!(counts[0] == counts[1], "{counts:?}");
+        Ok(())
+    });
+}
+
+/// Returns the number of words of a refused wave, a failover and a revert, without their progress.
+fn words_of_drill(node: &Node, clusters: &Clusters, topics: &[String]) -> Result<[usize; 3]> {
+    let words = |code, line: &str| -> Result<usize> {
+        let text = run(node, code, &format!("link {line} --yes --wait=4m"))?.stderr;
+        let is_progress = |line: &&str| line.contains("topics finished") || line.contains("on 'west' now");
+        Ok(text.lines().filter(|line| !is_progress(line)).flat_map(str::split_whitespace).count())
+    };
+    wait_until("all topics are protected", LIMIT, || {
+        topics.iter().try_for_each(|topic| node.mirror_json(WEST, LINK, topic).map(drop))?;
+        let text = node.cli(&["link", "describe", LINK])?;
+        ensure!(text.contains(" PROTECTED: a failover now loses 0 records"), "{text}");
+        Ok(())
+    })?;
+    let failover = words(0, "failover east-west")?;
+    for topic in topics {
+        write_keyed(&clusters.east.bootstrap, topic, 0, 1)?;
+        write_keyed(&clusters.west.bootstrap, topic, 0, 1)?;
+    }
+    let wave = words(1, "promote east-west --topics t-* --reverse")?;
+    Ok([wave, failover, words(0, "revert east-west --discard")?])
 }

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use api_model::OperationState;
+
 use super::export::{Counted, save_and_start};
 use super::{Invocation, print};
 use crate::client::{ExportSide, LinkOperation};
@@ -30,7 +32,9 @@ impl Invocation<'_> {
         let mut plan = client.plan_operation(&self.link, &planned)?;
         let lacks_consent = !plan.deletions.is_empty() && export.is_none() && !discard;
         if self.ends_with(&plan) {
-            let export = if plan.deletions.is_empty() { None } else { export };
+            if plan.deletions.is_empty() || plan.operation.state == OperationState::Refused {
+                return self.finish(&plan);
+            }
             let notes = &mut plan.body.next_steps;
             notes.extend(
                 export.map(|directory| format!("Would export the records to {}.", directory.display())),
@@ -77,6 +81,9 @@ impl Invocation<'_> {
                     counted(records, "record"),
                     directory.display()
                 ));
+                if (records as i64) < topics.iter().map(|topic| topic.offsets).sum::<i64>() {
+                    print_message("The other offsets held transaction markers or compacted records.");
+                }
                 Ok(())
             },
             |counted_offsets| client.start_operation(link, &request(counted_offsets)),

@@ -5,6 +5,7 @@ pub mod block;
 mod consent;
 mod ends;
 mod export;
+mod outcomes;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -42,7 +43,7 @@ pub struct OperationFlags {
     /// Skip the confirmation prompt (required without a terminal)
     #[arg(long, visible_alias = "force")]
     yes: bool,
-    /// Also show routine remarks and more progress
+    /// Also show routine remarks, the names of all topics, and more progress
     #[arg(long)]
     verbose: bool,
 }
@@ -303,25 +304,20 @@ impl<'a> Invocation<'a> {
         self.finish(&row).and(saved.map(drop))
     }
 
-    /// Prints the plan or the result. The long form ends with the total, also as an error.
+    /// Prints the plan or the result.
     fn finish(mut self, row: &Received<LinkOperationRow>) -> Result<(), Failure> {
-        if row.operation.state == self.goal
-            && let Some(lines) = self.report.short_result(row)
-        {
-            print(&lines);
-            return output::show(self.format, &row.json, String::new);
-        }
-        print(&self.report.result(row));
-        output::show(self.format, &row.json, String::new)?;
         let waited = if self.flags.dry_run || row.awaits_preparation { None } else { self.flags.wait };
+        let (lines, result) = self.report.conclusion(row, &self.goal, waited);
+        print(&lines);
+        output::show(self.format, &row.json, String::new)?;
         if row.awaits_preparation
             && self.flags.wait.is_some()
             && !self.flags.dry_run
             && !self.expects_preparation
         {
-            return Err(Failure::new(format!("topics wait for 'lockstep link prepare'. {}", row.total)));
+            return Err(Failure::new("topics wait for 'lockstep link prepare'"));
         }
-        report::total(row, &self.goal, waited).map(|total| print_message(&total))
+        result
     }
 }
 

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api_model::text::printable;
-use api_model::{
-    LinkOperationRow, Loss, OperationKind, OperationState, OperationSummary, OutcomeGroup, TopicOutcome,
-};
+use api_model::{LinkOperationRow, Loss, OperationKind, OperationState, OperationSummary, TopicOutcome};
 
+use super::outcomes;
 use crate::client::LinkOperation;
 use crate::failure::Failure;
 use crate::mirror::stop::abbreviated_list;
@@ -25,18 +24,13 @@ impl Report {
         Self { is_verbose, shown: BTreeSet::new() }
     }
 
-    /// A failback deletes topics, so it always says everything.
-    fn is_short(&self, row: &LinkOperationRow) -> bool {
-        !self.is_verbose && matches!(row.operation.kind, OperationKind::Failover | OperationKind::Promotion)
-    }
-
     /// Returns the warnings for an operator who has already decided.
     pub fn warnings(&mut self, row: &LinkOperationRow) -> Vec<String> {
-        let is_short = self.is_short(row);
+        let is_verbose = self.is_verbose;
         self.unseen(
             row.warnings
                 .iter()
-                .filter(|text| !is_short || !row.routine.contains(text))
+                .filter(|text| is_verbose || !row.routine.contains(text))
                 .map(|text| warning(text)),
         )
     }
@@ -48,7 +42,7 @@ impl Report {
             assessed = assessed.map(protection::for_failover);
         }
         let fields = match &assessed {
-            Some(assessed) if self.is_short(row) => protection::brief_fields(assessed),
+            Some(assessed) if !self.is_verbose => protection::brief_fields(assessed),
             Some(assessed) => protection::fields(Some(assessed)),
             None => Vec::new(),
         };
@@ -59,7 +53,10 @@ impl Report {
 
     /// Returns what a waiting command without a prompt shows of its plan. The result lacks the risks of the running link.
     pub fn before_start(&mut self, plan: &LinkOperationRow) -> Vec<String> {
-        if self.is_short(plan) { self.exceptions(plan) } else { self.notices(plan) }
+        if self.is_verbose {
+            return self.notices(plan);
+        }
+        [self.unseen(deletions(plan).into_iter()), self.exceptions(plan)].concat()
     }
 
     fn exceptions(&mut self, row: &LinkOperationRow) -> Vec<String> {
@@ -73,39 +70,67 @@ impl Report {
 
     pub fn plan(&mut self, row: &LinkOperationRow) -> Vec<String> {
         let mut lines = self.notices(row);
-        lines.extend(row.outcomes.iter().map(|group| outcome(row, group)));
+        lines.extend(outcomes::all(row, self.is_verbose));
         lines.push(row.total.clone());
         lines
     }
 
-    /// Returns the whole result of a finished stop: what is writable, the loss, the exceptions and the next steps.
-    pub fn short_result(&mut self, row: &LinkOperationRow) -> Option<Vec<String>> {
-        if !self.is_short(row) || row.operation.state != OperationState::Done {
-            return None;
+    /// Returns the last lines of a command: the details, the result, and the next steps. If the operation has missed its
+    /// `goal` or has outlasted a wait, the error has the result and the next steps.
+    pub fn conclusion(
+        &mut self,
+        row: &LinkOperationRow,
+        goal: &OperationState,
+        waited: Option<Duration>,
+    ) -> (Vec<String>, Result<(), Failure>) {
+        let is_short_stop = !self.is_verbose && is_stop(row) && row.operation.state == OperationState::Done;
+        let mut lines = if is_short_stop { self.details_of_stop(row) } else { self.details(row) };
+        let steps = self.next_steps(row);
+        match total(row, goal, waited) {
+            Ok(_) if is_short_stop => lines.extend([writable(row), loss(row)]),
+            Ok(total) => lines.push(total),
+            Err(failure) if steps.is_empty() => return (lines, Err(failure)),
+            Err(failure) => {
+                let steps = Vec::from_iter(steps.iter().map(|step| printable(step)));
+                return (lines, Err(failure.hint(steps.join("\n"))));
+            }
         }
-        let mut lines = vec![writable(row), loss(row)];
-        lines.extend(labelled(protection::sync_fields(row.protection.as_ref())));
-        let unusual = row.outcomes.iter().filter(|group| !row.routine.contains(&group.message));
-        lines.extend(unusual.map(|group| outcome(row, group)));
-        lines.extend(self.exceptions(row));
-        lines.extend(row.next_steps.iter().filter(|step| !row.routine.contains(step)).cloned());
-        Some(lines)
+        lines.extend(steps);
+        (lines, Ok(()))
     }
 
-    /// Returns everything that precedes the [`total`].
-    pub fn result(&mut self, row: &LinkOperationRow) -> Vec<String> {
+    fn details_of_stop(&mut self, row: &LinkOperationRow) -> Vec<String> {
+        let syncs = labelled(protection::sync_fields(row.protection.as_ref())).collect();
+        [syncs, outcomes::unusual(row), self.exceptions(row)].concat()
+    }
+
+    fn details(&mut self, row: &LinkOperationRow) -> Vec<String> {
+        if row.operation.state == OperationState::Refused && !self.is_verbose {
+            // A stop's warnings are about its effects. Those of a failback can name the producers that refuse it.
+            let warnings = if is_stop(row) { Vec::new() } else { self.warnings(row) };
+            return [warnings, outcomes::refusals(row)].concat();
+        }
         let mut lines = self.notices(row);
-        lines.extend(row.outcomes.iter().map(|group| outcome(row, group)));
+        lines.extend(outcomes::all(row, self.is_verbose));
         lines.extend(row.stop_notice.clone());
         lines.extend(row.waiting_for.iter().map(|what| format!("Waiting for {what}")));
-        lines.extend(row.next_steps.iter().cloned());
-        if row.operation.state == OperationState::Running && !row.awaits_preparation {
-            lines.push(
-                "The operation continues in the background. To follow it, repeat the command with --wait."
-                    .to_owned(),
-            );
-        }
         lines
+    }
+
+    fn next_steps(&self, row: &LinkOperationRow) -> Vec<String> {
+        let mut steps = row.next_steps.clone();
+        steps.retain(|step| self.is_verbose || !row.routine.contains(step));
+        let last = match row.operation.state {
+            OperationState::Running if !row.awaits_preparation => {
+                "The operation continues in the background. To follow it, repeat the command with --wait."
+            }
+            OperationState::Refused if !self.is_verbose => {
+                "Remove the cause, and repeat the command. --verbose shows the whole plan."
+            }
+            _ => return steps,
+        };
+        steps.push(last.to_owned());
+        steps
     }
 
     /// Shortens an error that ends with a warning which the command has already shown.
@@ -121,6 +146,10 @@ impl Report {
     fn unseen(&mut self, lines: impl Iterator<Item = String>) -> Vec<String> {
         lines.filter(|line| self.shown.insert(line.clone())).collect()
     }
+}
+
+fn is_stop(row: &LinkOperationRow) -> bool {
+    matches!(row.operation.kind, OperationKind::Failover | OperationKind::Promotion)
 }
 
 fn warning(text: &str) -> String {
@@ -144,7 +173,7 @@ fn writable(row: &LinkOperationRow) -> String {
     let state = match protection::is_writable(row.protection.as_ref()) {
         true => format!("writable on '{}'", row.destination_cluster),
         false => format!(
-            "no longer {mirrors} on '{}'. Read the risks before clients move",
+            "no longer {mirrors} on '{}'. Read the risks above before clients move",
             row.destination_cluster
         ),
     };
@@ -153,8 +182,10 @@ fn writable(row: &LinkOperationRow) -> String {
 }
 
 fn loss(row: &LinkOperationRow) -> String {
-    // A reversal without risks has no assessment.
-    let Some(assessed) = &row.protection else { return row.total.clone() };
+    // A reversal without risks has no assessment. Its total states the loss after counting the topics again.
+    let Some(assessed) = &row.protection else {
+        return row.total.split_once(". ").map_or(row.total.as_str(), |(_, loss)| loss).to_owned();
+    };
     let LinkOperationRow { source_cluster, destination_cluster, .. } = row;
     match &assessed.loss {
         loss @ Loss { last_known_at: Some(at), .. } => format!(
@@ -172,23 +203,6 @@ fn loss(row: &LinkOperationRow) -> String {
             format!("'{destination_cluster}' lacks {} of '{source_cluster}'{limit}.", loss.amount("record"))
         }
     }
-}
-
-/// Formats a group on one line. Every topic that needs attention is named.
-fn outcome(row: &LinkOperationRow, OutcomeGroup { outcome, message, topics }: &OutcomeGroup) -> String {
-    let names = match outcome {
-        TopicOutcome::Lost | TopicOutcome::Conflict | TopicOutcome::Failed => topics.join(", "),
-        _ => abbreviated_list(topics),
-    };
-    let topics = counted(topics.len(), "topic");
-    let is_plan = matches!(row.operation.state, OperationState::Planned | OperationState::Refused);
-    let verb = match outcome {
-        _ if !is_plan => return format!("{outcome:9} {topics} ({names}): {message}"),
-        TopicOutcome::Conflict => "conflict".to_owned(),
-        TopicOutcome::Failed => "fail".to_owned(),
-        _ => format!("be {}", outcome.name().to_lowercase()),
-    };
-    format!("{topics} ({names}) would {verb}: {message}")
 }
 
 fn deletions(row: &LinkOperationRow) -> Option<String> {
@@ -210,7 +224,7 @@ fn deletions(row: &LinkOperationRow) -> Option<String> {
     })
 }
 
-/// Returns the last line, which is an error if the operation has missed its `goal` or has outlasted a wait.
+/// Returns the total, which is an error if the operation has missed its `goal` or has outlasted a wait.
 pub fn total(
     row: &LinkOperationRow,
     goal: &OperationState,

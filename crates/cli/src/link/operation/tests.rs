@@ -15,8 +15,20 @@ fn row(number: u64, state: &str) -> Received<LinkOperationRow> {
     Received { body, json: Default::default() }
 }
 
+impl Report {
+    /// Returns the conclusion with its error and its hint.
+    fn printed(&mut self, row: &LinkOperationRow) -> Vec<String> {
+        let (mut lines, result) = self.conclusion(row, &OperationState::Done, None);
+        if let Err(failure) = result {
+            lines.push(failure.message);
+            lines.extend(failure.hint);
+        }
+        lines
+    }
+}
+
 #[test]
-fn only_a_plan_a_start_or_the_goal_succeeds_and_the_total_is_always_last() {
+fn only_a_plan_a_start_or_the_goal_succeeds_and_each_has_the_total() {
     for (state, goal, has_waited, is_success) in [
         ("PLANNED", "DONE", false, true),
         ("REFUSED", "DONE", false, false),
@@ -44,17 +56,19 @@ fn topics_share_a_line_and_a_warning_appears_once() {
     let mut report = Report::new(false);
     assert_eq!(report.notices(&row), ["warning: w"]);
     let expected = [
-        format!("STOPPED   30 topics ({} and 10 more): why", topics[..20].join(", ")),
+        format!("STOPPED   30 topics ({} and 22 more): why", topics[..8].join(", ")),
         format!("LOST      30 topics ({}): why", topics.join(", ")),
     ];
-    assert_eq!(report.result(&row), expected);
+    let lines = report.printed(&row);
+    assert_eq!(lines[..2], expected);
+    assert!(!lines.concat().contains("warning"), "{lines:?}");
 }
 
 #[test]
 fn a_failback_that_awaits_preparation_ends_with_the_next_step() {
     let next_steps = vec!["Prepare.".to_owned()];
     let row = LinkOperationRow { awaits_preparation: true, next_steps, ..row(1, "RUNNING").body };
-    assert_eq!(Report::new(false).result(&row), ["Prepare."]);
+    assert_eq!(Report::new(false).printed(&row), ["The total.", "Prepare."]);
 }
 
 #[test]
@@ -159,9 +173,8 @@ fn a_good_failover_is_short() {
          and topics may be missing.",
         "Move the clients.",
     ];
-    assert_eq!(report.short_result(&result).unwrap(), expected);
-    assert_eq!(Report::new(true).short_result(&result), None);
-    assert_eq!(Report::new(true).result(&result).concat().matches("usual").count(), 4);
+    assert_eq!(report.printed(&result), expected);
+    assert_eq!(Report::new(true).printed(&result).concat().matches("usual").count(), 4);
 }
 
 #[test]
@@ -180,7 +193,7 @@ fn a_good_promotion_is_short() {
         "'west' lacks 0 records of 'east'.",
         "Move the clients.",
     ];
-    assert_eq!(Report::new(false).short_result(&result).unwrap(), expected);
+    assert_eq!(Report::new(false).printed(&result), expected);
 }
 
 #[test]
@@ -195,15 +208,15 @@ fn a_short_result_keeps_every_exception() {
     });
     result.warnings.push("unusual".into());
     let expected = [
-        "The failover is done: 2 of 3 topics are no longer mirrors on 'west'. Read the risks before clients move.",
-        "'west' lacks at least 4 records of 'east', apart from any that a risk or note names.",
         "LOST      1 topic (c): why",
         "Risk: writes_denied. Fix it. [WRITES_DENIED]",
         "Risk: newer. Fix it. [NEWER]",
         "warning: unusual",
+        "The failover is done: 2 of 3 topics are no longer mirrors on 'west'. Read the risks above before clients move.",
+        "'west' lacks at least 4 records of 'east', apart from any that a risk or note names.",
         "Move the clients.",
     ];
-    assert_eq!(Report::new(false).short_result(&result).unwrap(), expected);
+    assert_eq!(Report::new(false).printed(&result), expected);
 }
 
 #[test]
@@ -232,8 +245,8 @@ fn an_expanded_pattern_leaves_its_topics_writable() {
     for (topic_count, expected) in [(2, "are writable on"), (0, "are no longer mirrors on")] {
         let mut protection = assessed(Loss::NONE, &[("ACCESS_NOT_COPIED", None)]);
         protection.risks[0].topic_count = topic_count;
-        let lines = Report::new(false).short_result(&two_topics("DONE", protection)).unwrap();
-        assert!(lines[0].contains(expected), "{lines:?}");
+        let lines = Report::new(false).printed(&two_topics("DONE", protection));
+        assert!(lines[1].contains(expected), "{lines:?}");
         assert!(lines.concat().contains("[ACCESS_NOT_COPIED]"), "{lines:?}");
     }
 }
@@ -258,5 +271,58 @@ fn a_final_promotion_names_its_writable_topics_and_advises_no_cancellation() {
     row.stop_notice = Some("It is writable.".into());
     notice.update("east-west", &row);
     assert!(notice.text().contains("It is writable.") && !notice.text().contains("--cancel"));
-    assert_eq!(Report::new(false).result(&row)[0], "It is writable.");
+    assert_eq!(Report::new(false).printed(&row)[0], "It is writable.");
+}
+
+fn group(outcome: TopicOutcome, message: &str, numbers: std::ops::Range<u64>) -> OutcomeGroup {
+    OutcomeGroup {
+        outcome,
+        message: message.into(),
+        topics: numbers.map(|number| format!("t{number}")).collect(),
+    }
+}
+
+#[test]
+fn the_output_does_not_grow_with_the_number_of_topics() {
+    for (kind, state, outcome) in [
+        (OperationKind::Failover, "DONE", TopicOutcome::Stopped),
+        (OperationKind::Failover, "FAILED", TopicOutcome::Failed),
+        (OperationKind::Revert, "PLANNED", TopicOutcome::Restored),
+        (OperationKind::Revert, "DONE", TopicOutcome::Restored),
+        (OperationKind::Promotion, "REFUSED", TopicOutcome::Failed),
+    ] {
+        let words = |count, is_verbose| {
+            let mut row = row(1, state).body;
+            row.operation.kind = kind.clone();
+            row.topics_total = count;
+            row.outcomes = vec![group(outcome.clone(), "why", 0..count)];
+            Report::new(is_verbose).printed(&row).join(" ").split_whitespace().count()
+        };
+        assert_eq!(words(30, false), words(3_000, false), "{kind} {state}");
+        assert!(words(3_000, true) > 3_000, "{kind} {state}");
+    }
+}
+
+#[test]
+fn a_remark_of_several_groups_appears_once() {
+    let mut result = two_topics("DONE", assessed(Loss::NONE, &[]));
+    result.outcomes = vec![
+        group(TopicOutcome::Stopped, "behind; blocked; wait", 0..1),
+        group(TopicOutcome::Stopped, "usual; blocked; wait", 1..2),
+    ];
+    let expected = ["STOPPED   1 topic (t0): behind", "STOPPED   2 topics (t0, t1): blocked; wait"];
+    assert_eq!(outcomes::unusual(&result), expected);
+}
+
+#[test]
+fn a_refused_wave_has_only_its_main_reasons_its_result_and_the_next_step() {
+    let mut plan = two_topics("REFUSED", assessed(Loss::NONE, &OUTAGE));
+    plan.operation.kind = OperationKind::Promotion;
+    plan.next_steps.clear();
+    plan.outcomes.extend((0..9).map(|number| group(TopicOutcome::Failed, "rare", number..number + 1)));
+    plan.outcomes.push(group(TopicOutcome::Failed, "common", 10..12));
+    let lines = Report::new(false).printed(&plan);
+    assert_eq!(lines[0], "2 topics (t10, t11) would fail: common");
+    assert_eq!(lines[4..6], ["6 more topics would fail for other reasons.", "The total."]);
+    assert!(lines[6].contains("repeat the command"), "{lines:?}");
 }

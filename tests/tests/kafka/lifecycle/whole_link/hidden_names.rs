@@ -23,12 +23,14 @@ fn a_link_that_may_not_see_everything_is_not_protected() {
         let hidden = wait_unknown(&fixture, &[("topics", "all topics"), ("offsets", "all groups")])?;
         ensure!(hidden["offsets_age_ms"].is_null() && hidden["loss"]["offsets"].is_null(), "{hidden:#}");
         let described = fixture.cli(&["link", "describe", FORWARD.name])?;
-        ensure!(described.contains("UNKNOWN: Lockstep may not describe all groups"), "{described}");
+        ensure!(described.contains("UNKNOWN: see GROUPS_HIDDEN"), "{described}");
+        ensure!(described.matches("Lockstep may not describe all groups").count() == 1, "{described}");
 
         // The cure is a grant or a narrower filter.
         acls::create(&east, &[ON_GROUPS, ON_CLUSTER])?;
         fixture.cli(&["link", "update", FORWARD.name, "--topics", "ord*"])?;
         wait_unknown(&fixture, &[])?;
+        hide_one_group(&fixture)?;
 
         let deny = ["DENY User:bob DESCRIBE TOPIC PREFIXED orders-eu *"];
         acls::create(&east, &["DENY User:alice ALL TOPIC LITERAL orders-us *", deny[0]])?;
@@ -59,6 +61,30 @@ fn another_users_grant_hides_a_topic_of_an_open_cluster() {
         acls::create(&fixture.east.cluster.bootstrap(), &["ALLOW User:alice READ TOPIC LITERAL wages *"])?;
         wait_unknown(&fixture, &[("topics", "topic 'wages'")]).map(drop)
     });
+}
+
+fn hide_one_group(fixture: &Fixture) -> Result<()> {
+    let east = fixture.east.cluster.bootstrap();
+    wait_until("the group is synced", LIMIT, || fixture.cli(&["link", "sync-offsets", FORWARD.name]))?;
+    let deny = ["DENY User:bob DESCRIBE GROUP LITERAL billing *"];
+    acls::create(&east, &deny)?;
+    wait_unknown(fixture, &[("offsets", "may not describe group 'billing'")])?;
+    wait_until("the group gives one risk and one finding", LIMIT, || {
+        let described = fixture.cli(&["link", "describe", FORWARD.name])?;
+        ensure!(
+            described.contains("[TASK_NOT_AUTHORIZED]") && described.matches("\nRisk").count() == 1,
+            "{described}"
+        );
+        let report = fixture.json(&["doctor", "--link", FORWARD.name])?;
+        let mut findings = report["findings"].as_array().cloned().unwrap_or_default();
+        findings.retain(|finding| {
+            finding["severity"] != "NOT_CHECKED" && text(&finding["message"]).contains("billing")
+        });
+        ensure!(findings.len() == 1 && findings[0]["severity"] == "ERROR", "{findings:#?}");
+        Ok(())
+    })?;
+    acls::delete(&east, &deny)?;
+    wait_unknown(fixture, &[]).map(drop)
 }
 
 fn start_link(fixture: &Fixture) -> Result<()> {
