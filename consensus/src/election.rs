@@ -176,7 +176,7 @@ impl Inner {
     async fn view(&self, started: Instant) -> Option<GroupView> {
         let me = self.identity.node_id;
         let last = self.last_log();
-        let view = self.raft.with_raft_state(move |state| {
+        let view = self.read_raft_state(move |state| {
             let members = state.membership_state.effective().membership();
             let last_contact = state.vote_last_modified().map_or(started, |at| at.max(started));
             GroupView {

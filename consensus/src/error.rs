@@ -16,8 +16,8 @@ type Cause = Box<dyn Error + Send + Sync>;
 #[non_exhaustive]
 pub enum OpenError {
     #[error(
-        "data directory {} holds no node yet: start once with --bootstrap to create a new fleet, or check \
-         the directory path",
+        "data directory {} holds no node yet: start once with --bootstrap to create a new fleet or with --join \
+         to enter one (in a config file, set bootstrap or join), or check the directory path",
         data_dir.display()
     )]
     NotBootstrapped { data_dir: PathBuf },

@@ -18,7 +18,7 @@ use runtime::batch::Batcher;
 use runtime::clock::WallClock;
 use runtime::critical::CriticalTasks;
 use runtime::entropy::Entropy;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
 use crate::data_dir::DataDir;
@@ -26,7 +26,7 @@ use crate::election;
 use crate::error::{OpenError, SubmitError};
 use crate::network::{AppendAssembler, RaftClientFactory, Rpc};
 use crate::options::Options;
-use crate::raft::{Membership, Raft};
+use crate::raft::{Membership, Raft, RaftState};
 use crate::runtime::with_entropy;
 use crate::status::LeaderState;
 use crate::store::{self, Applied, CatalogStateMachine, CreateMode, Store, StoreFailure, StoreIdentity};
@@ -196,9 +196,6 @@ impl Consensus {
         let store_failed = |e| OpenError::store(&path, e);
         let identity = current_identity(&db, &options, &path)?;
         let waiting = store::was_created_to_join(&db).map_err(store_failed)?;
-        if waiting && matches!(start, StartMode::Bootstrap) {
-            return Err(OpenError::Waiting { data_dir: options.data_dir });
-        }
         // A store also has no members after an interrupted bootstrap, so an empty membership alone does not
         // mean that the node is joining.
         let is_joining = waiting || matches!(start, StartMode::Join);
@@ -266,6 +263,9 @@ impl Consensus {
         let raft = &self.inner.raft;
         let me = self.inner.identity.node_id;
         if !raft.is_initialized().await.map_err(|e| start_failed(path, e))? {
+            if is_joining && matches!(start, StartMode::Bootstrap) {
+                return Err(OpenError::Waiting { data_dir: data_dir.to_owned() });
+            }
             if is_joining {
                 return Ok(());
             }
@@ -356,6 +356,17 @@ impl Consensus {
 }
 
 impl Inner {
+    /// Reads the state of the Raft core, and fails if the core has stopped. Unlike openraft's `with_raft_state`, this
+    /// logs no error when the caller stops waiting, as it does in a shutdown.
+    pub(crate) async fn read_raft_state<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&RaftState) -> T + Send + 'static,
+    ) -> Result<T, oneshot::error::RecvError> {
+        let (sender, receiver) = oneshot::channel();
+        self.raft.external_request(move |state| drop(sender.send(read(state))));
+        receiver.await
+    }
+
     /// Awaits a call to openraft, or returns `None` once shutdown is requested. The call is then not started
     /// or is abandoned, because openraft logs an error for each call that it cannot complete.
     pub(crate) async fn unless_closing<T>(&self, call: impl Future<Output = T>) -> Option<T> {

@@ -164,7 +164,7 @@ impl Inner {
     /// This method raises the term without voting for any node, which is always safe. The normal rules then
     /// decide whether the candidate gets the vote.
     async fn forget_leader(&self, leader_vote: Vote) -> Result<(), ()> {
-        let followed = self.raft.with_raft_state(move |state| *state.vote_ref() == leader_vote).await;
+        let followed = self.read_raft_state(move |state| *state.vote_ref() == leader_vote).await;
         if !followed.map_err(|_| ())? {
             return Ok(());
         }
@@ -216,7 +216,7 @@ impl Inner {
         // A leader that has lost its quorum does not block an election.
         let quorum = self.quorum_ack_age().is_some_and(|age| age <= lease);
         let own_last = self.last_log();
-        let would_grant = self.raft.with_raft_state(move |state| {
+        let would_grant = self.read_raft_state(move |state| {
             if state.server_state == ServerState::Leader {
                 return !quorum;
             }
@@ -229,7 +229,7 @@ impl Inner {
 
     async fn take_over(&self, vote: Vote) -> RaftResponse {
         let me = self.identity.node_id;
-        let allowed = self.raft.with_raft_state(move |state| {
+        let allowed = self.read_raft_state(move |state| {
             let members = state.membership_state.effective().membership();
             *state.vote_ref() == vote && members.voter_ids().any(|id| id == me)
         });
@@ -291,5 +291,31 @@ mod tests {
         let written = codec::encode_catalog(&Catalog::default())[0];
         assert!(matches!(send_snapshot(written).await, RaftResponse::SnapshotUpTo { .. }));
         node.shutdown().await;
+    }
+
+    #[tokio::test]
+    async fn a_request_that_is_abandoned_logs_no_error() {
+        let (logged, errors) = std::sync::mpsc::channel();
+        let log = tracing_subscriber::fmt().with_max_level(tracing::Level::ERROR).with_writer(move || {
+            let _ = logged.send(());
+            std::io::sink()
+        });
+        let _log = tracing::subscriber::set_default(log.finish());
+        let dir = tempfile::tempdir().expect("a directory");
+        let node = Consensus::bootstrap(Options::new(dir.path(), "node")).await.expect("bootstrap");
+
+        abandon(node.inner.would_vote(None));
+        node.has_group().await.expect("the core has handled the request");
+        assert_eq!(errors.try_iter().count(), 0);
+
+        abandon(node.inner.raft.with_raft_state(|_| ()));
+        node.has_group().await.expect("the core has handled the request");
+        assert_eq!(errors.try_iter().count(), 1, "openraft's own call logs an error");
+        node.shutdown().await;
+    }
+
+    fn abandon(call: impl Future) {
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert!(std::pin::pin!(call).poll(&mut context).is_pending());
     }
 }
