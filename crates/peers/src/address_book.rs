@@ -4,8 +4,12 @@
 //! A node that restarts at a new address connects to the others before the catalog is updated. Without a Raft
 //! leader, the catalog cannot be updated at all. The advertised address therefore takes precedence until the
 //! catalog's address changes.
+//!
+//! A replaced pod keeps its name and gets a new IP address, which DNS caches hide for a while. The IP address from
+//! which a member has connected is therefore kept as its *observed address*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -81,17 +85,24 @@ pub(crate) struct AdvertisedAddresses {
 
 struct Advertisement {
     address: Arc<str>,
+    observed: Option<SocketAddr>,
     /// The catalog's address at the time of the advertisement. If it changes, the catalog takes precedence.
     catalog_address: Option<Arc<str>>,
 }
 
 impl AdvertisedAddresses {
-    pub fn record(&self, book: &AddressBook, node: NodeId, address: Arc<str>) {
+    /// `from` is the remote address of the connection, if the node has authenticated on it.
+    pub fn record(&self, book: &AddressBook, node: NodeId, address: Arc<str>, from: Option<&str>) {
+        let observed = from.and_then(|from| observed_address(&address, from));
         let catalog_address = book.address(node).cloned();
         let mut by_node = self.by_node.lock();
         if by_node.len() < UNKNOWN_NODES_MAX || book.members.contains_key(&node) {
-            by_node.insert(node, Advertisement { address, catalog_address });
+            by_node.insert(node, Advertisement { address, observed, catalog_address });
         }
+    }
+
+    pub fn observed(&self, node: NodeId) -> Option<SocketAddr> {
+        self.by_node.lock().get(&node)?.observed
     }
 
     pub fn retain(&self, keep: impl Fn(NodeId) -> bool) {
@@ -116,6 +127,15 @@ impl AdvertisedAddresses {
     }
 }
 
+/// Combines the IP address of `from` with the advertised port. An advertised IP address cannot be stale, and a
+/// connection from loopback may come from a local proxy, so neither has an observed address.
+fn observed_address(advertised: &str, from: &str) -> Option<SocketAddr> {
+    let ip = from.parse::<SocketAddr>().ok()?.ip().to_canonical();
+    let port = advertised.rsplit_once(':')?.1.parse().ok()?;
+    let is_name = advertised.parse::<SocketAddr>().is_err();
+    (is_name && !ip.is_loopback()).then_some(SocketAddr::new(ip, port))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,15 +155,28 @@ mod tests {
         let advertised = AdvertisedAddresses::default();
         assert_eq!(address_for(&advertised, &book(None), 0), None);
         assert_eq!(address_for(&advertised, &book(Some("a:1")), 0).as_deref(), Some("a:1"));
-        advertised.record(&book(Some("a:1")), NODE, "b:1".into());
+        advertised.record(&book(Some("a:1")), NODE, "b:1".into(), None);
         assert_eq!(address_for(&advertised, &book(Some("a:1")), 0).as_deref(), Some("b:1"));
         assert_eq!(address_for(&advertised, &book(Some("c:1")), 0).as_deref(), Some("c:1"));
     }
 
     #[test]
+    fn only_a_name_that_connects_from_another_machine_has_an_observed_address() {
+        for (advertised, from, expected) in [
+            ("a:1", "192.0.2.7:40000", Some("192.0.2.7:1")),
+            ("a:1", "[2001:db8::7]:40000", Some("[2001:db8::7]:1")),
+            ("a:1", "[::ffff:127.0.0.6]:40000", None),
+            ("192.0.2.1:1", "192.0.2.7:40000", None),
+        ] {
+            let observed = observed_address(advertised, from).map(|address| address.to_string());
+            assert_eq!(observed.as_deref(), expected, "{advertised} from {from}");
+        }
+    }
+
+    #[test]
     fn after_a_failure_the_other_address_is_tried() {
         let advertised = AdvertisedAddresses::default();
-        advertised.record(&book(Some("a:1")), NODE, "b:1".into());
+        advertised.record(&book(Some("a:1")), NODE, "b:1".into(), None);
         let tried: Vec<_> =
             (0..4).map(|attempt| address_for(&advertised, &book(Some("a:1")), attempt)).collect();
         assert_eq!(tried, ["b:1", "a:1", "b:1", "a:1"].map(|a| Some(a.to_owned())));
@@ -152,7 +185,7 @@ mod tests {
     #[test]
     fn a_node_missing_from_the_catalog_is_reached_at_its_advertised_address() {
         let advertised = AdvertisedAddresses::default();
-        advertised.record(&AddressBook::default(), NODE, "b:1".into());
+        advertised.record(&AddressBook::default(), NODE, "b:1".into(), None);
         assert_eq!(address_for(&advertised, &AddressBook::default(), 1).as_deref(), Some("b:1"));
         advertised.retain(|_| false);
         assert_eq!(address_for(&advertised, &AddressBook::default(), 0), None);

@@ -15,7 +15,7 @@ pub type AcceptFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Accepted>> + 
 /// A stream that another node opened.
 pub struct Accepted {
     pub stream: BoxedStream,
-    /// The remote address, for logs and for rate limiting of joins.
+    /// The remote address, for logs, for rate limiting of joins, and for reaching a member whose name is stale.
     pub from: String,
 }
 

@@ -111,7 +111,7 @@ impl Listener {
         let identified = tokio::select! {
             biased;
             () = self.shared.stopped() => return,
-            greeting = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.identify(stream)) => greeting,
+            greeting = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.identify(stream, &from)) => greeting,
         };
         match identified {
             Ok(Ok(Caller::Member(connection))) => {
@@ -143,7 +143,7 @@ impl Listener {
         }
     }
 
-    async fn identify(&self, stream: BoxedStream) -> Result<Caller, AcceptError> {
+    async fn identify(&self, stream: BoxedStream, from: &str) -> Result<Caller, AcceptError> {
         let mut secured = match handshake::accept(&self.shared.security, stream).await {
             Ok(secured) => secured,
             Err((error, stream)) => {
@@ -173,12 +173,17 @@ impl Listener {
                 let SecuredStream { stream, binding, .. } = secured;
                 Ok(Caller::Joiner { stream, first, binding })
             }
-            FrameKind::Hello => self.accept_member(secured, first).await,
+            FrameKind::Hello => self.accept_member(secured, first, from).await,
             _ => Err(reject(secured.stream, None, malformed_error()).await),
         }
     }
 
-    async fn accept_member(&self, secured: SecuredStream, first: Frame) -> Result<Caller, AcceptError> {
+    async fn accept_member(
+        &self,
+        secured: SecuredStream,
+        first: Frame,
+        from: &str,
+    ) -> Result<Caller, AcceptError> {
         let SecuredStream { mut stream, certificate, configs, expires, .. } = secured;
         let hello = match Hello::decode(first.body) {
             Ok(hello) => hello,
@@ -198,7 +203,8 @@ impl Listener {
         let welcome = Welcome { version, fleet: self.shared.fleet.clone(), node: self.shared.node };
         let sent = HandshakeStream(&mut stream).send(&Frame::new(FrameKind::Welcome, welcome.encode())).await;
         sent.map_err(|error| AcceptError::Disconnected(describe_frame_error(&error)))?;
-        self.shared.on_member_connected(hello.node, hello.address.as_str().into());
+        let authenticated_from = certificate.is_some().then_some(from);
+        self.shared.on_member_connected(hello.node, hello.address.as_str().into(), authenticated_from);
         Ok(Caller::Member(InboundConnection { node: hello.node, class, stream, configs, expires }))
     }
 

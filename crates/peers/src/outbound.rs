@@ -4,6 +4,8 @@
 //! After a failure, connection attempts back off exponentially, and calls during the backoff fail fast with
 //! the last error. The backoff ends as soon as the member connects to this node.
 
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -27,6 +29,12 @@ use crate::traffic_class::TrafficClass;
 /// The timeout from the first packet to the welcome. It allows for several intercontinental round trips and
 /// the TLS signatures.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time that a member's name has before its observed address is dialled too. RFC 8305 recommends this delay.
+const NAME_HEAD_START: Duration = Duration::from_millis(250);
+
+/// The number of consecutive attempts that use the observed address. Behind a NAT, that address never works.
+const OBSERVED_ATTEMPTS_MAX: u32 = 3;
 
 /// The backoff after a failed connection attempt.
 ///
@@ -186,11 +194,13 @@ impl OutboundPeer {
     /// Connects, then carries calls until the connection ends.
     async fn run(&self, shared: &TransportState, failures: u32) {
         let address = shared.address(self.node, failures);
+        let observed = shared.advertised.observed(self.node);
+        let fallback = observed.filter(|_| failures < OBSERVED_ATTEMPTS_MAX);
         let opening = async {
             let Some(address) = &address else {
                 return Err(ConnectError::Broken("the address is unknown".into()));
             };
-            match tokio::time::timeout(CONNECT_TIMEOUT, self.open(shared, address)).await {
+            match tokio::time::timeout(CONNECT_TIMEOUT, self.open(shared, address, fallback)).await {
                 Ok(opened) => opened,
                 Err(_) => Err(ConnectError::Broken(format!("no connection within {CONNECT_TIMEOUT:?}"))),
             }
@@ -203,7 +213,14 @@ impl OutboundPeer {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         let handshake::SecuredStream { stream, configs, expires, .. } = match opened {
             Ok(secured) => secured,
-            Err(why) => return self.failed(shared, failures, FailedAttempt { address, why }),
+            Err(why) => {
+                self.failed(shared, failures, FailedAttempt { address, why });
+                if shared.advertised.observed(self.node) != observed {
+                    // The member has connected from a new address during this attempt.
+                    self.retry_now();
+                }
+                return;
+            }
         };
         shared.on_handshake_succeeded(self.node);
         let (connection, queue) =
@@ -243,18 +260,58 @@ impl OutboundPeer {
         self.state.send_replace(State::Down(down));
     }
 
-    async fn open(
+    /// Connects to one address, and checks the member's certificate.
+    async fn secure(
         &self,
         shared: &TransportState,
         address: &Arc<str>,
     ) -> Result<handshake::SecuredStream, ConnectError> {
         let stream =
             shared.dial.dial(address.clone()).await.map_err(|e| ConnectError::Broken(e.to_string()))?;
-        let mut secured =
+        let secured =
             handshake::connect(&shared.security, stream).await.map_err(|e| classify_io_error(&e))?;
         if let (Some(configs), Some(certificate)) = (&secured.configs, &secured.certificate) {
             configs.verify_node(certificate, self.node).map_err(ConnectError::Refused)?;
         }
+        Ok(secured)
+    }
+
+    /// Connects to `address`, and also to `fallback` if that fails or takes long. An error is always that of `address`.
+    ///
+    /// The race ends before the hello, because the member would close the first connection at a second hello.
+    async fn secure_either(
+        &self,
+        shared: &TransportState,
+        address: &Arc<str>,
+        fallback: SocketAddr,
+    ) -> Result<handshake::SecuredStream, ConnectError> {
+        let fallback: Arc<str> = fallback.to_string().into();
+        let mut by_name = pin!(self.secure(shared, address));
+        let mut by_fallback = pin!(self.secure(shared, &fallback));
+        let named = match tokio::time::timeout(NAME_HEAD_START, &mut by_name).await {
+            Ok(named) => named,
+            Err(_) => tokio::select! {
+                biased;
+                named = &mut by_name => named,
+                other = &mut by_fallback => return if other.is_ok() { other } else { by_name.await },
+            },
+        };
+        match named {
+            Ok(secured) => Ok(secured),
+            Err(error) => by_fallback.await.map_err(|_| error),
+        }
+    }
+
+    async fn open(
+        &self,
+        shared: &TransportState,
+        address: &Arc<str>,
+        fallback: Option<SocketAddr>,
+    ) -> Result<handshake::SecuredStream, ConnectError> {
+        let mut secured = match fallback {
+            Some(fallback) => self.secure_either(shared, address, fallback).await?,
+            None => self.secure(shared, address).await?,
+        };
         let hello = Hello {
             versions: VERSIONS,
             fleet: shared.fleet.clone(),

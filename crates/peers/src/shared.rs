@@ -65,10 +65,10 @@ impl TransportState {
     }
 
     /// Records that a member has connected and advertised its address.
-    pub fn on_member_connected(&self, node: NodeId, address: Arc<str>) {
+    pub fn on_member_connected(&self, node: NodeId, address: Arc<str>, from: Option<&str>) {
         self.last_seen.mark(node);
         if !address.is_empty() {
-            self.advertised.record(&self.book(), node, address);
+            self.advertised.record(&self.book(), node, address, from);
         }
         self.outbound.lock().iter().filter(|((to, _), _)| *to == node).for_each(|(_, peer)| peer.retry_now());
         let mut logged = self.logged_rejections.lock();

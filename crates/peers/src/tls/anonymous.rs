@@ -5,6 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
+use catalog::{FleetId, NodeId};
 use runtime::stream::BoxedStream;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
@@ -15,6 +16,7 @@ use super::{handshake, trust};
 use crate::join::Channel;
 pub use crate::join::proof::ChannelBinding;
 use crate::join::proof::EXPORTER_LABEL;
+use crate::pki::names;
 
 /// Performs the client's handshake.
 ///
@@ -22,6 +24,13 @@ use crate::join::proof::EXPORTER_LABEL;
 /// Returns the error of the handshake.
 pub async fn connect(channel: Channel, stream: BoxedStream) -> io::Result<(BoxedStream, ChannelBinding)> {
     handshake::join(channel, stream).await.map(|secured| (secured.stream, secured.binding))
+}
+
+/// Returns the fleet and the node that the server's certificate names. Nothing verifies this claim, so it must grant no
+/// access. A node without a fleet claims nothing, and neither does a certificate that an operator has provided.
+pub async fn claimed_identity(stream: BoxedStream) -> Option<(FleetId, NodeId)> {
+    let secured = handshake::join(Channel::Tls, stream).await.ok()?;
+    names::from_certificate(&secured.certificate?)
 }
 
 /// The server's side. Its certificate is made up for the process, and reveals nothing about the fleet.

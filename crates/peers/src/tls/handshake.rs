@@ -28,7 +28,7 @@ pub(super) const UNPROTECTED: ChannelBinding = [0; 32];
 
 pub(crate) struct SecuredStream {
     pub stream: BoxedStream,
-    /// The peer's certificate, whose chain leads to a trusted authority.
+    /// The peer's certificate. Its chain leads to a trusted authority, except after [`join`], which verifies nothing.
     pub certificate: Option<CertificateDer<'static>>,
     /// The TLS configuration at the time of the handshake.
     pub configs: Option<Arc<TlsConfigs>>,
@@ -105,7 +105,8 @@ pub(crate) async fn join(channel: Channel, stream: BoxedStream) -> io::Result<Se
     let session = &stream.get_ref().1;
     let binding =
         session.export_keying_material(UNPROTECTED, EXPORTER_LABEL, None).map_err(io::Error::other)?;
-    Ok(SecuredStream::new(stream, None, binding, None))
+    let chain = session.peer_certificates().map(<[_]>::to_vec);
+    Ok(SecuredStream::new(stream, chain.as_deref(), binding, None))
 }
 
 /// Performs the server handshake.

@@ -3,5 +3,6 @@
 mod calls;
 mod join;
 mod panics;
+mod stale_names;
 mod support;
 mod trust;
