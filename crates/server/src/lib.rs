@@ -10,6 +10,7 @@
 //! - `metrics` lists and exports the metrics, and sets up the log.
 //! - `peering` joins the fleet, and handles the requests of other nodes.
 //! - `config` reads the node's settings.
+//! - `systemd` reports the start, and sets the priorities of the journal.
 //! - `hangup` keeps SIGHUP from ending the process.
 
 // The documentation of a public module may link to its private parts.
@@ -23,4 +24,5 @@ pub mod metrics;
 pub mod node;
 pub mod peering;
 pub mod relays;
+mod systemd;
 pub mod wiring;

@@ -8,6 +8,7 @@ use tracing_subscriber::EnvFilter;
 use super::log_escape::{PrintableFields, PrintableJson};
 use super::log_filter::LogFilter;
 use crate::config::LogFormat;
+use crate::systemd::LogWriter;
 
 /// Log directives that precede the user's filter. openraft logs every heartbeat at `info`, late messages at
 /// `warn`, and every attempt to reach an unreachable member at `error`. Lockstep logs the relevant events
@@ -27,7 +28,7 @@ pub fn start_log(format: LogFormat, filter: &str) -> anyhow::Result<()> {
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr)
+        .with_writer(LogWriter::detect())
         // Otherwise a failed write to stderr would be reported on stderr, which panics.
         .log_internal_errors(false);
     let result = match format {

@@ -45,9 +45,9 @@ use crate::peering::dial::RacingDial;
 use crate::peering::join_handler::JoinHandler;
 use crate::peering::membership::Membership;
 use crate::peering::search::{SearchOutcome, search};
-use crate::peering::trust;
+use crate::peering::{conflicts, trust};
 use crate::wiring::Wiring;
-use crate::{api, hangup, relays};
+use crate::{api, hangup, relays, systemd};
 
 /// Two threads are enough, because consensus mostly waits for the disk.
 const CONTROL_THREADS: usize = 2;
@@ -170,8 +170,9 @@ async fn node(
     };
     let credit = CreditLimits { node_bytes_max: settings.memory_bytes_max, ..CreditLimits::default() };
     let start = Startup { setup, wiring: wiring.clone(), data, clocks, dial, credit };
+    let starting = systemd::report_startup(Box::pin(start.run(TcpListen(peer_listener))));
     let running = tokio::select! {
-        started = tokio::spawn(start.run(TcpListen(peer_listener))) => started.context("cannot start the data plane")?,
+        started = tokio::spawn(starting) => started.context("cannot start the data plane")?,
         reason = wiring.task_failed() => {
             tracing::error!("{reason}");
             Err(anyhow::anyhow!(reason))
@@ -278,6 +279,14 @@ impl Startup {
                 (Membership::create_fleet(setup, consensus).await?, true)
             }
         };
+        let applied = consensus.watch().borrow().clone();
+        conflicts::check_address(&applied.catalog, &membership.members, consensus.node_id(), &setup.address)
+            .await?;
+        if setup.own.is_none() {
+            for address in &setup.join {
+                tokio::spawn(conflicts::warn_of_other_fleet(membership.fleet.clone(), address.clone()));
+            }
+        }
         let (transport, tls) = self.connect(membership, &description, listener)?;
         let fleet = wiring.fleet.clone();
         let renewal = trust::maintain_certificates(

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use catalog::{Action, Catalog, NodeId};
 use consensus::{Consensus, SubmitError};
+use peers::address_book::Addresses;
 use peers::join::{AdmitFuture, Admitted, JoinRequest};
 use peers::pki::authority;
 use peers::token::SHARED;
 use peers::{HandshakeError, JoinGate, Token};
 use runtime::clock::system_now_ms;
+
+use super::conflicts;
 
 pub struct JoinHandler {
     pub consensus: Consensus,
@@ -38,6 +41,16 @@ impl JoinGate for JoinHandler {
         Box::pin(async move {
             let JoinRequest { node: joiner, description, public_key, token } = request;
             let name = description.name.clone();
+            let before = consensus.watch().borrow().clone();
+            // Automation uses the shared secret, and would only restart a node that exits.
+            if token.is_none() {
+                check_name(&before.catalog, joiner, &name)?;
+            }
+            if !own_certificates && let Some(wanted) = &description.address {
+                let checked =
+                    conflicts::check_address(&before.catalog, &Addresses::new(), joiner, wanted).await;
+                checked.map_err(|error| HandshakeError::Other(error.to_string()))?;
+            }
             let admit = Action::AdmitNode { node: joiner, description, token };
             match consensus.submit(admit).await {
                 Ok(_) => {}
@@ -54,6 +67,17 @@ impl JoinGate for JoinHandler {
             Ok(admitted)
         })
     }
+}
+
+/// Makes a joiner wait while another member has its name, as after the loss of a volume.
+fn check_name(catalog: &Catalog, joiner: NodeId, name: &str) -> Result<(), HandshakeError> {
+    if catalog.nodes.iter().any(|(id, member)| *id != joiner && *member.name == *name) {
+        return Err(HandshakeError::RetryLater(format!(
+            "a node named '{name}' is already a member, so the new node waits: give it a different --node-name or, \
+             if the member is permanently lost, run 'lockstep node remove {name} --lost'"
+        )));
+    }
+    Ok(())
 }
 
 /// Builds the response for a node that was admitted.

@@ -17,6 +17,9 @@ use crate::config::{PeeringConfig, join_token};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause after a rejection, because each rejected request may have added a command to the Raft log.
 const RETRY_INTERVAL_AFTER_REJECTION: Duration = Duration::from_secs(10);
+/// After this many postponed requests, the node probably waits for an operator. It then pauses as after a rejection,
+/// because the members log each request.
+const QUICK_REQUESTS_MAX: u64 = 20;
 
 pub enum SearchOutcome {
     Admitted(Admitted),
@@ -55,6 +58,7 @@ pub async fn search(
     let mut server = WaitingServer::new(listener, own.clone(), shared)?;
     let mut last_errors = BTreeMap::new();
     let mut last_obstacle = None;
+    let mut failed_requests = 0;
     loop {
         let mut refusals = Vec::new();
         let mut waiting = BTreeMap::new();
@@ -66,7 +70,10 @@ pub async fn search(
                 // The leader dials an admitted node at once. That connection must wait for the transport.
                 Ok(session) => match session.request(&joiner).await {
                     Ok(admitted) => return Ok(SearchOutcome::Admitted(admitted)),
-                    Err(error) => error,
+                    Err(error) => {
+                        failed_requests += 1;
+                        error
+                    }
                 },
                 Err(error) => error,
             };
@@ -95,7 +102,8 @@ pub async fn search(
         }
         // The forms take turns to go first, so that a wrong one cannot use up a member's limit on attempts.
         tokens.rotate_left(1);
-        let pause = if refusals.is_empty() { RETRY_INTERVAL } else { RETRY_INTERVAL_AFTER_REJECTION };
+        let is_quick = refusals.is_empty() && failed_requests < QUICK_REQUESTS_MAX;
+        let pause = if is_quick { RETRY_INTERVAL } else { RETRY_INTERVAL_AFTER_REJECTION };
         server.during(tokio::time::sleep(pause)).await;
     }
 }

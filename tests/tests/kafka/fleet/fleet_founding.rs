@@ -1,4 +1,5 @@
-//! Tests that nodes with `--bootstrap-peers` create one fleet, and never a second one.
+//! Tests that nodes with `--bootstrap-peers` create one fleet and never a second one, and how nodes treat settings
+//! that contradict their fleet.
 
 use std::fs;
 use std::path::Path;
@@ -114,5 +115,87 @@ fn nodes_with_the_same_settings_create_one_fleet_when_all_have_confirmed() {
         fs::write(&secret, SECRET)?;
         nodes[2].restart()?;
         wait_for_one_fleet(&nodes)
+    });
+}
+
+fn wait_for_log(node: &Node, text: &str) -> Result<()> {
+    wait_until(&format!("{} logs {text:?}", node.name()), LIMIT, || {
+        ensure!(node.log_text()?.contains(text));
+        Ok(())
+    })
+}
+
+fn with_fleet(name: &str, body: impl FnOnce(&mut [Node; 3]) -> Result<()>) {
+    Scenario::share(name, |scenario| {
+        let mut nodes = prepare(scenario.directory(), 1)?;
+        nodes.iter_mut().try_for_each(Node::restart)?;
+        wait_for_one_fleet(&nodes)?;
+        body(&mut nodes)
+    });
+}
+
+#[test]
+fn a_member_that_once_joined_ignores_bootstrap() {
+    with_fleet("member-bootstraps", |nodes| {
+        nodes[2].sigterm()?;
+        nodes[2].set_flags(vec!["--bootstrap".into()]);
+        nodes[2].set_variable("LOCKSTEP_BOOTSTRAP_PEERS", "");
+        nodes[2].restart()?;
+        wait_for_one_fleet(nodes)
+    });
+}
+
+#[test]
+fn a_joining_node_waits_until_its_name_is_free() {
+    with_fleet("taken-name", |nodes| {
+        lose_volume(&mut nodes[2])?;
+        nodes[2].restart()?;
+        wait_for_log(&nodes[2], "lockstep node remove node-2 --lost")?;
+        let remove = ["node", "remove", "node-2", "--lost", "--yes"];
+        wait_until("the lost node is removed", LIMIT, || nodes[0].cli(&remove))?;
+        nodes[2].check_running()?;
+        wait_for_one_fleet(nodes)
+    });
+}
+
+#[test]
+fn the_address_of_a_running_member_is_refused_at_a_restart_and_at_a_join() {
+    with_fleet("taken-address", |nodes| {
+        let taken = format!("--advertise={}", nodes[1].peer_address());
+        let refusal = "is the address of the running node 'node-1'";
+        let parent = tempfile::tempdir()?;
+        let mut new = Node::prepare(find_binary()?, "node-3", parent.path())?;
+        new.set_flags(vec![
+            format!("--join={}", nodes[0].peer_address()),
+            format!("--join-token-file={}", nodes[0].data().with_file_name("secret").display()),
+        ]);
+        nodes[2].sigterm()?;
+        for node in [&mut new, &mut nodes[2]] {
+            // The API may respond before the node exits, so the result of the start says nothing.
+            let _ = node.start(&[&taken]);
+            wait_for_log(node, refusal)?;
+            wait_until("the node has exited", LIMIT, || {
+                ensure!(node.check_running().is_err());
+                Ok(())
+            })?;
+        }
+        ensure!(!nodes[0].cli(&["node", "list"])?.contains("LEARNER"), "the new node was admitted");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_node_warns_if_its_peers_belong_to_another_fleet() {
+    with_fleet("other-fleet", |nodes| {
+        let warning = format!("the peer {} belongs to another fleet", nodes[0].peer_address());
+        let parent = tempfile::tempdir()?;
+        let mut alone = Node::prepare(find_binary()?, "alone", parent.path())?;
+        alone.start(&["--bootstrap"])?;
+        wait_for_log(&alone, "data plane started")?;
+        alone.sigterm()?;
+        alone.start(&[&format!("--join={}", nodes[0].peer_address()), "--join-token=unused"])?;
+        wait_for_log(&alone, &warning)?;
+        ensure!(!nodes[1].log_text()?.contains(&warning));
+        Ok(())
     });
 }
