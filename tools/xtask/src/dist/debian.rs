@@ -23,11 +23,11 @@ pub(super) const PLACES: [(&str, &str); 16] = [
     ("deploy/monitoring/alerts.yaml", "usr/share/lockstep/alerts.yaml"),
     ("deploy/monitoring/dashboard.json", "usr/share/lockstep/dashboard.json"),
     ("deploy/systemd/lockstep-relay.env", "etc/lockstep/lockstep-relay.env"),
-    ("deploy/systemd/lockstep-relay.service", "lib/systemd/system/lockstep-relay.service"),
+    ("deploy/systemd/lockstep-relay.service", "usr/lib/systemd/system/lockstep-relay.service"),
     ("deploy/systemd/lockstep.env", "etc/lockstep/lockstep.env"),
-    ("deploy/systemd/lockstep.service", "lib/systemd/system/lockstep.service"),
+    ("deploy/systemd/lockstep.service", "usr/lib/systemd/system/lockstep.service"),
     ("deploy/systemd/lockstep.sysusers", "usr/lib/sysusers.d/lockstep.conf"),
-    ("deploy/systemd/lockstep.toml", "etc/lockstep/lockstep.toml"),
+    ("deploy/systemd/lockstep.toml", "usr/share/lockstep/lockstep.toml"),
 ];
 /// These files may hold passwords, so only root can read them.
 pub(super) const PRIVATE_FILES: [&str; 2] = ["etc/lockstep/lockstep.env", "etc/lockstep/lockstep-relay.env"];
@@ -55,7 +55,7 @@ pub(super) fn pack(content: &Path, version: &str, output: &Path) -> Result<Strin
     exec::run(Command::new("gzip").args(["-9nr", "usr/share/man", installed_changelog]).current_dir(&root))?;
 
     let mut find = Command::new("find");
-    find.args(["lib", "usr", "-type", "f", "-exec", "md5sum", "{}", "+"]);
+    find.args(["usr", "-type", "f", "-exec", "md5sum", "{}", "+"]);
     write_file(&root.join("DEBIAN/md5sums"), &exec::output(find.current_dir(&root))?)?;
     let settings: Vec<String> =
         files_in(&root.join("etc"))?.iter().map(|file| format!("/etc/{file}\n")).collect();
