@@ -21,18 +21,18 @@ jobs:
       options: --init --shm-size=1g
     timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build the released commits.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - run: rustup component add clippy rustfmt && git config --global --add safe.directory "$PWD"
       - if: github.event_name != 'schedule'
         run: .ci/run
       - if: github.event_name == 'schedule'
         run: cargo xtask setup --nightly && cargo xtask nightly --minutes 120
       - if: always()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           path: target/reports
 
@@ -54,11 +54,11 @@ jobs:
     env:
       JEMALLOC_SYS_WITH_LG_PAGE: ${{ matrix.page_bits }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: apt-get update && apt-get install -y cmake
       - run: cargo install --locked cargo-deny@0.19.0
       - run: cargo xtask dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ runner.arch }}
           path: target/dist
@@ -75,7 +75,7 @@ jobs:
       options: --init
     timeout-minutes: 15
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages-${{ runner.arch }}
       - run: apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y ./lockstep_*.deb
