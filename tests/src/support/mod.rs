@@ -14,5 +14,6 @@ pub mod process;
 #[cfg(feature = "witness")]
 pub mod prometheus;
 pub mod python;
+pub mod sandbox;
 pub mod scenario;
 pub mod shaped_proxy;

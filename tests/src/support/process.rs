@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Pid, kill_process};
 
 pub use rustix::process::Signal;
@@ -162,6 +162,13 @@ fn spawn_watchdog(pid: u32) -> Result<Child> {
         .process_group(0)
         .spawn()
         .context("start the shell that ends children left behind")
+}
+
+/// Runs a command that must succeed.
+pub fn stdout(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("start {command:?}"))?;
+    ensure!(output.status.success(), "{:?}: {}", command.get_args(), String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 /// Sends `signal` to a process known only by its pid.

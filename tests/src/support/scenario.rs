@@ -199,7 +199,7 @@ fn collect_logs(directory: &Path, logs: &mut Vec<PathBuf>) {
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     for path in paths {
-        if path.is_dir() && path.file_name().is_some_and(|name| name != "data") {
+        if path.is_dir() && !path.is_symlink() && path.file_name().is_some_and(|name| name != "data") {
             collect_logs(&path, logs);
         } else if path.extension().is_some_and(|extension| extension == "log") {
             logs.push(path);

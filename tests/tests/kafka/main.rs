@@ -5,6 +5,7 @@
 mod auth;
 mod compatibility;
 mod data;
+mod deployments;
 mod docs;
 mod fleet;
 mod lifecycle;

@@ -7,12 +7,15 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use harness::workspace_root;
 
-use crate::sources;
+use crate::{nextest, sources};
 
 /// The folder of the end-to-end tests.
 pub const END_TO_END: &str = "tests/tests/kafka";
 /// All end-to-end tests share these files.
 const HARNESS: [&str; 4] = ["tests/Cargo.toml", "tests/clients", "tests/src", "tests/tests/kafka/main.rs"];
+/// The tests in a sandbox also depend on its scripts and on the package.
+const DEPLOYMENTS: [&str; 4] =
+    ["deploy/debian", "deploy/systemd", "tests/deployments", "tools/xtask/src/dist"];
 /// No file in these folders is built into the product. A new folder counts as part of the product.
 const OUTSIDE_PRODUCT: [&str; 8] = [".ci", ".config", ".github", "deploy", "docs", "sim", "tests", "tools"];
 
@@ -84,6 +87,9 @@ impl Snapshot {
                 let own = self.files_of_modules(modules);
                 let mut places = self.places_read_by(&own);
                 places.extend(HARNESS);
+                if modules.iter().any(|module| nextest::needs_sandbox(module)) {
+                    places.extend(DEPLOYMENTS);
+                }
                 self.checksum_with(|path| own.contains_key(path) || is_in(path, &places))
             }
         }

@@ -62,7 +62,7 @@ enum Command {
     Parts,
     /// Run modules of the tests on real Kafka, and nothing else
     TestKafka {
-        /// The modules, such as fleet_gaps [default: all but the upgrade and the soak]
+        /// The modules, such as fleet_gaps [default: all but the upgrade, the deployments and the soak]
         modules: Vec<String>,
         /// The seed of the tests [default: 1]
         #[arg(long)]

@@ -7,16 +7,20 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use harness::support::namespace::Namespace;
+use harness::support::sandbox::{PACKAGE_VARIABLE, Sandbox};
 use harness::support::scenario::SEED_VARIABLE;
 
 use crate::build::{Features, Profile};
 use crate::inputs::Snapshot;
-use crate::{exec, released, setup};
+use crate::{dist, exec, released, setup};
 
 /// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 /// These modules create network namespaces, which needs root.
 const NAMESPACE_MODULES: [&str; 2] = ["firewalled_source", "openapi_conformance"];
+const PACKAGE_MODULE: &str = "debian_package";
+/// These modules boot machines or run a kubelet in a [`Sandbox`]. They run only when they are named.
+const SANDBOX_MODULES: [&str; 2] = ["chart_pods", PACKAGE_MODULE];
 /// This module takes half an hour, so it runs only when it is named.
 pub const SOAK_MODULE: &str = "soak";
 
@@ -64,6 +68,11 @@ impl Run<'_> {
             .env(SEED_VARIABLE, self.seed.to_string())
             .env(BINARY_VARIABLE, self.lockstep)
             .envs(self.released.iter().map(|binaries| (released::BINARY_VARIABLE, binaries)));
+        if let Tests::Modules(names) | Tests::AllVariants(names) = self.tests
+            && names.iter().any(|name| short_name(name) == PACKAGE_MODULE)
+        {
+            command.env(PACKAGE_VARIABLE, dist::write_test_package(self.lockstep)?);
+        }
         Ok(command)
     }
 
@@ -76,7 +85,7 @@ impl Run<'_> {
             _ => "all()".to_owned(),
         };
         if matches!(self.tests, Tests::Modules([]) | Tests::AllVariants([])) {
-            filter += &format!(" - {}", in_modules(&[SOAK_MODULE]));
+            filter += &format!(" - {} - {}", in_modules(&[SOAK_MODULE]), in_modules(&SANDBOX_MODULES));
         }
         if self.released.is_none() {
             filter += &format!(" - {}", in_modules(&[released::UPGRADE_MODULE]));
@@ -100,8 +109,19 @@ pub fn short_name(module: &str) -> &str {
     module.rsplit("::").next().unwrap_or(module)
 }
 
-pub fn needs_namespace(module: &str) -> bool {
-    NAMESPACE_MODULES.contains(&short_name(module))
+pub fn needs_sandbox(module: &str) -> bool {
+    SANDBOX_MODULES.contains(&short_name(module))
+}
+
+/// Returns the reason if this user or machine cannot run the module.
+pub fn check_available(module: &str) -> Result<()> {
+    if needs_sandbox(module) {
+        Sandbox::check_available()
+    } else if NAMESPACE_MODULES.contains(&short_name(module)) {
+        Namespace::check_available()
+    } else {
+        Ok(())
+    }
 }
 
 /// Names the modules that cannot run on this machine, with the reason.
@@ -151,6 +171,7 @@ mod tests {
     #[test]
     fn the_named_modules_exist() {
         check_modules(&NAMESPACE_MODULES).unwrap();
+        check_modules(&SANDBOX_MODULES).unwrap();
         check_modules(&[released::UPGRADE_MODULE]).unwrap();
         assert!(check_modules(&["core", "cores"]).unwrap_err().to_string().contains("named cores."));
     }

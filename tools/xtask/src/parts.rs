@@ -10,7 +10,7 @@ use crate::{nextest, sim};
 
 /// The parts with end-to-end tests, each with the beginnings of its modules' names. A module belongs to the part with
 /// the longest match, so a new module joins the part of its folder.
-const END_TO_END_PARTS: [(&str, &[&str]); 13] = [
+const END_TO_END_PARTS: [(&str, &[&str]); 14] = [
     ("core-and-auth", &["smoke::", "auth::"]),
     ("data", &["data::"]),
     ("data-gaps", &["data::cleaner_", "data::every_topic", "data::first_copy"]),
@@ -24,11 +24,12 @@ const END_TO_END_PARTS: [(&str, &[&str]); 13] = [
     ("schemas-and-operations", &["schemas::", "operations::"]),
     ("fleet", &["fleet::"]),
     ("upgrades", &["fleet::fleet_upgrade"]),
+    ("deployments", &["deployments::"]),
     ("compatibility", &["compatibility::"]),
     ("network", &["network::"]),
     ("docs", &["docs::"]),
 ];
-const CHART_MODULE: &str = "fleet::helm_chart";
+const CHART_MODULES: [&str; 2] = ["fleet::helm_chart", "deployments::chart_pods"];
 
 pub struct Part {
     pub name: &'static str,
@@ -38,7 +39,7 @@ pub struct Part {
 impl Part {
     /// Returns the tier whose programs the part needs. Only the chart's tests need Kubernetes.
     pub fn setup(&self) -> Tier {
-        if part_of(CHART_MODULE) == Some(self.name) { Tier::Full } else { Tier::Kafka }
+        if CHART_MODULES.map(part_of).contains(&Some(self.name)) { Tier::Full } else { Tier::Kafka }
     }
 
     pub fn is_needed(&self, sources: &Snapshot, progress: &Progress) -> bool {
@@ -110,7 +111,7 @@ mod tests {
                 listed.extend(modules);
             }
         }
-        assert!(listed.iter().any(|module| module == CHART_MODULE));
+        assert!(CHART_MODULES.iter().all(|chart| listed.iter().any(|module| module == chart)));
         let mut files = crate::sources::list().unwrap();
         files.retain(|path| path.starts_with(END_TO_END) && path.extension().is_some_and(|end| end == "rs"));
         files.retain(|path| fs::read_to_string(workspace_root().join(path)).unwrap().contains("test]"));
@@ -154,7 +155,9 @@ mod tests {
             ("docs/performance.md", "lints crates plain"),
             ("docs/connect.md", "lints crates plain core-and-auth"),
             ("docs/migrate.md", "lints crates plain docs"),
-            ("deploy/helm/lockstep/values.yaml", "lints crates plain fleet dist"),
+            ("deploy/helm/lockstep/values.yaml", "lints crates plain fleet deployments dist"),
+            ("deploy/debian/postinst", "lints crates plain deployments dist"),
+            ("tests/deployments/machine.sh", "lints crates plain deployments"),
             ("docs/internals/mirror-states.md", "lints crates plain sim-seeds sim-features sim-search"),
         ] {
             assert_eq!(names(&changed(path), &progress, true), needed, "{path}");

@@ -11,13 +11,30 @@ use crate::{checkouts, exec, nextest};
 
 /// The commits of all releases, oldest first.
 pub const COMMITS: [&str; 4] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"];
-/// The test module that needs the released binaries.
+/// The release from which the package and the pods are upgraded, which is 0.3.0.
+const DEPLOYED_COMMIT: &str = COMMITS[3];
+/// The test module that needs all released binaries.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
 /// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 
 pub fn are_needed_by(modules: &[String]) -> bool {
-    modules.iter().any(|module| nextest::short_name(module) == UPGRADE_MODULE)
+    !commits_for(modules).is_empty()
+}
+
+fn commits_for(modules: &[String]) -> &'static [&'static str] {
+    if modules.iter().any(|module| nextest::short_name(module) == UPGRADE_MODULE) {
+        &COMMITS
+    } else if modules.iter().any(|module| nextest::needs_sandbox(module)) {
+        &[DEPLOYED_COMMIT]
+    } else {
+        &[]
+    }
+}
+
+/// Returns the value of [`BINARY_VARIABLE`] for these modules, if they need one.
+pub fn binaries_for(modules: &[String]) -> Result<Option<OsString>> {
+    are_needed_by(modules).then(|| binaries(commits_for(modules))).transpose()
 }
 
 /// Names the builds from which the full check upgrades.

@@ -28,6 +28,7 @@ pub struct Runner {
     last_build: Mutex<LastBuild>,
     minutes: Mutex<Minutes>,
     left_out: Mutex<Vec<String>>,
+    check_available: fn(&str) -> Result<()>,
 }
 
 #[derive(Default)]
@@ -46,6 +47,7 @@ impl Runner {
             last_build: Mutex::default(),
             minutes: Mutex::default(),
             left_out: Mutex::default(),
+            check_available: nextest::check_available,
         })
     }
 
@@ -135,15 +137,19 @@ impl Runner {
             Step::Simulation { arguments, .. } => sim::run_limited(&profile(step).binary("sim")?, arguments)?,
             Step::EveryFeature => self.run_end_to_end(step, Tests::Features)?,
             Step::Modules { modules, .. } => {
-                let mut available = modules.clone();
-                if modules.iter().any(|module| nextest::needs_namespace(module))
-                    && let Some(reason) = nextest::unavailable()
-                {
-                    available.retain(|module| !nextest::needs_namespace(module));
-                    left_out.push(reason);
+                let mut available = Vec::new();
+                for module in modules {
+                    match (self.check_available)(module) {
+                        Ok(()) => available.push(module.clone()),
+                        Err(reason) => {
+                            left_out.push(format!("the module {module}, which is SKIPPED: {reason:#}"))
+                        }
+                    }
                 }
-                ensure!(!available.is_empty(), "none of the part's modules can run on this machine");
-                self.run_end_to_end(step, Tests::Modules(&available))?;
+                // An empty list would stand for all modules.
+                if !available.is_empty() {
+                    self.run_end_to_end(step, Tests::Modules(&available))?;
+                }
             }
         }
         Ok(left_out)
@@ -170,8 +176,8 @@ impl Runner {
         setup::download_kafka()?;
         let profile = profile(step);
         let lockstep = &profile.binary("lockstep")?;
-        let upgrades = matches!(tests, Tests::Modules(modules) if released::are_needed_by(modules));
-        let released = upgrades.then(|| released::binaries(&released::COMMITS)).transpose()?;
+        let released =
+            if let Tests::Modules(modules) = tests { released::binaries_for(modules)? } else { None };
         let mut command = Run { tests, profile, lockstep, seed: self.seed, released }.command(passed)?;
         if matches!(step, Step::Modules { .. }) {
             command.env(BOTH_VERSIONS_VARIABLE, "1");
@@ -186,4 +192,26 @@ fn profile(step: &Step) -> Profile {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_module_that_cannot_run_here_is_reported_and_has_not_passed() {
+        let folder = tempfile::tempdir().unwrap();
+        let progress = Progress::new(folder.path().join("progress.json"), 1);
+        let mut runner = Runner::new(Snapshot::read().unwrap(), progress).unwrap();
+        runner.check_available = |_| anyhow::bail!("it needs root");
+        lock(&runner.last_build).kind = Some(Build::Optimised);
+        let part = crate::parts::all(&runner.sources, 1)
+            .into_iter()
+            .find(|part| part.name == "deployments")
+            .unwrap();
+        runner.run(&part.steps).unwrap();
+        let skipped = |name| format!("the module deployments::{name}, which is SKIPPED: it needs root");
+        assert_eq!(runner.left_out(), ["chart_pods", "debian_package"].map(skipped));
+        assert!(part.is_needed(&runner.sources, &lock(&runner.progress)));
+    }
 }

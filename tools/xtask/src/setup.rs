@@ -28,8 +28,8 @@ const KERBEROS_PACKAGES: [&str; 4] = ["krb5-admin-server", "krb5-kdc", "krb5-use
 /// A check that lacks one of these Debian packages is named as left out.
 const OPTIONAL_PACKAGES: [(Tier, &str); 3] = [
     (Tier::Kafka, "docker-compose python3-venv systemd"),
-    (Tier::Full, "dpkg-dev iproute2 nftables"),
-    (Tier::Nightly, "buildah mmdebstrap"),
+    (Tier::Full, "dpkg-dev iproute2 mmdebstrap nftables"),
+    (Tier::Nightly, "buildah"),
 ];
 /// The tools from conda-forge, as program and package. The versions are fixed, because new versions have new lints.
 const TOOLS: [(Tier, &str, &str); 6] = [
@@ -40,10 +40,12 @@ const TOOLS: [(Tier, &str, &str); 6] = [
     (Tier::Kafka, "tsc", "typescript=5.9.3"),
     (Tier::Kafka, "cargo-deny", "cargo-deny=0.19.0"),
 ];
-/// The control plane and the clients of the chart's tests, as program and conda-forge package.
-const KUBERNETES: [(&str, &str); 4] = [
+/// The control plane, the node and the clients of the chart's tests, as program and conda-forge package.
+const KUBERNETES: [(&str, &str); 6] = [
     ("kube-apiserver", "kubernetes-server=1.34.3"),
     ("kubectl", "kubernetes-client=1.34.3"),
+    ("kubelet", "kubernetes-node=1.34.3"),
+    ("coredns", "coredns=1.8.4"),
     ("etcd", "etcd=3.4.16"),
     ("helm", "kubernetes-helm=4.2.0"),
 ];

@@ -43,8 +43,8 @@ const ADDITIONS: [(Tier, &str); 3] = [
     ),
     (
         Tier::Full,
-        "the long tests of the crates and on Kafka, upgrades from the releases, other brokers, the chart on a \
-         Kubernetes API server, the long simulation, the packages, the other feature set and the API documentation: \
+        "the long tests of the crates and on Kafka, upgrades from the releases, other brokers, systemd and \
+         Kubernetes, the long simulation, the packages, the other feature set and the API documentation: \
          cargo xtask test --full",
     ),
     (
@@ -128,7 +128,7 @@ pub fn print_left_out(tier: Tier, runner: &Runner) {
     let mut left_out = runner.left_out();
     left_out.dedup();
     left_out.extend(ADDITIONS.iter().filter(|(from, _)| *from > tier).map(|(_, text)| (*text).to_owned()));
-    eprintln!("All steps of this run passed. It left out:\n- {}", left_out.join("\n- "));
+    eprintln!("No step of this run failed. It left out:\n- {}", left_out.join("\n- "));
 }
 
 /// Runs the named Kafka modules, or all modules that need no released binary.
@@ -137,8 +137,7 @@ pub fn run_kafka_modules(names: &[String], seed: Option<u64>, profile: Profile) 
     setup::require(if names.is_empty() { Tier::Full } else { Tier::Kafka })?;
     setup::download_kafka()?;
     let lockstep = &build::for_kafka(profile)?;
-    let upgrades = released::are_needed_by(names);
-    let released = upgrades.then(|| released::binaries(&released::COMMITS)).transpose()?;
+    let released = released::binaries_for(names)?;
     let run =
         Run { tests: Tests::Modules(names), profile, lockstep, seed: seed.unwrap_or(FIXED_SEED), released };
     let outcome = exec::run(&mut run.command(&[])?);

@@ -14,5 +14,5 @@ pub(crate) mod fleet_promotions;
 pub(crate) mod fleet_stops;
 pub(crate) mod fleet_upgrade;
 pub(crate) mod fleet_zombies;
-mod helm_chart;
+pub(crate) mod helm_chart;
 pub(crate) mod soak;

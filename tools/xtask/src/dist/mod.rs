@@ -68,6 +68,15 @@ pub fn write_release() -> Result<Vec<String>> {
     write(&release_lockstep()?)
 }
 
+/// Writes an unchecked Debian package of `binary` for the tests that install it, and returns its path.
+pub fn write_test_package(binary: &Path) -> Result<PathBuf> {
+    let packages = Packages::pack(binary)?;
+    let name = packages.debian.as_ref().context("the Debian package needs dpkg-dev")?;
+    let path = workspace_root().join("target/test-package").join(name);
+    copy(&packages.folder.path().join(name), &path)?;
+    Ok(path)
+}
+
 fn write(binary: &Path) -> Result<Vec<String>> {
     let packages = Packages::pack(binary)?;
     check::run(&packages)?;

@@ -10,9 +10,10 @@ use serde_json::{Value, json};
 use tests::kafka::secured::Authority;
 use tests::lockstep::node::find_binary;
 use tests::support::process::Process;
+use tests::support::process::stdout;
 use tests::wait_until;
 
-use super::control_plane::{ControlPlane, stdout};
+use super::control_plane::ControlPlane;
 use super::local_pods::LocalPods;
 use super::{LIMIT, list, text, with_kubernetes};
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tests::kafka::artifacts::kafka_home;
 use tests::kafka::secured::Authority;
 use tests::support::ports::PortLease;
-use tests::support::process::Process;
+use tests::support::process::{Process, stdout};
 use tests::wait_until;
 
 use super::LIMIT;
@@ -22,7 +22,8 @@ pub struct ControlPlane {
 
 impl ControlPlane {
     /// Starts the control plane. The clients use the namespace `test`, which enforces the `restricted` level.
-    pub fn start(directory: &Path) -> Result<Self> {
+    /// `controllers` adds to those that every test needs.
+    pub fn start(directory: &Path, controllers: &[&str]) -> Result<Self> {
         let ports = PortLease::take_consecutive::<3>()?;
         let [etcd, peer, api] = ports.each_ref().map(PortLease::address);
         let mut plane = Self { directory: directory.to_owned(), processes: Vec::new(), _ports: ports };
@@ -56,10 +57,12 @@ impl ControlPlane {
             api.port()
         ))?;
         wait_until("the API server is ready", LIMIT, || plane.run("kubectl get --raw /readyz"))?;
-        plane.serve(
+        let controllers =
+            [&["statefulset", "job", "serviceaccount", "garbagecollector"], controllers].concat().join(",");
+        plane.serve(&format!(
             "kube-controller-manager --kubeconfig=kubeconfig --secure-port=0 --leader-elect=false \
-             --controllers=statefulset,job,serviceaccount,garbagecollector",
-        )?;
+             --controllers={controllers}"
+        ))?;
         plane.run("kubectl create namespace test")?;
         plane.run("kubectl label namespace test pod-security.kubernetes.io/enforce=restricted")?;
         plane.wait_for("serviceaccount/default")?;
@@ -74,16 +77,13 @@ impl ControlPlane {
 
     /// Splits a command line at white space. The command sees none of the user's Kubernetes settings.
     fn command(&self, line: &str) -> Result<Command> {
-        let inherited = std::env::var_os("PATH").unwrap_or_default();
-        let folders =
-            [kafka_home().join("kubernetes/bin")].into_iter().chain(std::env::split_paths(&inherited));
         let mut words = line.split_whitespace();
         let mut command = Command::new(words.next().context("a program")?);
         command
             .args(words)
             .current_dir(&self.directory)
             .env_clear()
-            .env("PATH", std::env::join_paths(folders)?);
+            .env("PATH", std::env::join_paths(program_folders())?);
         command.env("HOME", &self.directory).env("KUBECONFIG", self.directory.join("kubeconfig"));
         Ok(command)
     }
@@ -127,9 +127,8 @@ impl ControlPlane {
     }
 }
 
-/// Runs a command that must succeed.
-pub fn stdout(command: &mut Command) -> Result<String> {
-    let output = command.output().with_context(|| format!("start {command:?}"))?;
-    ensure!(output.status.success(), "{:?}: {}", command.get_args(), String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
+/// Returns the folders that may hold the programs of Kubernetes.
+pub fn program_folders() -> Vec<PathBuf> {
+    let inherited = std::env::var_os("PATH").unwrap_or_default();
+    [kafka_home().join("kubernetes/bin")].into_iter().chain(std::env::split_paths(&inherited)).collect()
 }

@@ -1,8 +1,8 @@
-//! Installs and upgrades the Helm chart on a real Kubernetes API server. No pod starts there, so images, mounts and
-//! network policies are not tested.
+//! Installs and upgrades the Helm chart on a real Kubernetes API server. No pod starts there. The module
+//! `chart_pods` runs real pods.
 
 mod apply_job;
-mod control_plane;
+pub(crate) mod control_plane;
 mod local_pods;
 mod upgrades;
 
@@ -21,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(180);
 fn with_kubernetes(name: &str, body: impl FnOnce(&ControlPlane) -> Result<()>) {
     Scenario::share(name, |scenario| {
         std::os::unix::fs::symlink(workspace_root().join("deploy/helm"), scenario.directory().join("helm"))?;
-        body(&ControlPlane::start(scenario.directory())?)
+        body(&ControlPlane::start(scenario.directory(), &[])?)
     });
 }
 

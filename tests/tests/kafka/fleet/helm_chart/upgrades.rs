@@ -4,9 +4,10 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
+use tests::support::process::stdout;
 use tests::{wait_until, workspace_root};
 
-use super::control_plane::{ControlPlane, stdout};
+use super::control_plane::ControlPlane;
 use super::{LIMIT, list, text, with_kubernetes};
 
 const UPGRADE: &str = "helm upgrade --install lockstep helm/lockstep --values=helm/example-values.yaml";
