@@ -49,7 +49,7 @@ fn only_a_plan_a_start_or_the_goal_succeeds_and_each_has_the_total() {
 
 #[test]
 fn topics_share_a_line_and_a_warning_appears_once() {
-    let topics: Vec<String> = (1..=30).map(|number| format!("t{number}")).collect();
+    let topics: Vec<String> = (1..=30).map(|number| format!("t{number:02}")).collect();
     let group = |outcome| OutcomeGroup { outcome, message: "why".into(), topics: topics.clone() };
     let outcomes = vec![group(TopicOutcome::Stopped), group(TopicOutcome::Lost)];
     let row = LinkOperationRow { outcomes, warnings: vec!["w".into()], ..row(1, "DONE").body };
