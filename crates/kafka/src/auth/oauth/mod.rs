@@ -13,7 +13,7 @@ use crate::auth::dial::Dial;
 use crate::auth::http::{self, HttpError, HttpRequest};
 use crate::auth::sasl::LoginScope;
 use crate::config::ConfigError;
-use crate::config::oauth::{ENDPOINT, Field, TokenRequest, TokenSource};
+use crate::config::oauth::{ENDPOINT, Field, INCLUDE_ID, TokenRequest, TokenSource};
 use crate::config::url::Endpoint;
 
 pub use cache::{Cache, Fetch, FetchFuture, Renewal};
@@ -84,7 +84,16 @@ async fn request_token(request: TokenRequest, dial: Arc<dyn Dial>) -> Result<(To
     form.headers.extend(request.authorization.map(|value| ("authorization", value)));
     let sent_at = dial.now();
     let response = http::request(&dial, form).await?;
-    let token = Token::from_response(&endpoint, &response, sent_at)?;
+    let lacks_id = request
+        .form
+        .iter()
+        .any(|(_, field)| matches!(field, Field::Signed(assertion) if !assertion.includes_id));
+    let token = Token::from_response(&endpoint, &response, sent_at).map_err(|mut error| {
+        if lacks_id && token::refuses_credentials(&response) {
+            error.message += &format!("; Keycloak and some other providers also need {INCLUDE_ID}=true");
+        }
+        error
+    })?;
     let lifetime = token.lifetime(dial.now());
     Ok((token, lifetime))
 }

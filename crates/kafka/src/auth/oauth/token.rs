@@ -108,6 +108,12 @@ impl Token {
     }
 }
 
+/// Returns true if the response has one of the two codes for a refused assertion (RFC 7523, section 3).
+pub(super) fn refuses_credentials(response: &HttpResponse) -> bool {
+    let json = serde_json::from_slice::<Value>(&response.body).unwrap_or_default();
+    matches!(json["error"].as_str(), Some("invalid_client" | "invalid_grant"))
+}
+
 /// Returns the known codes of an error response and the fix, as the end of a message.
 fn describe_refusal(status: u16, error: Option<&str>, entra_codes: Option<&Value>) -> String {
     let known = ERROR_CODES.iter().find(|(code, _)| error == Some(*code));

@@ -16,7 +16,7 @@ const CLAIMS: [(&str, &str); 3] = [
 ];
 const EXPIRY: &str = "sasl.oauthbearer.assertion.claim.exp.seconds";
 const NOT_BEFORE: &str = "sasl.oauthbearer.assertion.claim.nbf.seconds";
-const INCLUDE_ID: &str = "sasl.oauthbearer.assertion.claim.jti.include";
+pub(crate) const INCLUDE_ID: &str = "sasl.oauthbearer.assertion.claim.jti.include";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {

@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::config::secret::{Secret, SecretValue};
 
 pub use assertion::Algorithm;
-pub(crate) use assertion::Assertion;
+pub(crate) use assertion::{Assertion, INCLUDE_ID};
 
 pub(crate) const HANDLER: &str = "sasl.login.callback.handler.class";
 pub(crate) const ENDPOINT: &str = "sasl.oauthbearer.token.endpoint.url";
