@@ -41,7 +41,7 @@ pub struct EventRow {
     /// For `OPERATOR`, the node that received the API call. For `NODE`, the node that acted. Null if unknown.
     #[schema(required = true)]
     pub asked_at: Option<String>,
-    /// For `OPERATOR`, the name of the caller's API key. Null if the request had no valid key.
+    /// For `OPERATOR`, the name of the caller's API key, or `oidc:NAME` for a token. Null if the request had neither.
     #[schema(required = true)]
     pub key: Option<String>,
     /// The names of the configs that the request set, changed or removed, at most 50. Events contain no values.

@@ -26,6 +26,9 @@ pub fn check_name(field: &str, name: &str) -> Result<(), InvalidRequest> {
     Ok(())
 }
 
+/// The start of a caller's name that comes from a token. No API key has it, because [`check_name`] refuses a colon.
+pub const USER_PREFIX: &str = "oidc:";
+
 /// Validates a prefix for topic names.
 pub fn check_prefix(field: &str, prefix: &str) -> Result<(), InvalidRequest> {
     if prefix.is_empty() || prefix.len() > NAME_CHARS_MAX || !has_only_legal_chars(prefix) {

@@ -1,6 +1,7 @@
 //! `lockstep events`: lists past events with their time, cause and initiator.
 
 use api_model::EventRow;
+use api_model::names::USER_PREFIX;
 use api_model::states::EventInitiator;
 use clap::Args;
 
@@ -33,7 +34,7 @@ pub struct EventsCommand {
     /// Show only events that concern this node or that it initiated
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Show only the changes and refused attempts of the API key with this name
+    /// Show only the changes and refused attempts of the API key with this name, or of the user oidc:NAME
     #[arg(long, value_name = "NAME")]
     key: Option<String>,
     /// Number of most recent events to show
@@ -91,6 +92,7 @@ fn subject(row: &EventRow) -> String {
 
 fn initiator(row: &EventRow) -> String {
     let caller = match &row.key {
+        Some(user) if user.starts_with(USER_PREFIX) => user.clone(),
         Some(key) => format!("key {key}"),
         None if row.attempts.is_some() => "unknown caller".to_owned(),
         None => "operator".to_owned(),

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use api_model::names::USER_PREFIX;
 use catalog::{Catalog, Link};
 use clap::ValueEnum;
 use kafka::config::access::jaas_reads_from_node;
@@ -51,7 +52,7 @@ impl fmt::Display for Role {
 /// The sender of a request. It is cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// The name of the caller's API key. `None` if the node has no API keys.
+    /// The name of the caller's API key, or a user's name after [`USER_PREFIX`]. `None` if the node identifies no callers.
     pub name: Option<Arc<str>>,
     pub role: Role,
     /// The destination clusters to which the caller is limited, by registered name or Kafka cluster id. `None`
@@ -220,7 +221,11 @@ impl Caller {
     }
 
     fn describe(&self) -> String {
-        self.name.as_ref().map_or_else(|| "the caller".to_owned(), |name| format!("API key '{name}'"))
+        match &self.name {
+            Some(name) if name.starts_with(USER_PREFIX) => format!("user '{name}'"),
+            Some(name) => format!("API key '{name}'"),
+            None => "the caller".to_owned(),
+        }
     }
 }
 

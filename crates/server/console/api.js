@@ -1,7 +1,7 @@
 // Sends every request to the node, holds the API key, and keeps the data of the visible page fresh.
 //
-// The key travels in a header that only this page can set. There is no cookie, so a request from another site carries
-// no authority.
+// The key travels in a header that only this page can set. Behind a sign-on proxy, the page has no key, and the proxy
+// turns its own cookie into a token. The node refuses such a request if another site has sent it.
 
 import { redraw, update } from './ui/dom.js';
 
@@ -12,8 +12,8 @@ const READ_TIMEOUT_MS = 20_000;
 const SLOW_TIMEOUT_MS = 60_000;
 const TICK_MS = 250;
 
-/** `caller` is the response of `/session`, or null while nobody is signed in. */
-export const session = { caller: null, isChecked: false, error: null };
+/** `caller` is the response of `/session`, or null while nobody is signed in. `isProxied` means single sign-on. */
+export const session = { caller: null, isChecked: false, isProxied: false, error: null };
 
 export const hasRole = role => ROLES.indexOf(session.caller?.role) >= ROLES.indexOf(role);
 
@@ -35,13 +35,14 @@ export function linkAt(cluster, name) {
 /** Sends a request to a path below the page's own. A failure throws an error with the HTTP `status`, if any. */
 export async function request(method, target, body, timeout = SLOW_TIMEOUT_MS) {
   const key = sessionStorage.getItem(KEY);
-  const headers = { 'x-lockstep-console': '1' };
+  // With this `accept`, oauth2-proxy responds to an ended session with 401 instead of its sign-in page.
+  const headers = { accept: 'application/json', 'x-lockstep-console': '1' };
   if (key) headers.authorization = `Bearer ${key}`;
   if (body) headers['content-type'] = 'application/json';
   let response, text;
   try {
     const signal = AbortSignal.timeout(timeout);
-    response = await fetch(target, { method, headers, body: body && JSON.stringify(body), signal, redirect: 'error' });
+    response = await fetch(target, { method, headers, body: body && JSON.stringify(body), signal, redirect: 'manual' });
     text = await response.text();
   } catch {
     throw new Error('The node does not respond. Check that it runs, or open the console of another node.');
@@ -49,9 +50,12 @@ export async function request(method, target, body, timeout = SLOW_TIMEOUT_MS) {
   const isJson = response.headers.get('content-type')?.includes('json');
   const reply = isJson && text ? JSON.parse(text) : null;
   if (response.ok) return reply;
-  const error = new Error(reply?.message ?? `The request failed with status ${response.status}.`);
-  if (response.status === 401 && session.caller) signOut(error);
-  throw Object.assign(error, { status: response.status });
+  // Other proxies redirect to their sign-in page. A node never redirects.
+  const status = response.type === 'opaqueredirect' ? 401 : response.status;
+  const error = new Error(reply?.message ?? (status === 401 ? 'the session has ended' : `The request failed with status ${status}.`));
+  if (status === 401 && session.caller) signOut(error);
+  const hadCredentials = status === 403 || Boolean(response.headers.get('www-authenticate')?.includes('invalid_token'));
+  throw Object.assign(error, { status, hadCredentials });
 }
 
 export const get = target => request('GET', target, undefined, READ_TIMEOUT_MS);
@@ -74,9 +78,11 @@ export async function signIn(key) {
   if (key) sessionStorage.setItem(KEY, key);
   const hasKey = sessionStorage.getItem(KEY) !== null;
   try {
-    update(session, { caller: await get('lockstep/v1/session'), isChecked: true, error: null });
+    const caller = await get('lockstep/v1/session');
+    update(session, { caller, isChecked: true, isProxied: !hasKey && Boolean(caller.name?.startsWith('oidc:')), error: null });
   } catch (error) {
-    signOut(error.status === 401 && !hasKey ? null : error);
+    session.isProxied = !hasKey && Boolean(error.hadCredentials);
+    signOut(error.status === 401 && !hasKey && !session.isProxied ? null : error);
   }
 }
 

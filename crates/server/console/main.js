@@ -57,7 +57,7 @@ function sidebar(section, fleet) {
     h('div.account',
       h('div.who', h('strong', name ?? 'No API keys'), h('span.muted', name ? role : 'Everyone is an admin')),
       h('button.quiet', { type: 'button', 'aria-label': 'Switch between light and dark', onclick: switchTheme }, icon('theme')),
-      name && button('Sign out', () => signOut(), 'small')),
+      name && !session.isProxied && button('Sign out', () => signOut(), 'small')),
     h('p.served', fleet && `${fleet.node_name} · version ${fleet.version}`));
 }
 

@@ -40,6 +40,12 @@ api:
   keysSecret: ""
   # Requires a client certificate from an authority in `ca.crt` of `tlsSecret`, in addition to a key.
   requireClientCertificate: false
+  # Single sign-on beside the keys (docs/security.md). Set all three values, and the two Secrets.
+  oidc:
+    issuer: ""
+    audience: ""
+    # Entries of the form CLAIM:VALUE=ROLE, such as groups:sre=operator.
+    roles: []
   # By default the API listens on each pod's loopback address, for `kubectl port-forward`. Set this to true to
   # put it on the pod network behind a Service.
   expose: false

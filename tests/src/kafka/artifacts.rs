@@ -42,6 +42,7 @@ const AWS_IAM_VERSION: &str = "2.4.0";
 const TOKEN_SERVER: [&str; 1] = ["no.nav.security:mock-oauth2-server"];
 const TOKEN_SERVER_VERSION: &str = "6.0.2";
 const APICURIO_VERSION: &str = "2.3.1.Final";
+const KEYCLOAK_VERSION: &str = "26.7.3";
 /// Kafka depends only on slf4j-api. A broker needs a binding of the matching version to write logs.
 const SLF4J_BINDING: &str = "1.7.36";
 /// The file that marks a download as complete. It is written last.
@@ -118,12 +119,25 @@ impl Artifacts {
 
 /// Returns the jar that starts Apicurio Registry, downloading it when it is not there.
 pub fn apicurio_jar() -> Result<PathBuf> {
-    let directory = download_once(&format!("apicurio-{APICURIO_VERSION}"), |directory| {
-        let artifact = format!("io.apicurio:apicurio-registry-app:{APICURIO_VERSION}:tar.gz:all");
-        fs::write(directory.join("pom.xml"), pom_text(APICURIO_VERSION, &[]))?;
-        maven(&artifact, directory, "unpack", &format!("-Dartifact={artifact}"))
+    let artifact = format!("io.apicurio:apicurio-registry-app:{APICURIO_VERSION}:tar.gz:all");
+    let contents = unpack_once("apicurio", APICURIO_VERSION, &artifact)?;
+    Ok(contents.join(format!("apicurio-registry-app-{APICURIO_VERSION}-runner.jar")))
+}
+
+/// Returns the folder of Keycloak's distribution, downloading it when it is not there.
+pub fn keycloak_home() -> Result<PathBuf> {
+    let artifact = format!("org.keycloak:keycloak-quarkus-dist:{KEYCLOAK_VERSION}:tar.gz");
+    let contents = unpack_once("keycloak", KEYCLOAK_VERSION, &artifact)?;
+    Ok(contents.join(format!("keycloak-{KEYCLOAK_VERSION}")))
+}
+
+/// Returns the folder with the contents of an archive from Maven.
+fn unpack_once(name: &str, version: &str, artifact: &str) -> Result<PathBuf> {
+    let directory = download_once(&format!("{name}-{version}"), |directory| {
+        fs::write(directory.join("pom.xml"), pom_text(version, &[]))?;
+        maven(artifact, directory, "unpack", &format!("-Dartifact={artifact}"))
     })?;
-    Ok(directory.join(format!("jars/apicurio-registry-app-{APICURIO_VERSION}-runner.jar")))
+    Ok(directory.join("jars"))
 }
 
 /// Returns the directory of the Kafka jars and of manually started clusters. Git ignores it.

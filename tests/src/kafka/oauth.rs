@@ -80,10 +80,21 @@ pub struct OAuthKafka {
 impl OAuthKafka {
     /// Starts a broker whose sessions end after `session`.
     pub fn start(name: &str, parent: &Path, server: &TokenServer, session: Duration) -> Result<OAuthKafka> {
+        let issuer = server.issuer();
+        Self::start_for_issuer(name, parent, &issuer, &format!("{issuer}/jwks"), session)
+    }
+
+    /// Like [`start`](Self::start), for any issuer and the URL of its keys.
+    pub fn start_for_issuer(
+        name: &str,
+        parent: &Path,
+        issuer: &str,
+        keys: &str,
+        session: Duration,
+    ) -> Result<OAuthKafka> {
         let ports = PortLease::take_consecutive::<3>()?;
         let [plain, controller, oauth] = ports.each_ref().map(PortLease::address);
         let advertised = format!("PLAINTEXT://{plain},OAUTH://{oauth}");
-        let keys = format!("{}/jwks", server.issuer());
         let package = "org.apache.kafka.common.security.oauthbearer";
         let mut config = KafkaConfig::single(name, parent)
             .property("listeners", &format!("{advertised},CONTROLLER://{controller}"))
@@ -94,9 +105,9 @@ impl OAuthKafka {
             )
             .property("inter.broker.listener.name", "PLAINTEXT")
             .property("sasl.enabled.mechanisms", "OAUTHBEARER")
-            .property("sasl.oauthbearer.jwks.endpoint.url", &keys)
+            .property("sasl.oauthbearer.jwks.endpoint.url", keys)
             .property("sasl.oauthbearer.expected.audience", AUDIENCE)
-            .property("sasl.oauthbearer.expected.issuer", &server.issuer())
+            .property("sasl.oauthbearer.expected.issuer", issuer)
             .property("listener.name.oauth.connections.max.reauth.ms", &session.as_millis().to_string())
             .property(
                 "listener.name.oauth.oauthbearer.sasl.jaas.config",

@@ -29,7 +29,8 @@ const END_TO_END_PARTS: [(&str, &[&str]); 14] = [
     ("network", &["network::"]),
     ("docs", &["docs::"]),
 ];
-const CHART_MODULES: [&str; 2] = ["fleet::helm_chart", "deployments::chart_pods"];
+const FULL_SETUP_MODULES: [&str; 3] =
+    ["fleet::helm_chart", "deployments::chart_pods", "auth::single_sign_on"];
 
 pub struct Part {
     pub name: &'static str,
@@ -37,9 +38,10 @@ pub struct Part {
 }
 
 impl Part {
-    /// Returns the tier whose programs the part needs. Only the chart's tests need Kubernetes.
+    /// Returns the tier whose programs the part needs. Only the chart's tests need Kubernetes, and only single sign-on
+    /// needs oauth2-proxy.
     pub fn setup(&self) -> Tier {
-        if CHART_MODULES.map(part_of).contains(&Some(self.name)) { Tier::Full } else { Tier::Kafka }
+        if FULL_SETUP_MODULES.map(part_of).contains(&Some(self.name)) { Tier::Full } else { Tier::Kafka }
     }
 
     pub fn is_needed(&self, sources: &Snapshot, progress: &Progress) -> bool {
@@ -111,7 +113,7 @@ mod tests {
                 listed.extend(modules);
             }
         }
-        assert!(CHART_MODULES.iter().all(|chart| listed.iter().any(|module| module == chart)));
+        assert!(FULL_SETUP_MODULES.iter().all(|chart| listed.iter().any(|module| module == chart)));
         let mut files = crate::sources::list().unwrap();
         files.retain(|path| path.starts_with(END_TO_END) && path.extension().is_some_and(|end| end == "rs"));
         files.retain(|path| fs::read_to_string(workspace_root().join(path)).unwrap().contains("test]"));

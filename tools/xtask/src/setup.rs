@@ -49,6 +49,8 @@ const KUBERNETES: [(&str, &str); 6] = [
     ("etcd", "etcd=3.4.16"),
     ("helm", "kubernetes-helm=4.2.0"),
 ];
+/// The proxy of the test of single sign-on.
+const SIGN_ON_PROXY: &str = "oauth2-proxy=7.15.1";
 /// The oldest Java that runs every Kafka version of the tests.
 const JAVA_VERSION_MIN: u32 = 17;
 /// The version that `tests/clients/kfake/go.mod` requires.
@@ -95,6 +97,9 @@ pub fn install(tier: Tier) -> Result<()> {
     if tools.iter().any(|(_, program, _)| tool(program).is_err()) {
         install_from_conda(tools_home(), &tools.iter().map(|(.., package)| *package).collect::<Vec<_>>())?;
     }
+    if tier >= Tier::Full && !has_sign_on_proxy() {
+        install_from_conda(kafka_home().join("oauth2-proxy"), &[SIGN_ON_PROXY])?;
+    }
     if !has_go() {
         install_from_conda(kfake::go_home(), &[&format!("go-nocgo>={GO_VERSION_MIN}")])?;
     }
@@ -120,6 +125,10 @@ pub fn require(tier: Tier) -> Result<()> {
     ensure!(
         major >= JAVA_VERSION_MIN,
         "Kafka needs Java {JAVA_VERSION_MIN} or later, and this is Java {major}"
+    );
+    ensure!(
+        tier < Tier::Full || has_sign_on_proxy(),
+        "oauth2-proxy is missing. Run `cargo xtask setup --full`"
     );
     ensure!(has_go(), "Go {GO_VERSION_MIN} or later is missing. Run `cargo xtask setup`");
     ensure!(tier < Tier::Full || has_kubernetes(), "Kubernetes is missing. Run `cargo xtask setup --full`");
@@ -162,6 +171,10 @@ fn java_major(text: &str) -> Option<u32> {
     let (_, quoted) = text.split_once("version \"")?;
     let digits = quoted.split(|letter: char| !letter.is_ascii_digit()).next()?;
     digits.parse().ok()
+}
+
+fn has_sign_on_proxy() -> bool {
+    kafka_home().join("oauth2-proxy/bin/oauth2-proxy").is_file() || on_path("oauth2-proxy").is_ok()
 }
 
 fn has_go() -> bool {

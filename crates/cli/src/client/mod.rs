@@ -398,7 +398,10 @@ fn access_hint(status: StatusCode, has_key: bool) -> Option<&'static str> {
     Some(match status.as_u16() {
         401 if has_key => "check the key in --api-key or LOCKSTEP_API_KEY. The flag overrides the variable",
         401 => "give a key with --api-key file:PATH or LOCKSTEP_API_KEY",
-        403 if has_key => "run 'lockstep api-key list --file FILE' on the node to see each key's role",
+        403 if has_key => {
+            "run 'lockstep api-key list --file FILE' on the node to see each key's role. A token gets its role from \
+             the node's --oidc-roles"
+        }
         429 => "correct the key in --api-key or LOCKSTEP_API_KEY before you retry",
         _ => return None,
     })

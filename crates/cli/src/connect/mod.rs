@@ -28,7 +28,7 @@ const KEY_VARIABLE: &str = "LOCKSTEP_API_KEY";
 // The paths are strings, because clap rejects an empty variable for a path. An empty value means unset.
 #[derive(Clone, Debug, Default, Args)]
 pub struct CredentialArgs {
-    /// API key, as file:PATH or env:NAME. The variable may also hold the key itself [env: LOCKSTEP_API_KEY]
+    /// API key or OIDC token, as file:PATH or env:NAME. The variable may also hold the key itself [env: LOCKSTEP_API_KEY]
     #[arg(long, value_name = "KEY", value_parser = KeyArgument::parse, global = true)]
     api_key: Option<KeyArgument>,
     /// PEM certificates of the authorities to trust for https URLs (default: the system's authorities)

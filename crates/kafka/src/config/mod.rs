@@ -21,7 +21,7 @@ pub mod properties;
 mod relay;
 pub mod secret;
 mod security;
-pub(crate) mod url;
+pub mod url;
 
 pub use relay::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY, RelayRoute};
 pub use security::CloudSettings;

@@ -1,8 +1,8 @@
-// The sign-in page of a node that has API keys.
+// The sign-in page of a node that has API keys or single sign-on.
 
 import { session, signIn } from '../api.js';
 import { h, update } from '../ui/dom.js';
-import { notice } from '../ui/widgets.js';
+import { button, notice } from '../ui/widgets.js';
 
 function submit(event) {
   event.preventDefault();
@@ -11,8 +11,17 @@ function submit(event) {
   else update(session, { error: new Error('an API key has only ASCII characters and no spaces; paste it again') });
 }
 
+/** The proxy would replace an API key, and it starts its own sign-in when the page is loaded again. */
+const proxyPage = () => h('main.login', { key: 'proxy' }, h('form.card',
+  h('img', { src: 'console/icon.svg', alt: '' }),
+  h('h1', 'Sign in to Lockstep'),
+  notice('bad', `Single sign-on: ${session.error.message}`),
+  h('p.muted', 'To use an API key instead, open the address of a node.'),
+  button('Sign in again', () => location.reload(), 'primary')));
+
 export function loginPage() {
   document.title = 'Sign in · Lockstep';
+  if (session.isProxied) return proxyPage();
   return h('main.login', { key: 'login' }, h('form.card', { onsubmit: submit },
     h('img', { src: 'console/icon.svg', alt: '' }),
     h('h1', 'Sign in to Lockstep'),

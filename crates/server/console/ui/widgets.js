@@ -35,7 +35,7 @@ export const button = (label, onclick, style = '') => h('button', { type: 'butto
 
 /** A button that changes something. It is disabled for a caller below `role`. */
 export function change(role, label, onclick, style = '') {
-  const title = hasRole(role) ? null : `This needs an API key with the role ${role}.`;
+  const title = hasRole(role) ? null : `This needs the role ${role}.`;
   return h('button', { type: 'button', class: style, onclick, disabled: !hasRole(role), title, 'data-role': role }, label);
 }
 

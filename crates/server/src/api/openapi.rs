@@ -42,7 +42,11 @@ static DESCRIPTION: LazyLock<String> = LazyLock::new(|| {
 /// The security schemes, each with its name and description.
 const SCHEMES: [(&str, HttpAuthScheme, &str); 2] = [
     ("basic", HttpAuthScheme::Basic, "The name of an API key as the user, and its secret as the password."),
-    ("bearer", HttpAuthScheme::Bearer, "An API key as NAME:SECRET, or only its secret."),
+    (
+        "bearer",
+        HttpAuthScheme::Bearer,
+        "An API key as NAME:SECRET, only its secret, or a token of the node's OIDC issuer.",
+    ),
 ];
 
 const ANY_ERROR: &str = "An error, with its cause and the next step. A 503 response has a Retry-After header. Its \
@@ -50,7 +54,7 @@ const ANY_ERROR: &str = "An error, with its cause and the next step. A 503 respo
 
 /// The responses that every route that needs a key can have.
 const REFUSALS: [(&str, &str); 3] = [
-    ("401", "The node has API keys, and the request has no key or an invalid key."),
+    ("401", "The node requires an API key or a token, and the request has no valid one."),
     ("403", "The key's role or clusters do not permit the request, or a foreign web page sent it."),
     ("429", "The key is invalid, and the client has sent too many invalid keys. See the Retry-After header."),
 ];

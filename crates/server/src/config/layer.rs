@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use super::values::{Invalid, Raw, Reader, entries, memory_flag, switch_flag};
-use super::{ConfigError, LogFormat, fleet, is_node_name, security};
+use super::{ConfigError, LogFormat, RoleRule, fleet, is_node_name, oidc, security};
 
 /// The settings from one source: flags, environment variables or the configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
@@ -88,6 +88,18 @@ pub struct Layer {
     /// it changes [env: LOCKSTEP_API_KEYS_FILE]
     #[arg(long, value_name = "FILE")]
     pub(super) api_keys_file: Option<PathBuf>,
+    /// OpenID Connect issuer whose bearer tokens the API accepts beside API keys, exactly as in their claim `iss` [env:
+    /// LOCKSTEP_OIDC_ISSUER]
+    #[arg(long, value_name = "URL")]
+    pub(super) oidc_issuer: Option<String>,
+    /// Audience that a token must have, which is usually Lockstep's client id at the issuer [env:
+    /// LOCKSTEP_OIDC_AUDIENCE]
+    #[arg(long, value_name = "NAME")]
+    pub(super) oidc_audience: Option<String>,
+    /// Roles of tokens, such as `groups:sre=operator`. The highest match applies, and a token without a match is
+    /// refused [env: LOCKSTEP_OIDC_ROLES]
+    #[arg(long, value_name = "CLAIM:VALUE=ROLE,…", value_delimiter = ',')]
+    pub(super) oidc_roles: Option<Vec<String>>,
     /// Host names, in addition to loopback, at which a browser may use the API, or whose pages may call it [env:
     /// LOCKSTEP_ALLOWED_HOSTS]
     #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
@@ -146,6 +158,9 @@ impl Layer {
             tls_key: reader.path("tls_key"),
             tls_client_ca: reader.path("tls_client_ca"),
             api_keys_file: reader.path("api_keys_file"),
+            oidc_issuer: reader.text("oidc_issuer"),
+            oidc_audience: reader.text("oidc_audience"),
+            oidc_roles: reader.list("oidc_roles"),
             allowed_hosts: reader.list("allowed_hosts"),
             secret_key_file: reader.path("secret_key_file"),
             secrets_allow: reader.list("secrets_allow"),
@@ -202,6 +217,9 @@ impl Layer {
             tls_key: self.tls_key.or(below.tls_key),
             tls_client_ca: self.tls_client_ca.or(below.tls_client_ca),
             api_keys_file: self.api_keys_file.or(below.api_keys_file),
+            oidc_issuer: self.oidc_issuer.or(below.oidc_issuer),
+            oidc_audience: self.oidc_audience.or(below.oidc_audience),
+            oidc_roles: self.oidc_roles.or(below.oidc_roles),
             allowed_hosts: self.allowed_hosts.or(below.allowed_hosts),
             secret_key_file: self.secret_key_file.or(below.secret_key_file),
             secrets_allow: self.secrets_allow.or(below.secrets_allow),
@@ -219,6 +237,7 @@ impl Layer {
         Self {
             join: tidy(self.join),
             bootstrap_peers: tidy(self.bootstrap_peers),
+            oidc_roles: tidy(self.oidc_roles),
             allowed_hosts: tidy(self.allowed_hosts),
             secrets_allow: tidy(self.secrets_allow),
             token_endpoints_allow: tidy(self.token_endpoints_allow),
@@ -248,6 +267,16 @@ impl Layer {
                 "node_name",
                 "a short name without control characters",
                 self.node_name.as_deref().is_none_or(is_node_name),
+            ),
+            (
+                "oidc_issuer",
+                "the https URL in a token's claim 'iss', such as https://login.example/realms/main",
+                self.oidc_issuer.as_deref().is_none_or(oidc::is_issuer),
+            ),
+            (
+                "oidc_roles",
+                "a list of CLAIM:VALUE=ROLE with the role viewer, operator or admin, such as groups:sre=admin",
+                self.oidc_roles.iter().flatten().all(|entry| RoleRule::parse(entry).is_some()),
             ),
             (
                 "secrets_allow",

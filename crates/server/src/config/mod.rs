@@ -8,6 +8,7 @@ mod explanations;
 pub mod file;
 mod fleet;
 mod layer;
+mod oidc;
 mod peering;
 mod restrictions;
 mod security;
@@ -24,6 +25,7 @@ use data_path::pipeline::credit::CreditLimits;
 pub use self::explanations::all_codes;
 pub use self::fleet::join_token;
 pub use self::layer::Layer;
+pub use self::oidc::{OidcSettings, RoleRule};
 pub use self::peering::{OwnCertificates, PeeringConfig};
 pub use self::security::ApiTls;
 
@@ -78,8 +80,10 @@ pub struct Settings {
     pub node_name: Option<String>,
     /// `None` means that the API uses plain HTTP.
     pub tls: Option<ApiTls>,
-    /// `None` means that the API requires no key.
+    /// `None` means that the API has no keys.
     pub api_keys_file: Option<PathBuf>,
+    /// `None` means that the API accepts no tokens.
+    pub oidc: Option<OidcSettings>,
     /// The host names and origins that a browser may use, in addition to the node's own.
     pub allowed_hosts: Vec<String>,
     pub secret_key_file: Option<PathBuf>,
@@ -146,6 +150,8 @@ pub enum ConfigError {
     NodeName,
     #[error("--tls-cert and --tls-key must be set together, and --tls-client-ca needs both")]
     IncompleteTls,
+    #[error("--oidc-issuer, --oidc-audience and --oidc-roles must be set together")]
+    IncompleteOidc,
     #[error(
         "--listen {address}: anyone who can reach this address {risk}; set {missing}, listen on 127.0.0.1, \
          or accept the risk with --insecure"
@@ -209,6 +215,7 @@ impl Layer {
                 _ => return Err(ConfigError::IncompleteTls),
             },
             api_keys_file: self.api_keys_file,
+            oidc: OidcSettings::combine(self.oidc_issuer, self.oidc_audience, self.oidc_roles)?,
             allowed_hosts: self.allowed_hosts.unwrap_or_default(),
             secret_key_file: self.secret_key_file,
             secrets_allow: self.secrets_allow.map(security::allowed_entries),

@@ -38,10 +38,15 @@ impl Settings {
         paths.into_iter().flatten().map(Path::to_owned).collect()
     }
 
+    /// Returns true if a request needs an API key or a token.
+    pub fn identifies_callers(&self) -> bool {
+        self.api_keys_file.is_some() || self.oidc.is_some()
+    }
+
     /// Returns what anyone who reaches the API could do, and the flags that would prevent it. Returns `None`
     /// if the API has both TLS and keys.
     fn missing_protection(&self) -> Option<(&'static str, &'static str)> {
-        match (self.tls.is_some(), self.api_keys_file.is_some()) {
+        match (self.tls.is_some(), self.identifies_callers()) {
             (true, true) => None,
             (true, false) => Some(("would need no API key for full control", "--api-keys-file")),
             (false, true) => Some(("could read API keys and secrets in transit", "--tls-cert and --tls-key")),

@@ -162,6 +162,10 @@ async fn node(
         servers.push(serve("MetricsListener", listener, server));
     }
     let tls_reload = api_tls.map(|tls| wiring.critical.spawn("ApiTlsReload", tls.follow_files()));
+    let issuer_keys = access.follow_issuer().map(|following| {
+        let _runtime = http.enter();
+        wiring.critical.spawn("IssuerKeys", following)
+    });
     log_listening(settings);
 
     let upkeep = {
@@ -210,7 +214,7 @@ async fn node(
     upkeep.abort();
     sampler.abort();
     running.fleet_keys.abort();
-    tls_reload.iter().for_each(JoinHandle::abort);
+    tls_reload.iter().chain(&issuer_keys).for_each(JoinHandle::abort);
     tokio::select! {
         () = wiring.shut_down(&stop, servers) => tracing::info!("stopped"),
         () = signals.next() => tracing::warn!("second shutdown request: exiting immediately"),
@@ -359,7 +363,7 @@ fn log_listening(settings: &Settings) {
     let tls = settings.tls.is_some();
     let keys = settings.api_keys_file.is_some();
     tracing::info!(address = %settings.listen, tls, keys, "API is listening");
-    if settings.insecure && !keys {
+    if settings.insecure && !settings.identifies_callers() {
         tracing::warn!("running with --insecure: anyone who can reach the API address has full control");
     } else if settings.insecure && !tls {
         tracing::warn!("running with --insecure: API keys and secrets reach the API unencrypted");

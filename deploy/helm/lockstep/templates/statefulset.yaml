@@ -109,6 +109,18 @@ spec:
             - name: LOCKSTEP_INSECURE
               value: "true"
             {{- end }}
+            {{- $oidc := .Values.api.oidc | default dict }}
+            {{- if or $oidc.issuer $oidc.audience $oidc.roles }}
+            {{- if not (and $oidc.issuer $oidc.audience $oidc.roles $protected) }}
+            {{- fail "api.oidc needs issuer, audience and roles, and also api.tlsSecret and api.keysSecret" }}
+            {{- end }}
+            - name: LOCKSTEP_OIDC_ISSUER
+              value: {{ $oidc.issuer | quote }}
+            - name: LOCKSTEP_OIDC_AUDIENCE
+              value: {{ $oidc.audience | quote }}
+            - name: LOCKSTEP_OIDC_ROLES
+              value: {{ join "," $oidc.roles | quote }}
+            {{- end }}
             {{- with $secretsAllow }}
             - name: LOCKSTEP_SECRETS_ALLOW
               value: {{ join "," . | quote }}

@@ -10,4 +10,5 @@ pub(crate) mod key_stores;
 pub(crate) mod oauth;
 pub(crate) mod permissions;
 pub(crate) mod security;
+mod single_sign_on;
 pub(crate) mod stored_secrets;

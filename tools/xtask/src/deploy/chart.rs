@@ -42,7 +42,7 @@ fn cases(example: Value) -> [Case; 10] {
     let reused = json!({
         "api": {
             "expose": true, "allowFrom": [{"podSelector": {}}],
-            "tlsSecret": null, "keysSecret": null, "requireClientCertificate": null,
+            "tlsSecret": null, "keysSecret": null, "requireClientCertificate": null, "oidc": null,
         },
         "secretsAllow": null,
         "tokenEndpointsAllow": null,
@@ -61,7 +61,10 @@ fn cases(example: Value) -> [Case; 10] {
     }});
     let only_secrets = json!({"api": {"tlsSecret": "tls", "keysSecret": "keys"}});
     let all_protection = json!({
-        "api": {"tlsSecret": "tls", "keysSecret": "keys", "requireClientCertificate": true, "expose": true},
+        "api": {
+            "tlsSecret": "tls", "keysSecret": "keys", "requireClientCertificate": true, "expose": true,
+            "oidc": {"issuer": "https://login.example/", "audience": "lockstep", "roles": ["groups:sre=admin"]},
+        },
         "networkPolicy": {"enabled": false},
         "secretsAllow": ["/vault/secrets", "env:KAFKA_"],
         "tokenEndpointsAllow": ["https://login.example/"],

@@ -39,7 +39,7 @@ impl BrowserGuard {
     /// Checks the `Host` and `Origin` of a browser's request.
     ///
     /// `Origin` is also checked on a node with API keys, because a browser remembers Basic credentials and
-    /// adds them to requests from other pages.
+    /// adds them to requests from other pages. The same holds for the cookie that a sign-on proxy turns into a token.
     pub fn check(&self, method: &Method, headers: &HeaderMap) -> ApiResult<()> {
         let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
         let origin = text("origin");
@@ -51,12 +51,15 @@ impl BrowserGuard {
         if host.is_some_and(|host| !self.is_own(host) && !self.is_allowed(host)) {
             return Err(foreign("Host"));
         }
+        // This also reveals a page that has the node's host but another scheme.
+        let is_cross_origin = matches!(site, Some("cross-site" | "same-site"));
         let is_foreign = match origin {
             Some(origin) => !origin.split_once("://").is_some_and(|(_, authority)| {
-                host.is_some_and(|host| host.eq_ignore_ascii_case(authority)) || self.is_allowed(authority)
+                let is_same_host = host.is_some_and(|host| host.eq_ignore_ascii_case(authority));
+                (is_same_host && !is_cross_origin) || self.is_allowed(authority)
             }),
             // Following a link sends no `Origin`, and the linking page cannot read the response.
-            None => !method.is_safe() && matches!(site, Some("cross-site" | "same-site")),
+            None => !method.is_safe() && is_cross_origin,
         };
         if is_foreign { Err(foreign("Origin")) } else { Ok(()) }
     }

@@ -26,6 +26,11 @@ impl Credentials {
         (!credentials.secret.is_empty()).then_some(credentials)
     }
 
+    /// Returns the bearer token if it has the three parts of a signed JWT.
+    pub fn jwt(&self) -> Option<&str> {
+        (self.name.is_none() && self.secret.split('.').count() == 3).then_some(&self.secret)
+    }
+
     fn with_name(text: &str) -> Option<Self> {
         let (name, secret) = text.split_once(':')?;
         Some(Self { name: Some(name.to_owned()), secret: secret.to_owned() })

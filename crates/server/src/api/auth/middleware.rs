@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use operations::api::audit::{self, Refusal};
 use operations::api::{ALL, Api, find_link};
 use operations::caller::Caller;
-use operations::error::{ApiError, ApiResult};
+use operations::error::ApiError;
 
 use super::permissions::{self, Permission};
-use super::{AccessControl, Peer};
+use super::{AccessControl, Denial, Peer};
 use crate::api::extract::Authenticated;
 use crate::api::response::{ErrorResponse, HttpResult};
 use crate::metrics::table;
@@ -46,6 +46,7 @@ pub async fn authenticate(
     let uri = parts.uri.clone();
     let peer = parts.extensions.get::<Peer>().copied();
     let is_console = parts.headers.contains_key(CONSOLE_HEADER);
+    let has_credentials = parts.headers.contains_key(header::AUTHORIZATION);
     let caller = identify(&access, &parts, peer).await;
     let (key, mut response) = match caller {
         Ok(caller) => {
@@ -53,7 +54,7 @@ pub async fn authenticate(
             parts.extensions.insert(api.for_request(caller));
             (key, next.run(Request::from_parts(parts, body)).await)
         }
-        Err(error) => (None, ErrorResponse(error).into_response()),
+        Err(Denial { name, error }) => (name, ErrorResponse(error).into_response()),
     };
     let status = response.status();
     if let Some((_, reason)) = REFUSALS.into_iter().find(|(refusal, _)| *refusal == status) {
@@ -67,14 +68,19 @@ pub async fn authenticate(
     let headers = response.headers_mut();
     if is_console && status == StatusCode::UNAUTHORIZED {
         // A Basic challenge would open the browser's own password prompt over the console's sign-in page.
-        headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"Lockstep\""));
+        // The error (RFC 6750) shows the console that a proxy has added a token.
+        let challenge = match has_credentials {
+            true => r#"Bearer realm="Lockstep", error="invalid_token""#,
+            false => r#"Bearer realm="Lockstep""#,
+        };
+        headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
     }
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-async fn identify(access: &AccessControl, parts: &Parts, peer: Option<Peer>) -> ApiResult<Caller> {
+async fn identify(access: &AccessControl, parts: &Parts, peer: Option<Peer>) -> Result<Caller, Denial> {
     access.browser.check(&parts.method, &parts.headers)?;
     let path = parts.extensions.get::<MatchedPath>();
     if path.and_then(|path| permissions::of(&parts.method, path.as_str())) == Some(Permission::Public) {

@@ -5,6 +5,7 @@
 //!
 //! - `key_file` is the format of the API keys file, and `key_store` follows changes to that file.
 //! - `credentials` parses the `Authorization` header, and `rate_limit` counts wrong credentials.
+//! - `oidc` checks the tokens of single sign-on.
 //! - `browser` refuses requests that a foreign web page sends through the user's browser.
 //! - `permissions` is the table. [`Caller`] has the checks that need a request's body or the catalog.
 //! - `middleware` contains the two layers.
@@ -14,6 +15,7 @@ mod credentials;
 pub mod key_file;
 mod key_store;
 pub(super) mod middleware;
+mod oidc;
 pub(crate) mod permissions;
 mod rate_limit;
 
@@ -21,15 +23,16 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderMap, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use operations::caller::Caller;
-use operations::error::{ApiError, ApiResult};
+use operations::error::ApiError;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::browser::{BrowserGuard, OwnHosts};
 use self::credentials::Credentials;
 use self::key_store::KeyStore;
+use self::oidc::Oidc;
 use self::rate_limit::FailureLimiter;
 use crate::config::Settings;
 
@@ -46,11 +49,25 @@ pub struct Peer {
     pub tls: bool,
 }
 
-/// A node's API keys and its rules for browsers. It is cheap to clone.
+/// The refusal of a request before its route is considered.
+struct Denial {
+    /// The caller's name, if the credentials have proved it.
+    name: Option<Arc<str>>,
+    error: ApiError,
+}
+
+impl From<ApiError> for Denial {
+    fn from(error: ApiError) -> Self {
+        Self { name: None, error }
+    }
+}
+
+/// A node's API keys, its issuer of tokens and its rules for browsers. Without keys and an issuer, every caller is an
+/// admin. It is cheap to clone.
 #[derive(Clone)]
 pub struct AccessControl {
-    /// `None` if the node has no API keys file. Every caller is then an admin.
     keys: Option<KeyStore>,
+    oidc: Option<Arc<Oidc>>,
     browser: Arc<BrowserGuard>,
     failures: Arc<Mutex<FailureLimiter>>,
 }
@@ -58,7 +75,8 @@ pub struct AccessControl {
 impl AccessControl {
     /// Returns the access control of a node that listens on loopback and has no API keys.
     pub fn open() -> Self {
-        Self::new(None, BrowserGuard::new(OwnHosts::Loopback, &[]))
+        let browser = Arc::new(BrowserGuard::new(OwnHosts::Loopback, &[]));
+        Self { keys: None, oidc: None, browser, failures: Arc::default() }
     }
 
     /// Returns the access control that the settings describe.
@@ -67,60 +85,98 @@ impl AccessControl {
     /// Fails if the API keys file cannot be read or is invalid.
     pub fn from_settings(settings: &Settings) -> anyhow::Result<Self> {
         let keys = settings.api_keys_file.as_deref().map(KeyStore::open).transpose()?;
-        let own_hosts = match keys {
-            Some(_) => OwnHosts::Any,
-            None if settings.insecure => OwnHosts::Addresses,
-            None => OwnHosts::Loopback,
+        let oidc = settings.oidc.clone().map(Oidc::new).map(Arc::new);
+        if oidc.is_some() && keys.is_none() {
+            tracing::warn!(
+                "this node has no API keys, so a failover depends on the identity provider; set --api-keys-file"
+            );
+        }
+        let own_hosts = match settings.identifies_callers() {
+            true => OwnHosts::Any,
+            false if settings.insecure => OwnHosts::Addresses,
+            false => OwnHosts::Loopback,
         };
         middleware::register_metrics();
-        Ok(Self::new(keys, BrowserGuard::new(own_hosts, &settings.allowed_hosts)))
+        let browser = Arc::new(BrowserGuard::new(own_hosts, &settings.allowed_hosts));
+        Ok(Self { keys, oidc, browser, failures: Arc::default() })
+    }
+
+    /// Returns the task that fetches the issuer's keys, if the node has an issuer. Tokens work only while it runs.
+    pub fn follow_issuer(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.oidc.clone().map(Oidc::follow_keys)
     }
 
     /// Returns the access control for a listener that has only public routes, and so never checks a key.
     pub(super) fn without_keys(&self) -> Self {
-        Self { keys: None, ..self.clone() }
-    }
-
-    fn new(keys: Option<KeyStore>, browser: BrowserGuard) -> Self {
-        Self { keys, browser: Arc::new(browser), failures: Arc::default() }
+        Self { keys: None, oidc: None, ..self.clone() }
     }
 
     /// Returns the caller that the request's credentials identify.
     ///
     /// # Errors
-    /// Returns 401 for missing or wrong credentials, and 429 for wrong credentials above the rate limit.
-    async fn identify(&self, headers: &HeaderMap, peer: Option<Peer>) -> ApiResult<Caller> {
-        let Some(store) = &self.keys else { return Ok(Caller::unrestricted()) };
+    /// Returns 401 for missing or wrong credentials, and 429 for wrong credentials above the rate limit. A token has
+    /// the further errors of [`Oidc::identify`].
+    async fn identify(&self, headers: &HeaderMap, peer: Option<Peer>) -> Result<Caller, Denial> {
+        let needed = match (&self.keys, &self.oidc) {
+            (None, None) => return Ok(Caller::unrestricted()),
+            (Some(_), None) => "an API key; send NAME:SECRET with Basic or Bearer authentication",
+            (Some(_), Some(_)) => "an API key or a token; send either with Bearer authentication",
+            (None, Some(_)) => "a token of the identity provider; send it with Bearer authentication",
+        };
         let Some(authorization) = headers.get(header::AUTHORIZATION) else {
-            return Err(ApiError::unauthenticated(
-                "this request needs an API key; send NAME:SECRET with Basic or Bearer authentication",
-            ));
+            return Err(ApiError::unauthenticated(&format!("this request needs {needed}")).into());
         };
         let address = peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.address.ip());
         let is_limited = self.failures.lock().is_limited(address, Instant::now());
         if is_limited {
             tokio::time::sleep(LIMITED_DELAY).await;
         }
-        let keys = store.current().await;
         let credentials = Credentials::parse(authorization.as_bytes());
-        if let Some(key) = credentials.and_then(|given| keys.find(given.name.as_deref(), &given.secret)) {
-            return Ok(Caller {
-                name: Some(key.name.clone()),
-                role: key.role,
-                clusters: key.clusters.clone(),
-                sources: key.sources.clone(),
-            });
+        if let Some(caller) = self.find_key(credentials.as_ref()).await {
+            return Ok(caller);
         }
-        let counted = self.failures.lock().record(address, Instant::now());
-        match counted {
-            Ok(()) => {
-                tracing::warn!(peer = %address, "refused a request with an invalid API key");
-                Err(ApiError::unauthenticated(
-                    "the API key is not valid; send NAME:SECRET as 'lockstep api-key create' printed it, and \
-                     check that this node's API keys file has the key",
-                ))
-            }
-            Err(wait) => Err(ApiError::too_many_failures(wait)),
+        let Some(token) = credentials.as_ref().and_then(Credentials::jwt) else {
+            return Err(self.refuse_key(address).into());
+        };
+        let Some(oidc) = &self.oidc else {
+            let message = "this node accepts no tokens; use an API key, or set the node's --oidc-issuer";
+            return Err(self.refuse_token(address, ApiError::unauthenticated(message)).into());
+        };
+        oidc.identify(token).await.map_err(|denial| match denial.error.status {
+            StatusCode::UNAUTHORIZED => self.refuse_token(address, denial.error).into(),
+            _ => denial,
+        })
+    }
+
+    async fn find_key(&self, given: Option<&Credentials>) -> Option<Caller> {
+        let given = given?;
+        let keys = self.keys.as_ref()?.current().await;
+        let key = keys.find(given.name.as_deref(), &given.secret)?;
+        Some(Caller {
+            name: Some(key.name.clone()),
+            role: key.role,
+            clusters: key.clusters.clone(),
+            sources: key.sources.clone(),
+        })
+    }
+
+    fn refuse_key(&self, address: IpAddr) -> ApiError {
+        if let Err(wait) = self.failures.lock().record(address, Instant::now()) {
+            return ApiError::too_many_failures(wait);
         }
+        tracing::warn!(peer = %address, "refused a request with an invalid API key");
+        ApiError::unauthenticated(
+            "the API key is not valid; send NAME:SECRET as 'lockstep api-key create' printed it, and check that \
+             this node's API keys file has the key",
+        )
+    }
+
+    /// The message keeps the cause above the rate limit too, because all users of a proxy share its address.
+    fn refuse_token(&self, address: IpAddr, error: ApiError) -> ApiError {
+        if let Err(wait) = self.failures.lock().record(address, Instant::now()) {
+            return ApiError { message: error.message, ..ApiError::too_many_failures(wait) };
+        }
+        tracing::warn!(peer = %address, cause = error.message, "refused a request with an invalid token");
+        error
     }
 }

@@ -31,7 +31,7 @@ pub struct EventsQuery {
     topic: Option<String>,
     /// Returns only events that concern this node or that this node initiated.
     node: Option<String>,
-    /// Returns only the changes and the refused attempts of the API key with this name.
+    /// Returns only the changes and the refused attempts of the API key with this name, or of the user `oidc:NAME`.
     key: Option<String>,
     /// The number of rows per page, from 1 to 1000. Without it, the response has the whole list.
     #[param(minimum = 1, maximum = 1000)]

@@ -10,7 +10,7 @@ use crate::api::extract::{ApiQuery, Authenticated, NoParameters};
 /// The caller of a request.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SessionBody {
-    /// The name of the API key. Null if the node has no API keys.
+    /// The name of the API key, or `oidc:NAME` for a token. Null if the node requires neither.
     #[schema(required = true)]
     name: Option<String>,
     role: Role,
@@ -22,7 +22,7 @@ pub struct SessionBody {
     sources: Option<Vec<String>>,
 }
 
-/// Returns the name, role and clusters of the caller's API key.
+/// Returns the name, role and clusters of the caller's API key or token.
 #[utoipa::path(
     get,
     path = "/lockstep/v1/session",

@@ -8,6 +8,7 @@ mod console;
 mod credentials;
 mod roles;
 mod source_limits;
+mod tokens;
 
 use std::fs;
 use std::net::SocketAddr;
