@@ -179,8 +179,11 @@ impl Engine {
                 return false;
             }
             tracing::info!("handing this node's mirror partitions over to other nodes before stopping");
-            if let Err(error) =
-                self.port.submit(Action::SetNodeState { node, state: NodeState::Stopping }).await
+            // A drained node already hands everything over. As a stopping node, it would be active after its restart.
+            let state = self.port.applied().catalog.nodes.get(&node).map(|node| node.state);
+            if state != Some(NodeState::Draining)
+                && let Err(error) =
+                    self.port.submit(Action::SetNodeState { node, state: NodeState::Stopping }).await
             {
                 tracing::warn!(%error, "cannot start the handover; stopping without it");
                 return false;

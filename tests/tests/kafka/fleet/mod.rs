@@ -1,6 +1,7 @@
 //! Tests with several nodes: membership, handovers, node failures, network partitions and upgrades.
 
 pub(crate) mod company;
+mod drained_voter;
 pub(crate) mod fleet_acls;
 pub(crate) mod fleet_changes;
 pub(crate) mod fleet_cuts;
