@@ -27,7 +27,7 @@ pub const TOPIC: &str = "orders";
 const START_MS: i64 = 1_800_000_000_000;
 #[allow(dead_code, reason = "each test binary uses only some of these items")]
 pub const DAY_MS: i64 = 86_400_000;
-const BROKERS: i32 = 2;
+pub const BROKERS: i32 = 2;
 const STREAM_BYTES: usize = 1 << 16;
 /// The interval between two batches to the same partition.
 const PRODUCE_EVERY: Duration = Duration::from_millis(20);

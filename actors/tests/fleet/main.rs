@@ -7,6 +7,7 @@ mod clusters;
 mod cuts;
 mod empty_logs;
 mod fake_consensus;
+mod first_copies;
 mod foreign_configs;
 mod former_manager;
 mod gap_fill;

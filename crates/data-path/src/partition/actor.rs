@@ -395,6 +395,7 @@ impl PartitionActorState {
             owner,
             is_requested: false,
             fills_gaps: false,
+            catch_up: Default::default(),
         };
         if let Feeder::Fetcher(fetcher) = feeder {
             fetcher.send(FetcherCommand::Assign(Box::new(assignment))).await;

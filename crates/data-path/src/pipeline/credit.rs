@@ -14,6 +14,7 @@
 //! All these limits shrink with the link's share of the node's [memory](super::memory).
 
 mod invariants;
+mod live_reserve;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,7 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kafka::net::frame::{self, FramePool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::pipeline::memory::{LinkMemory, MemoryPermit, NodeMemory, ShareClaim};
+use crate::pipeline::memory::{LinkMemory, MemoryPermit, MemoryUse, NodeMemory, ShareClaim};
 use crate::status::flow::CreditStatus;
 
 /// One semaphore permit represents this many bytes.
@@ -53,11 +54,11 @@ pub struct CreditLimits {
 }
 
 impl Default for CreditLimits {
-    /// With 80 MiB per link, sixteen responses of 4 MiB
+    /// With 80 MiB per link and 2 MiB for its live partitions, sixteen responses of 4 MiB
     /// can be in flight from a distant source (`xtask bench`). A partition may hold two full responses, so
     /// that one is fetched while the other is appended. The node's limit leaves twelve links their full credit.
     fn default() -> Self {
-        Self { node_bytes_max: 1024 * MIB, link_bytes_max: 80 * MIB, partition_bytes_max: 16 * MIB }
+        Self { node_bytes_max: 1024 * MIB, link_bytes_max: 82 * MIB, partition_bytes_max: 16 * MIB }
     }
 }
 
@@ -65,6 +66,7 @@ impl Default for CreditLimits {
 #[derive(Clone, Debug)]
 pub struct LinkCredit {
     pool: CreditPool,
+    live_reserve: CreditPool,
     partition_bytes_max: usize,
     fetchers: Arc<AtomicUsize>,
     memory: Arc<LinkMemory>,
@@ -76,6 +78,8 @@ pub struct LinkCredit {
 pub struct BrokerCredit {
     link: CreditPool,
     broker: CreditPool,
+    link_live_reserve: CreditPool,
+    broker_live_reserve: CreditPool,
     fetchers: Arc<AtomicUsize>,
     /// The number of fetchers across all brokers of the link.
     link_fetchers: Arc<AtomicUsize>,
@@ -180,7 +184,7 @@ impl CreditPool {
 impl CreditStatus for LinkCredit {
     fn in_use_bytes(&self) -> usize {
         // A fetch that waits for the node's memory has the link's credit already, but uses nothing yet.
-        self.pool.in_use_bytes().min(self.memory.in_use_bytes())
+        (self.pool.in_use_bytes() + self.live_reserve.in_use_bytes()).min(self.memory.in_use_bytes())
     }
 }
 
@@ -194,9 +198,10 @@ impl LinkCredit {
     /// Returns the credit of one of a node's links. `frames` holds the link's fetch responses.
     pub fn sharing(node: NodeMemory, frames: FramePool) -> Self {
         let CreditLimits { link_bytes_max, partition_bytes_max, .. } = node.limits;
-        let pool = CreditPool::new(link_bytes_max, 1);
+        let reserve_bytes = live_reserve::bytes_of(link_bytes_max);
         Self {
-            pool,
+            pool: CreditPool::new(link_bytes_max - reserve_bytes, 1),
+            live_reserve: CreditPool::new(reserve_bytes, 1),
             partition_bytes_max,
             fetchers: Arc::default(),
             memory: LinkMemory::new(node, frames),
@@ -211,6 +216,8 @@ impl LinkCredit {
         BrokerCredit {
             link: self.pool.clone(),
             broker: CreditPool::new(self.pool.bytes_max / divisor, divisor),
+            link_live_reserve: self.live_reserve.clone(),
+            broker_live_reserve: CreditPool::new(self.live_reserve.bytes_max / divisor, divisor),
             fetchers: Arc::default(),
             link_fetchers: self.fetchers.clone(),
             memory: self.memory.clone(),
@@ -290,15 +297,19 @@ impl BrokerCredit {
 
     /// Takes credit for data that is copied out of its frame. Returns `None` if not enough is free right now.
     pub fn try_reserve(&self, bytes: usize) -> Option<Arc<FrameCredit>> {
+        self.try_take(bytes, MemoryUse::Copy).map(Arc::new)
+    }
+
+    fn try_take(&self, bytes: usize, purpose: MemoryUse) -> Option<FrameCredit> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
         let take = |pool: &CreditPool| pool.free.clone().try_acquire_many_owned(units).ok();
         let frame = FrameCredit {
             broker: take(&self.broker)?,
             link: take(&self.link)?,
-            node: self.memory.try_acquire_for_copy(bytes)?,
+            node: self.memory.try_acquire(bytes, purpose)?,
         };
         self.assert_invariants(&frame);
-        Some(Arc::new(frame))
+        Some(frame)
     }
 
     /// Waits for the credit for a response with `bytes` of records, or for the whole pool if the pool is

@@ -54,12 +54,19 @@ pub(super) struct LinkMemory {
     released: Notify,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum MemoryUse {
+    Frame,
+    /// Data that is copied out of its frame.
+    Copy,
+}
+
 /// Memory of the node that a link holds until this value is dropped.
 #[derive(Debug)]
 pub(super) struct MemoryPermit {
     permit: OwnedSemaphorePermit,
     link: Arc<LinkMemory>,
-    is_copy: bool,
+    purpose: MemoryUse,
     excess_bytes: usize,
 }
 
@@ -127,22 +134,22 @@ impl LinkMemory {
         loop {
             let units = units(bytes.min(self.share_bytes()));
             if let Ok(permit) = self.node.free.clone().try_acquire_many_owned(units) {
-                return self.account(permit, false);
+                return self.account(permit, MemoryUse::Frame);
             }
             self.node.shortage.notify_waiters();
             let permits = self.node.free.clone().acquire_many_owned(units);
             if let Ok(permit) = timeout(RECLAIM_AFTER, permits).await {
-                return self.account(permit.expect("the semaphore is never closed"), false);
+                return self.account(permit.expect("the semaphore is never closed"), MemoryUse::Frame);
             }
         }
     }
 
-    /// Takes memory for data that is copied out of its frame, if the share has room for it now.
-    pub fn try_acquire_for_copy(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
+    /// Takes memory if the share has room for it now.
+    pub fn try_acquire(self: &Arc<Self>, bytes: usize, purpose: MemoryUse) -> Option<MemoryPermit> {
         if bytes > self.unused_bytes() {
             return None;
         }
-        Some(self.account(self.node.free.clone().try_acquire_many_owned(units(bytes)).ok()?, true))
+        Some(self.account(self.node.free.clone().try_acquire_many_owned(units(bytes)).ok()?, purpose))
     }
 
     /// Waits until another link lacks memory and this link keeps holding more than its share.
@@ -163,14 +170,14 @@ impl LinkMemory {
         self.held_bytes.load(Relaxed) + self.excess_bytes.load(Relaxed)
     }
 
-    fn unused_bytes(&self) -> usize {
+    pub fn unused_bytes(&self) -> usize {
         self.share_bytes().saturating_sub(self.held_bytes.load(Relaxed))
     }
 
-    fn account(self: &Arc<Self>, permit: OwnedSemaphorePermit, is_copy: bool) -> MemoryPermit {
-        let permit = MemoryPermit { permit, link: self.clone(), is_copy, excess_bytes: 0 };
+    fn account(self: &Arc<Self>, permit: OwnedSemaphorePermit, purpose: MemoryUse) -> MemoryPermit {
+        let permit = MemoryPermit { permit, link: self.clone(), purpose, excess_bytes: 0 };
         self.held_bytes.fetch_add(permit.bytes(), Relaxed);
-        if is_copy {
+        if purpose == MemoryUse::Copy {
             self.copied_bytes.fetch_add(permit.bytes(), Relaxed);
         }
         permit
@@ -209,7 +216,7 @@ impl Drop for MemoryPermit {
     fn drop(&mut self) {
         self.link.held_bytes.fetch_sub(self.bytes(), Relaxed);
         self.link.excess_bytes.fetch_sub(self.excess_bytes, Relaxed);
-        if self.is_copy {
+        if self.purpose == MemoryUse::Copy {
             self.link.copied_bytes.fetch_sub(self.bytes(), Relaxed);
         }
         self.link.released.notify_waiters();

@@ -132,6 +132,8 @@ pub struct PartitionStats {
     /// The number of fetched chunks between fetch and acknowledgement that are slow to append because they
     /// contain gaps.
     pub slow_chunks: Arc<AtomicUsize>,
+    /// True while the partition keeps up with its source, and so goes before backlogs. Its fetcher decides that.
+    pub is_live: AtomicBool,
     /// The bytes appended since this process started.
     pub appended_bytes: AtomicU64,
     /// The offsets filled since this process started, indexed by [`FillerKind`].
@@ -180,6 +182,7 @@ impl Default for PartitionStats {
             throttle: QuotaWait::default(),
             outstanding_bytes: Arc::default(),
             slow_chunks: Arc::default(),
+            is_live: AtomicBool::default(),
             appended_bytes: AtomicU64::new(0),
             filled: Default::default(),
             late_gap: Mutex::default(),

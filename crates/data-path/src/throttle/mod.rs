@@ -3,6 +3,8 @@
 //!
 //! - `pacer` combines the link's throughput cap, the governor's budget and the broker's quota.
 //! - `governor` measures how much capacity a destination cluster has to spare.
+//! - `backlog_pacer` keeps backlogs below a quota of either cluster.
 
+pub(crate) mod backlog_pacer;
 pub mod governor;
 pub mod pacer;

@@ -20,6 +20,11 @@ const MARKER_BYTES: usize = 4 * 1024;
 /// The longest wait before an appender checks the cap again, because the cap may be raised in the meantime.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
+/// Live partitions may send this much earlier than the cap allows, so that they get ahead of other appenders' backlogs.
+const LIVE_HEAD_START: Duration = Duration::from_millis(100);
+/// Backlogs get this fraction of their wait as a head start, so that the appenders take turns.
+const BACKLOG_HEAD_START_DIVISOR: u32 = 300;
+
 /// The limits that all appenders of a link share, and the time that the appenders have waited for each limit.
 pub struct LinkPacer {
     cap: ThroughputCap,
@@ -51,6 +56,7 @@ pub struct Pacer {
     yields_until: Option<Instant>,
     /// True if the last response indicated a broker stall.
     was_stalled: bool,
+    backlog_sent_at: Instant,
     waiting: Option<(Instant, ThrottleReason)>,
 }
 
@@ -177,6 +183,7 @@ impl Pacer {
             muted_until: None,
             yields_until: None,
             was_stalled: false,
+            backlog_sent_at: Instant::now(),
             waiting: None,
         }
     }
@@ -194,15 +201,55 @@ impl Pacer {
     /// now. Call this only when there is something to send. Call it again at the returned time or after the
     /// next response.
     pub fn wait_until(&mut self, now: Instant, in_flight: usize) -> Option<Instant> {
+        self.longest_wait(now, in_flight, self.muted_until, self.cap().wait())
+    }
+
+    /// Works like [`Self::wait_until`] for a request with a batch of a live partition.
+    pub fn live_wait_until(&mut self, now: Instant, in_flight: usize) -> Option<Instant> {
+        let cap_wait = self.cap().wait().map(|wait| wait.saturating_sub(LIVE_HEAD_START));
+        self.longest_wait(now, in_flight, self.muted_until, cap_wait)
+    }
+
+    /// Works like [`Self::wait_until`] for backlogs, which may be held back to stay below a quota.
+    pub fn backlog_wait_until(
+        &mut self,
+        now: Instant,
+        in_flight: usize,
+        held_until: Option<Instant>,
+    ) -> Option<Instant> {
+        self.longest_wait(now, in_flight, self.muted_until.max(held_until), self.backlog_cap_wait(now))
+    }
+
+    /// Returns the time until the cap allows a request with a backlog.
+    pub fn backlog_cap_wait(&self, now: Instant) -> Option<Duration> {
+        let head_start = ((now - self.backlog_sent_at) / BACKLOG_HEAD_START_DIVISOR).min(LIVE_HEAD_START / 2);
+        Some(self.cap().wait()?.saturating_sub(head_start)).filter(|wait| !wait.is_zero())
+    }
+
+    pub fn on_backlog_sent(&mut self, now: Instant) {
+        self.backlog_sent_at = now;
+    }
+
+    pub fn cap_bytes_per_second(&self) -> Option<u64> {
+        self.cap().bucket.lock().as_ref().map(TokenBucket::bytes_per_second)
+    }
+
+    fn longest_wait(
+        &mut self,
+        now: Instant,
+        in_flight: usize,
+        quota_until: Option<Instant>,
+        cap_wait: Option<Duration>,
+    ) -> Option<Instant> {
         if let Some((since, reason)) = self.waiting.take() {
             let waited_us = now.saturating_duration_since(since).as_micros() as u64;
             self.link.throttled_us[reason as usize].fetch_add(waited_us, Ordering::Relaxed);
         }
         let left = |until: Option<Instant>| until.map(|until| until.saturating_duration_since(now));
         let waits = [
-            (left(self.muted_until), ThrottleReason::Quota),
+            (left(quota_until), ThrottleReason::Quota),
             (left(self.yields_until), ThrottleReason::Clients),
-            (self.cap().wait().map(|wait| wait.min(WAIT_MAX)), ThrottleReason::Cap),
+            (cap_wait.map(|wait| wait.min(WAIT_MAX)), ThrottleReason::Cap),
             (self.link.governor().and_then(|governor| governor.wait(in_flight)), ThrottleReason::Clients),
         ];
         let (wait, reason) = waits.into_iter().max_by_key(|(wait, _)| *wait)?;

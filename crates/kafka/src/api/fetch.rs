@@ -198,8 +198,8 @@ pub struct FetchSession {
     known: BTreeMap<TopicPartition, FetchPosition>,
     /// The API of the request in flight.
     api: Option<&'static Api>,
-    /// The number of requests so far.
-    requests: usize,
+    /// The number of requests so far that have added partitions.
+    additions: usize,
     /// The throttle time of the last response, in milliseconds. `None` if that response was a session error.
     throttle_ms: Option<i32>,
     rack: StrBytes,
@@ -270,7 +270,6 @@ impl FetchSession {
         wanted: &BTreeMap<TopicPartition, FetchPosition>,
         limits: FetchLimits,
     ) -> FetchRequest {
-        self.requests = self.requests.wrapping_add(1);
         let request = FetchRequest::default()
             .with_replica_id(CONSUMER)
             .with_max_wait_ms(limits.wait_max_ms)
@@ -286,10 +285,11 @@ impl FetchSession {
         }
         let changed = wanted.iter().filter(|(key, position)| self.known.get(key) != Some(position));
         let mut changed: Vec<_> = changed.collect();
-        // Within a session, the broker rotates the partitions for fairness. A broker whose session cache is
-        // full fills each response in request order, so the client rotates them instead.
-        if self.id == 0 && !changed.is_empty() {
-            let first = self.requests % changed.len();
+        // The broker rotates the partitions of a session for fairness, but serves added ones in request order. Without a
+        // session, every request adds all partitions. The client therefore rotates them.
+        if changed.iter().any(|(key, _)| !self.known.contains_key(key)) {
+            self.additions = self.additions.wrapping_add(1);
+            let first = self.additions % changed.len();
             changed.rotate_left(first);
         }
         let mut topics: Vec<FetchTopic> = Vec::new();

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::marker_round::{self, PartitionFill, RoundResult};
-use super::{AppenderTask, QueueKey, make_ready};
+use super::{AppenderTask, QueueKey};
 use crate::pipeline::append_queue::GapFillError;
 use crate::pipeline::append_queue::gap::MARKERS_MAX;
 use crate::status::registry::FillerKind;
@@ -139,7 +139,7 @@ impl AppenderTask {
             entry.stats.appended_to(gap.to, self.clock.now_ms());
             entry.metrics.markers.increment(gap.offsets() as u64);
             entry.stats.record_filled(FillerKind::Control, gap.offsets() as u64);
-            make_ready(&mut self.ready, key, entry);
+            self.ready.add(key, entry);
         }
         self.remove_if_ended(key);
     }

@@ -12,6 +12,8 @@ mod marker_round;
 mod pipelining;
 mod pressure;
 mod quota;
+mod ready;
+mod request;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kafka::api::produce::{self, PartitionBatch, PartitionResponse};
+use kafka::api::produce::{self, PartitionResponse};
 use kafka::{Connection, Error};
 use runtime::clock::WallClock;
 use tokio::sync::mpsc;
@@ -27,29 +29,21 @@ use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::lease::{LeaseGeneration, NodeLease};
-use crate::pipeline::append_queue::{AppendQueue, NextBatch, NextItem, SendPermit};
+use crate::pipeline::append_queue::AppendQueue;
 use crate::pipeline::credit::BrokerCredit;
 use crate::status::link_metrics::LinkMetrics;
 use crate::status::metrics::AppendMetrics;
 use crate::status::registry::PartitionStats;
+use crate::throttle::backlog_pacer::{BacklogPacer, Traffic};
 use crate::throttle::pacer::Pacer;
 
 pub use commands::{AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 pub use marker_round::DestinationBroker;
 pub use window::{MeasuredWindow, SendWindow};
 
-use fill::{Fills, QueuedFill};
+use fill::Fills;
 use pipelining::PipeliningLimit;
-
-/// The maximum number of Produce requests in flight on the connection. The broker processes one request at a
-/// time, so more than a few only add latency.
-const IN_FLIGHT_REQUESTS_MAX: usize = 5;
-
-/// The number of requests that may be in flight regardless of their size: one that the broker is processing,
-/// and one behind it. A further request is sent only if it is full or has a batch from every queue. Batches
-/// that arrive in the meantime then share a request, which costs the broker less.
-const REQUESTS_OF_ANY_SIZE: usize = 2;
-const FULL_REQUEST_BYTES_MIN: usize = 512 * 1024;
+use ready::ReadyQueues;
 
 /// The maximum size of a request, unless a single batch is larger. At this size the per-request cost is
 /// negligible, and one request does not delay another partition's batch for long.
@@ -87,11 +81,12 @@ impl Appender {
             lease: clusters.lease().clone(),
             window,
             pace,
+            backlog_pacer: BacklogPacer::new(Traffic::Produce, Instant::now()),
             paced_until: None,
             pipelining: PipeliningLimit::new(Instant::now()),
             long_mute_until_ms: 0,
             queues: BTreeMap::new(),
-            ready: VecDeque::new(),
+            ready: ReadyQueues::default(),
             waiting: BTreeSet::new(),
             in_flight: VecDeque::new(),
             fills: Fills::default(),
@@ -132,20 +127,6 @@ impl Drop for QueueEntry {
     }
 }
 
-/// The contents of one Produce request.
-struct AssembledRequest {
-    parts: Vec<PartitionBatch>,
-    /// The queue and the run of each batch.
-    runs: Vec<(QueueKey, u64)>,
-    /// The uptime until which the request may be sent without a lease. Zero if any batch is unguarded.
-    guarded_until: Duration,
-    /// The lease generation under which the runs of all batches began. `None` if the request relies only on
-    /// the broker's deduplication.
-    lease_generation: Option<LeaseGeneration>,
-    /// True if a gap fill was started while the request was assembled.
-    has_started_fill: bool,
-}
-
 struct InFlightRequest {
     started_at: Instant,
     /// The send time on the uptime clock.
@@ -167,6 +148,7 @@ struct AppenderTask {
     clock: WallClock,
     lease: Arc<NodeLease>,
     pace: Pacer,
+    backlog_pacer: BacklogPacer,
     /// The pacer allows no request before this time.
     paced_until: Option<Instant>,
     pipelining: PipeliningLimit,
@@ -174,8 +156,7 @@ struct AppenderTask {
     /// The end of the latest long mute, in milliseconds since the Unix epoch.
     long_mute_until_ms: i64,
     queues: BTreeMap<QueueKey, QueueEntry>,
-    /// The queues that may have a batch to send. Each key appears at most once.
-    ready: VecDeque<QueueKey>,
+    ready: ReadyQueues,
     /// The queues that have pending data and are waiting for earlier requests to expire.
     waiting: BTreeSet<QueueKey>,
     in_flight: VecDeque<InFlightRequest>,
@@ -278,152 +259,9 @@ impl AppenderTask {
             AppenderCommand::Enqueue { key, run, pieces, credit } => {
                 if let Some(entry) = self.queues.get_mut(&key).filter(|e| e.owner.run == run) {
                     entry.queue.push(pieces, &credit);
-                    make_ready(&mut self.ready, &key, entry);
+                    self.ready.add(&key, entry);
                 }
             }
-        }
-    }
-
-    /// Assembles and sends requests while queues have batches and the in-flight limits and the pacer allow
-    /// it.
-    async fn send_ready_batches(&mut self) -> Result<(), Error> {
-        self.paced_until = None;
-        while !self.ready.is_empty() && self.has_request_slot() && self.may_pipeline() {
-            self.pace.mute(self.connection.muted_until());
-            self.paced_until = self.pace.wait_until(Instant::now(), self.in_flight.len());
-            if self.paced_until.is_some() {
-                break;
-            }
-            let lease_generation = self.lease.current_generation();
-            let sent_at = self.lease.now();
-            let AssembledRequest {
-                parts,
-                runs,
-                guarded_until,
-                lease_generation: run_generation,
-                has_started_fill,
-            } = self.assemble_request(lease_generation, sent_at);
-            match (parts.is_empty(), has_started_fill) {
-                (true, true) => continue,
-                (true, false) => break,
-                (false, _) => {}
-            }
-            let started_at = Instant::now();
-            let gate = self.lease.gate(run_generation, guarded_until);
-            let bytes = parts.iter().map(|part| part.batch.size_bytes()).sum();
-            self.pace.on_request_sent(bytes);
-            let reply = produce::start(&self.connection, &parts, PRODUCE_TIMEOUT, Some(gate)).await?;
-            let bytes_ahead = self.in_flight_bytes();
-            self.in_flight.push_back(InFlightRequest {
-                started_at,
-                sent_at,
-                bytes,
-                bytes_ahead,
-                reply,
-                parts: runs,
-            });
-        }
-        Ok(())
-    }
-
-    /// Returns true if one more request may be in flight.
-    fn has_request_slot(&self) -> bool {
-        let full_bytes = FULL_REQUEST_BYTES_MIN.min(self.pace.request_bytes_max());
-        self.in_flight.len() < REQUESTS_OF_ANY_SIZE
-            || (self.in_flight.len() < IN_FLIGHT_REQUESTS_MAX && self.can_fill_request(full_bytes))
-    }
-
-    /// Returns true if the ready queues offer at least `bytes_min` bytes, or if every queue offers a batch,
-    /// so that waiting would add nothing.
-    fn can_fill_request(&self, bytes_min: usize) -> bool {
-        let mut bytes = 0;
-        let mut batches = 0;
-        self.ready.iter().filter_map(|key| self.queues.get(key)).any(|entry| {
-            let next = entry.queue.front_bytes();
-            bytes += next;
-            batches += usize::from(next > 0);
-            bytes >= bytes_min || batches == self.queues.len()
-        })
-    }
-
-    /// Takes one batch per queue, round robin, until the request is full.
-    ///
-    /// Batches that need a lease are taken under `lease_generation`. They never share a request with queues
-    /// whose runs began outside that generation, because those runs must not use the lease.
-    fn assemble_request(
-        &mut self,
-        lease_generation: Option<LeaseGeneration>,
-        uptime: Duration,
-    ) -> AssembledRequest {
-        let now = Instant::now();
-        let now_ms = self.clock.now_ms();
-        let mut taken = Vec::new();
-        let mut bytes = 0;
-        let mut guarded_until = Duration::MAX;
-        let mut first_has_lease = None;
-        let bytes_max =
-            self.request_bytes_max.min(self.pace.request_bytes_max()).min(self.window.request_bytes_max());
-        let bytes_ahead = self.in_flight_bytes();
-        let markers_max = self.pace.markers_max();
-        let markers_share = self.markers_share();
-        let mut markers = 0;
-        for _ in 0..self.ready.len() {
-            if markers >= markers_max {
-                break;
-            }
-            let Some(key) = self.ready.pop_front() else { break };
-            let Some(entry) = self.queues.get_mut(&key) else { continue };
-            let has_lease = lease_generation.is_some() && entry.lease_generation == lease_generation;
-            entry.queue.limit_front(bytes_max, markers_share.min(markers_max - markers));
-            let is_full = bytes + entry.queue.front_bytes() > bytes_max;
-            // Any request in flight can make the broker mute the connection, and nothing bounds how late the
-            // broker would then read an unguarded batch. The queue keeps its position, so guarded queues
-            // cannot starve it.
-            let must_wait = !self.in_flight.is_empty() && entry.queue.offers_unguarded(now, now_ms);
-            if must_wait || first_has_lease.is_some_and(|first| is_full || first != has_lease) {
-                self.ready.push_front(key);
-                break;
-            }
-            if !self.window.admits(bytes_ahead + bytes, entry.queue.front_bytes()) {
-                self.ready.push_front(key);
-                break;
-            }
-            entry.is_ready = false;
-            let Some(next) = entry.queue.next(now, now_ms, SendPermit { has_lease, uptime }) else {
-                if entry.queue.in_flight_expires_at().is_some() {
-                    self.waiting.insert(key.clone());
-                }
-                self.remove_if_ended(&key);
-                continue;
-            };
-            let run = entry.owner.run;
-            let is_fence = matches!(next, NextItem::Fence(..));
-            let NextBatch { batch, needs_lease, guarded_until: until } = match next {
-                NextItem::Batch(next) => next,
-                NextItem::Gap(gap, identity) | NextItem::Fence(gap, identity) => {
-                    markers += gap.offsets();
-                    self.queue_fill(QueuedFill { key, run, gap, identity, is_fence });
-                    continue;
-                }
-            };
-            guarded_until = guarded_until.min(if needs_lease { Duration::ZERO } else { until });
-            bytes += batch.size_bytes();
-            first_has_lease.get_or_insert(has_lease);
-            make_ready(&mut self.ready, &key, entry);
-            taken.push((key, run, batch));
-        }
-        taken.sort_by(|a, b| a.0.cmp(&b.0));
-        let part = |(key, run, batch): (QueueKey, u64, _)| {
-            (PartitionBatch { topic: key.topic.clone(), partition: key.partition, batch }, (key, run))
-        };
-        let (parts, runs) = taken.into_iter().map(part).unzip();
-        let run_generation = if first_has_lease == Some(true) { lease_generation } else { None };
-        AssembledRequest {
-            parts,
-            runs,
-            guarded_until,
-            lease_generation: run_generation,
-            has_started_fill: markers > 0,
         }
     }
 
@@ -474,7 +312,7 @@ impl AppenderTask {
                 // Records may have no timestamp (-1). Their age is then unknown.
                 let waited_ms = (appended.newest_ms >= 0).then(|| now_ms - appended.newest_ms);
                 slowest_ms = slowest_ms.max(waited_ms);
-                make_ready(&mut self.ready, &key, entry);
+                self.ready.add(&key, entry);
             }
             self.remove_if_ended(&key);
         }
@@ -494,7 +332,7 @@ impl AppenderTask {
             // A request takes one batch per partition, so a queue that is reopened under this key must not
             // appear in `ready` twice.
             if entry.is_ready {
-                self.ready.retain(|ready| ready != key);
+                self.ready.remove(key);
             }
             self.waiting.remove(key);
             self.queues.remove(key);
@@ -512,16 +350,9 @@ impl AppenderTask {
     fn wake_waiting_queues(&mut self) {
         for key in std::mem::take(&mut self.waiting) {
             if let Some(entry) = self.queues.get_mut(&key) {
-                make_ready(&mut self.ready, &key, entry);
+                self.ready.add(&key, entry);
             }
         }
-    }
-}
-
-fn make_ready(ready: &mut VecDeque<QueueKey>, key: &QueueKey, entry: &mut QueueEntry) {
-    if !entry.is_ready {
-        entry.is_ready = true;
-        ready.push_back(key.clone());
     }
 }
 

@@ -17,6 +17,7 @@ impl AppenderTask {
 
     pub(super) fn record_throttle(&mut self, now: Instant, bytes: usize, throttle: Duration) {
         self.pipelining.record_response(now, bytes, throttle);
+        self.backlog_pacer.record_throttle(now, throttle);
         if throttle < LONG_MUTE {
             return;
         }

@@ -9,6 +9,7 @@ use kafka::record::filler_timestamp::GapTimestamps;
 use kafka::record::split::{SplitOptions, UnmirrorableBatch};
 
 use super::Continuity;
+use super::priority::CatchUp;
 use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, QueueKey};
 use crate::status::registry::PartitionStats;
@@ -45,6 +46,7 @@ pub struct FetchAssignment {
     /// True if the last forwarded chunk was slow because of its gaps. The next chunk is then likely to be
     /// slow too.
     pub fills_gaps: bool,
+    pub catch_up: CatchUp,
 }
 
 impl FetchAssignment {

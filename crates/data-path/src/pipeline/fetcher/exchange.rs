@@ -9,19 +9,31 @@ use bytes::Bytes;
 use kafka::Error;
 use kafka::api::fetch::{FetchLimits, FetchPosition, FetchedPartition, Isolation, TopicPartition};
 use kafka::net::connection::PendingResponse;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::empty_reads::BacklogRead;
-use super::slow_network::bytes_per_second;
+use super::priority::Turn;
+use super::slow_network::{bytes_per_second, mean_batch_bytes, whole_batches};
 use super::{FetchAssignment, FetchStopReason, FetcherTask, Inbox};
-use crate::pipeline::credit::CreditReservation;
 
 /// The interval at which a fetcher looks at a response that has not arrived completely.
 const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A wait for credit is shown after this time.
-const LONG_CREDIT_WAIT: Duration = Duration::from_secs(5);
+/// Beside live partitions, a response carries the bytes of at most this time.
+const BRIEF_RESPONSE_TIME: Duration = Duration::from_secs(2);
+/// On a slow network, backlogs may be fetched batch by batch. Live partitions still share a response of this size.
+const SLOW_LIVE_BYTES_MIN: usize = 64 * 1024;
 /// The longest wait for a mute. After it, the next fetch times out and its error names the quota.
 const MUTE_WAIT_MAX: Duration = Duration::from_secs(300);
+
+pub(super) struct PlannedFetch {
+    pub turn: Turn,
+    pub wanted: BTreeMap<TopicPartition, FetchPosition>,
+    /// The wanted partitions that are known to have records, in order.
+    pub behind: Vec<TopicPartition>,
+    /// True if a partition was left out because it has used up its credit.
+    pub awaits_credit: bool,
+    pub limits: FetchLimits,
+}
 
 impl FetcherTask {
     /// Handles commands until `work` ends. Hundreds of partitions may be removed or assigned at once.
@@ -56,6 +68,7 @@ impl FetcherTask {
     /// Returns the limits of the next request, and lowers those of the partitions in `behind` if necessary.
     pub(super) fn limits(
         &self,
+        turn: Turn,
         wanted: &mut BTreeMap<TopicPartition, FetchPosition>,
         behind: &[TopicPartition],
         awaits_credit: bool,
@@ -67,7 +80,14 @@ impl FetcherTask {
             }
         }
         let full_bytes = self.credit.response_bytes_max(self.read_ahead.response_bytes());
-        let slow_bytes = self.network.lock().response_bytes(full_bytes);
+        let mut network_bytes = self.network.lock().response_bytes(full_bytes);
+        let mut wait_max_ms = self.wait_max_ms();
+        if let Turn::Live(wait) = turn {
+            network_bytes = network_bytes.map(|bytes| bytes.max(SLOW_LIVE_BYTES_MIN));
+            wait_max_ms = wait_max_ms.min(wait.as_micros().div_ceil(1_000) as i32);
+        }
+        let lower_sizes = [network_bytes, self.brief_response_bytes(turn)].into_iter().flatten();
+        let slow_bytes = lower_sizes.min().filter(|bytes| *bytes < full_bytes);
         // Each partition that reaches its limit ends in a truncated batch, which a slow network cannot afford. The
         // partitions then fill whole responses in turn.
         let sharing = if slow_bytes.is_some() { 1 } else { wanted.len() };
@@ -76,7 +96,7 @@ impl FetcherTask {
             response_bytes = response_bytes.min(self.credit.idle_response_bytes_max());
         }
         FetchLimits {
-            wait_max_ms: self.wait_max_ms(),
+            wait_max_ms,
             // While a partition waits for credit, the broker must not wait for new data. It must still wait
             // for reads from remote storage (KIP-405), so only `min_bytes` is lowered.
             min_bytes: if awaits_credit { 0 } else { self.settings.min_bytes },
@@ -86,18 +106,34 @@ impl FetcherTask {
         }
     }
 
-    /// Waits for the credit for a response within `limits`, or for another oversized batch.
-    pub(super) async fn reserve(&self, limits: &FetchLimits) -> CreditReservation {
-        let bytes = self.oversized_bytes.max(limits.response_bytes_max as usize);
-        let mut reserve = std::pin::pin!(self.credit.reserve(bytes));
-        loop {
-            if let Ok(reserved) = timeout(LONG_CREDIT_WAIT, &mut reserve).await {
-                return reserved;
-            }
-            let text =
-                Arc::from("it is not fetched, because other partitions hold the link's memory for records");
-            self.starved().for_each(|entry| entry.stats.causes().record_fault(&text, self.clock.now_ms()));
+    /// Returns the size of a response that neither a quota nor a slow network turns into a long wait for live partitions.
+    /// Returns `None` if any size will do.
+    fn brief_response_bytes(&self, turn: Turn) -> Option<usize> {
+        let recent_bytes = self.backlog_pacer.bytes_within(BRIEF_RESPONSE_TIME);
+        if !self.backlog_pacer.has_quota() {
+            return self.may_delay_live().then_some(recent_bytes);
         }
+        if turn != Turn::All || self.entries.values().all(FetchAssignment::is_live) {
+            return Some(recent_bytes);
+        }
+        let bytes = self.backlog_pacer.slice_bytes(Instant::now()).unwrap_or(recent_bytes);
+        Some(whole_batches(bytes, self.backlog_batch_bytes))
+    }
+
+    /// Counts a response against the source's quota.
+    pub(super) fn pace_backlogs(&mut self, partitions: &[FetchedPartition]) {
+        let now = Instant::now();
+        let mut backlog_bytes = 0;
+        if self.backlog_pacer.has_quota() {
+            let records = self.backlog_records(partitions);
+            backlog_bytes = records.iter().map(|records| records.len()).sum();
+            self.backlog_batch_bytes =
+                mean_batch_bytes(records.into_iter()).unwrap_or(self.backlog_batch_bytes);
+        }
+        let bytes = partitions.iter().map(|fetched| fetched.records.len()).sum();
+        self.backlog_pacer.record_bytes(now, bytes, backlog_bytes);
+        let throttle_ms = self.session.throttled_ms().unwrap_or(0).unsigned_abs();
+        self.backlog_pacer.record_throttle(now, Duration::from_millis(throttle_ms.into()));
     }
 
     /// Waits for a response. If the network is too slow for its size, all runs end and resume with smaller fetches.

@@ -9,11 +9,13 @@
 
 mod assignment;
 mod continuity;
+mod credit_wait;
 mod empty_reads;
 mod exchange;
 mod follower;
 mod forward;
 mod held;
+mod priority;
 mod read_ahead;
 mod share_bytes;
 mod slow_network;
@@ -34,14 +36,17 @@ use tokio::time::Instant;
 use crate::config::link::FetchSettings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::appender::QueueKey;
-use crate::pipeline::credit::{BrokerCredit, FetcherRegistration, FrameCredit};
+use crate::pipeline::credit::{BrokerCredit, CreditReservation, FetcherRegistration, FrameCredit};
 use crate::pipeline::fetch_group::FetchGroup;
 use crate::status::link_metrics::LinkMetrics;
+use crate::throttle::backlog_pacer::{BacklogPacer, Traffic};
 pub use assignment::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 pub use continuity::Continuity;
 use empty_reads::EmptyReads;
+use exchange::PlannedFetch;
 use follower::Routing;
 pub use forward::{send_to_appender, split_and_forward};
+use priority::Turn;
 use read_ahead::ReadAhead;
 use slow_network::SlowNetwork;
 
@@ -74,6 +79,9 @@ pub fn fetch_group_count(round_trip: Option<Duration>, destination_brokers: usiz
 /// The delay before the next fetch while a partition waits for credit. During that time, fetches do not ask
 /// the broker to wait for data.
 const CREDIT_WAIT: Duration = Duration::from_millis(5);
+
+/// While all its partitions are held back for a quota, the fetcher looks for commands at this interval.
+const HELD_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// How long fetches use a short maximum wait after a partition is assigned.
 ///
@@ -110,6 +118,10 @@ impl Fetcher {
             network: network.clone(),
             empty_reads: EmptyReads::default(),
             oversized_bytes: 0,
+            backlog_pacer: BacklogPacer::new(Traffic::Fetch, Instant::now()),
+            backlog_batch_bytes: 0,
+            last_turn: Turn::All,
+            live_turn_at: Instant::now(),
             routing: Routing::new(group, pipeline.read_replicas.clone(), clusters.source().clone()),
             metrics: clusters.metrics().clone(),
             clock: clusters.clock().clone(),
@@ -154,6 +166,12 @@ struct FetcherTask {
     empty_reads: EmptyReads,
     /// The size of the last response if a large batch made it exceed its limit, and otherwise 0.
     oversized_bytes: usize,
+    backlog_pacer: BacklogPacer,
+    /// The mean size of the backlogs' batches under a quota, or 0 if it is unknown.
+    backlog_batch_bytes: usize,
+    last_turn: Turn,
+    /// The last time at which backlogs gave way to a waiting live partition.
+    live_turn_at: Instant,
     routing: Routing,
     entries: BTreeMap<EntryKey, FetchAssignment>,
     /// The time of the latest assignment.
@@ -209,6 +227,7 @@ impl FetcherTask {
             FetcherCommand::Assign(assignment) => {
                 self.registration.get_or_insert_with(|| self.credit.register_fetcher());
                 let key = (assignment.source.clone(), assignment.queue_key.clone());
+                assignment.classify_at_start(self.clock.now_ms());
                 self.entries.insert(key, *assignment);
                 self.assigned_at = Instant::now();
             }
@@ -231,16 +250,38 @@ impl FetcherTask {
         }
     }
 
-    /// Fetches once for all partitions that have credit, and forwards the data.
+    /// Fetches once, and forwards the data.
     async fn fetch(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
         self.credit.trim_frames();
         self.wait_out_mute(inbox).await;
+        let turn = self.next_turn();
+        self.last_turn = turn;
+        let Some(planned) = self.plan(turn) else {
+            let pause = match turn {
+                Turn::All => CREDIT_WAIT,
+                Turn::Live(wait) => wait.clamp(CREDIT_WAIT, HELD_WAIT_MAX),
+            };
+            tokio::time::sleep(pause).await;
+            return Ok(());
+        };
+        match self.reserve(inbox, planned).await? {
+            Some((planned, reserved)) => self.exchange(inbox, planned, reserved).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Selects the partitions of this turn that have credit. Returns `None` if nothing should be fetched now.
+    fn plan(&mut self, turn: Turn) -> Option<PlannedFetch> {
         let mut awaits_credit = false;
         let mut queued_bytes = 0;
         let mut behind = Vec::new();
         let mut wanted: Vec<(TopicPartition, FetchPosition)> = Vec::new();
         let gaps_max = held::gaps_max(self.entries.values().filter(|entry| entry.fills_gaps).count());
         for ((source, _), entry) in &mut self.entries {
+            if turn != Turn::All && !entry.is_live() {
+                entry.is_requested = false;
+                continue;
+            }
             entry.split_options.gaps_max = Some(gaps_max);
             let slow_chunks = entry.stats.slow_chunks.load(Ordering::Relaxed);
             let fills_gaps = entry.fills_gaps || slow_chunks > 0;
@@ -252,6 +293,7 @@ impl FetcherTask {
             entry.is_requested =
                 slow_chunks < held::SLOW_CHUNKS_MAX && self.credit.has_room(outstanding_bytes, fills_gaps);
             if !entry.is_requested {
+                entry.set_live(false);
                 awaits_credit = true;
                 continue;
             }
@@ -268,11 +310,19 @@ impl FetcherTask {
         // The entries are sorted, so building the map in bulk is much faster than inserting them one by one.
         let mut wanted = BTreeMap::from_iter(wanted);
         if wanted.is_empty() || self.read_ahead.should_delay(queued_bytes, Instant::now()) {
-            tokio::time::sleep(CREDIT_WAIT).await;
-            return Ok(());
+            return None;
         }
-        let limits = self.limits(&mut wanted, &behind, awaits_credit);
-        let reserved = self.reserve(&limits).await;
+        let limits = self.limits(turn, &mut wanted, &behind, awaits_credit);
+        Some(PlannedFetch { turn, wanted, behind, awaits_credit, limits })
+    }
+
+    async fn exchange(
+        &mut self,
+        inbox: &mut Inbox,
+        planned: PlannedFetch,
+        reserved: CreditReservation,
+    ) -> Result<(), Error> {
+        let PlannedFetch { turn, wanted, behind, awaits_credit, limits } = planned;
         let started_at = Instant::now();
         let response = self.session.start(&self.connection, &wanted, limits).await?;
         let body = self.receive(inbox, response, &limits).await?;
@@ -281,6 +331,7 @@ impl FetcherTask {
         self.metrics.source_response_bytes.increment(body.len() as u64);
         if let Some(round_trip) = self.connection.round_trip()
             && self.settings.may_grow
+            && turn == Turn::All
         {
             self.read_ahead.on_response(body.len(), took, round_trip, self.credit.fetcher_bytes());
         }
@@ -294,11 +345,13 @@ impl FetcherTask {
         self.adapt_response_size(&partitions, &limits);
         let is_idle = awaits_credit && partitions.iter().all(|fetched| fetched.records.is_empty());
         self.record_omitted(&partitions, now_ms);
+        self.entries.values_mut().for_each(FetchAssignment::classify_before_response);
         self.check_continuity(&partitions).await;
         for fetched_partition in &partitions {
             self.forward(fetched_partition, &frame, now_ms).await;
         }
         self.forward_leading_gaps(&frame).await;
+        self.pace_backlogs(&partitions);
         self.adapt_backlog_size(&partitions, &behind, &limits, took);
         drop((partitions, frame));
         if is_idle {
@@ -335,11 +388,18 @@ impl FetcherTask {
         }
     }
 
+    fn requested_mirrors(
+        &self,
+        source: &TopicPartition,
+    ) -> impl Iterator<Item = (&EntryKey, &FetchAssignment)> {
+        let first = (source.clone(), QueueKey { topic: Arc::default(), partition: 0 });
+        let mirrors = self.entries.range(first..).take_while(move |(key, _)| key.0 == *source);
+        mirrors.filter(|(_, entry)| entry.is_requested)
+    }
+
     async fn forward(&mut self, fetched: &FetchedPartition, frame: &Arc<FrameCredit>, now_ms: i64) {
         self.routing.record_response(fetched);
-        let first = (fetched.partition.clone(), QueueKey { topic: "".into(), partition: 0 });
-        let mirrors = self.entries.range(first..).take_while(|((source, _), _)| *source == fetched.partition);
-        let requested = mirrors.filter(|(_, entry)| entry.is_requested).map(|(key, _)| key.clone());
+        let requested = self.requested_mirrors(&fetched.partition).map(|(key, _)| key.clone());
         for key in requested.collect::<Vec<_>>() {
             let Some(entry) = self.entries.get_mut(&key) else { continue };
             let redirect = || self.routing.redirect(entry, fetched.preferred_read_replica?);
@@ -354,6 +414,9 @@ impl FetcherTask {
                     split_and_forward(entry, fetched, &self.credit, frame, now_ms).await
                 }
             };
+            if !fetched.records.is_empty() {
+                entry.classify_after_records();
+            }
             if let Some(stop) = stop {
                 self.end_run(&key, &stop);
             }

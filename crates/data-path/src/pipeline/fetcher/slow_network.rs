@@ -44,12 +44,7 @@ impl SlowNetwork {
     /// Returns the size of the next response, or `None` if the network can carry `wanted` bytes.
     pub fn response_bytes(&self, wanted: usize) -> Option<usize> {
         let bytes_max = self.bytes_max.filter(|bytes_max| *bytes_max < wanted)?;
-        Some(match bytes_max.checked_div(self.batch_bytes) {
-            None => bytes_max,
-            // A broker always returns the first batch whole (KIP-74).
-            Some(..BATCHES_MIN) => 1,
-            Some(batches) => (batches * self.batch_bytes + self.batch_bytes / 16).min(wanted),
-        })
+        Some(whole_batches(bytes_max, self.batch_bytes).min(wanted))
     }
 
     /// Returns true if the arriving response should be abandoned for smaller ones. That does not help if the
@@ -87,7 +82,17 @@ impl SlowNetwork {
     }
 }
 
-fn mean_batch_bytes<'a>(records: impl Iterator<Item = &'a [u8]>) -> Option<usize> {
+/// Returns a fetch size near `bytes_max` that cuts off little of a batch. `batch_bytes` is 0 if it is unknown.
+pub fn whole_batches(bytes_max: usize, batch_bytes: usize) -> usize {
+    match bytes_max.checked_div(batch_bytes) {
+        None => bytes_max,
+        // A broker always returns the first batch whole (KIP-74).
+        Some(..BATCHES_MIN) => 1,
+        Some(batches) => batches * batch_bytes + batch_bytes / 16,
+    }
+}
+
+pub fn mean_batch_bytes<'a>(records: impl Iterator<Item = &'a [u8]>) -> Option<usize> {
     // A batch begins with its offset (8 bytes) and the length of its rest (4 bytes).
     let first_size = |rest: &[u8]| Some(12 + u32::from_be_bytes(*rest.get(8..)?.first_chunk()?) as usize);
     let mut bytes = 0usize;

@@ -23,6 +23,10 @@ impl TokenBucket {
         Self { bytes_per_second: bytes_per_second.max(1), level_bytes: 0.0, refilled_at: now }
     }
 
+    pub fn bytes_per_second(&self) -> u64 {
+        self.bytes_per_second
+    }
+
     /// Changes the rate from `now` on. An existing debt remains.
     pub fn set_rate(&mut self, bytes_per_second: u64, now: Duration) {
         self.refill(now);
