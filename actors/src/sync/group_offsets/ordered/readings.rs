@@ -22,6 +22,9 @@ pub const COMPACTION_WINDOW: Duration = Duration::from_secs(30);
 /// must not make it leave.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(20);
 
+/// A mirror that joins delays all offsets by its lag, so it first reduces the lag to this time if it can.
+const JOINING_LAG_MAX: Duration = Duration::from_secs(5);
+
 /// Even a busy broker fills this many offsets within a round of the sync.
 const BRIEF_FILL_OFFSETS_MAX: i64 = 1_000;
 /// Kafka Streams purges routinely and loses nothing, so offsets wait for a few seconds of markers.
@@ -58,8 +61,24 @@ pub struct Readings {
     /// The mirror that holds the oldest reading back.
     pub waits_for: Option<Arc<str>>,
     pending: Vec<Reading>,
-    /// The log ends that each mirror outside must reach, and the update that then lets it join.
-    first_copies: BTreeMap<Arc<str>, (Vec<i64>, MembershipUpdate)>,
+    first_copies: BTreeMap<Arc<str>, CopyGoal>,
+}
+
+/// Log ends that a mirror outside must reach, and the update that then lets it join.
+struct CopyGoal {
+    ends: Vec<i64>,
+    update: MembershipUpdate,
+    read_at: Instant,
+    /// How long the mirror was seen below these ends, and below those of its previous goal.
+    lag: Duration,
+    previous_lag: Option<Duration>,
+}
+
+impl CopyGoal {
+    /// Returns true if the mirror lacks what the source wrote during a long copy, and is still gaining on it.
+    fn leaves_backlog(&self) -> bool {
+        self.lag > JOINING_LAG_MAX && self.previous_lag.is_none_or(|previous| self.lag < previous)
+    }
 }
 
 fn is_halted(mirror: &MirrorTopic) -> bool {
@@ -229,7 +248,7 @@ impl Readings {
         reading.admissions
     }
 
-    /// Returns the updates for the mirrors that have reached the log ends at which this node first saw them.
+    /// Returns the updates for the mirrors that have caught up as far as they can.
     fn finished_copies<'a>(
         &mut self,
         seen: &Observation<'_>,
@@ -237,19 +256,27 @@ impl Readings {
     ) -> Vec<MembershipUpdate> {
         let (mut known, mut finished) = (std::mem::take(&mut self.first_copies), Vec::new());
         for mirror in outside {
-            let new = || {
-                Some((
-                    seen.source_ends.get(&mirror.name)?.clone(),
-                    MembershipUpdate::of(mirror, Membership::Joining),
-                ))
+            let new = |previous_lag| {
+                Some(CopyGoal {
+                    ends: seen.source_ends.get(&mirror.name)?.clone(),
+                    update: MembershipUpdate::of(mirror, Membership::Joining),
+                    read_at: seen.started_at,
+                    lag: Duration::ZERO,
+                    previous_lag,
+                })
             };
-            let goal = known.remove(&mirror.name).filter(|(_, update)| update.applies_to(mirror));
-            let Some((ends, update)) = goal.or_else(new) else { continue };
+            let goal = known.remove(&mirror.name).filter(|goal| goal.update.applies_to(mirror));
+            let Some(mut goal) = goal.or_else(|| new(None)) else { continue };
+            let has_reached = seen.has_reached(mirror, &goal.ends);
             // A change of leader can lower the source's log end.
-            if seen.has_reached(mirror, &ends) || seen.has_passed(mirror, &seen.source_ends) {
-                finished.push(update.clone());
+            if seen.has_passed(mirror, &seen.source_ends) || (has_reached && !goal.leaves_backlog()) {
+                finished.push(goal.update.clone());
+            } else if has_reached {
+                goal = new(Some(goal.lag)).unwrap_or(goal);
+            } else {
+                goal.lag = seen.started_at - goal.read_at;
             }
-            self.first_copies.insert(mirror.name.clone(), (ends, update));
+            self.first_copies.insert(mirror.name.clone(), goal);
         }
         finished
     }

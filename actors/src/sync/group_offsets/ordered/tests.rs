@@ -83,6 +83,26 @@ fn a_new_mirror_is_a_member_only_once_it_has_the_results_that_it_did_not_hold_ba
 }
 
 #[test]
+fn a_first_copy_of_a_growing_topic_delays_no_offset() {
+    let mut case = Case::new(Outside);
+    for second in 0..700 {
+        let source_end = 600 + second;
+        let released = case.round(second, &[source_end], &[(2 * second).min(source_end - 1)]).0;
+        assert!(released >= Some(second - 5), "{released:?} after {second} s");
+    }
+    assert_eq!(case.out().ordering.membership, Member);
+}
+
+#[test]
+fn a_mirror_with_a_constant_lag_becomes_a_member() {
+    let mut case = Case::new(Outside);
+    for second in 0..100 {
+        case.round(second, &[second + 20], &[second]);
+    }
+    assert_eq!(case.out().ordering.membership, Member);
+}
+
+#[test]
 fn a_reading_from_before_a_skip_admits_no_member() {
     let mut case = Case::new(Joining);
     case.round(1, &[10], &[0]);
