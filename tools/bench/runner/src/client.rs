@@ -180,6 +180,12 @@ impl Client {
         Ok(self.end_offsets(topic, partitions)?.iter().sum())
     }
 
+    pub fn lowest_end_offset(&mut self, topic: &str, partitions: i32) -> Result<i64> {
+        let ends = self.end_offsets(topic, partitions)?;
+        ensure!(ends.len() == partitions as usize, "a partition of {topic} has no leader");
+        Ok(ends.into_iter().min().unwrap_or(0))
+    }
+
     /// Waits until every partition of a new topic has a leader.
     pub fn await_leaders(&mut self, topic: &str, partitions: i32) -> Result<()> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;

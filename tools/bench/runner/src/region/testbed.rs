@@ -76,6 +76,14 @@ impl RegionTestbed {
         Ok([active, copied])
     }
 
+    pub fn has_pending_stop(&self, destination: &str, link: &str) -> Result<bool> {
+        let path = format!(
+            "/kafka/v3/clusters/{destination}/links/{link}/mirrors?mirror_status=PENDING_STOPPED&page_size=1"
+        );
+        let page = self.fleet.any()?.get_json(&path)?;
+        Ok(!page["data"].as_array().context("the response has no mirrors")?.is_empty())
+    }
+
     pub fn spawn_cli(&self, arguments: &[&str]) -> Result<Process> {
         let node = self.fleet.any()?;
         let mut command = Command::new(node.binary());
@@ -193,15 +201,17 @@ impl RegionTestbed {
 
     /// Returns the percentages of a core that the source, the destination and all running nodes use.
     pub fn idle_percent(&self, duration: Duration) -> Result<[f64; 3]> {
-        let seconds = |pid| anyhow::Ok(proc::cpu(pid)?.seconds());
-        let read = || {
-            let nodes: Result<f64> = self.fleet.running().map(|node| seconds(node.pid()?)).sum();
-            anyhow::Ok([seconds(self.source.pid()?)?, seconds(self.destination.pid()?)?, nodes?])
-        };
-        let before = read()?;
+        let before = self.cpu_seconds()?;
         sleep(duration);
-        let after = read()?;
+        let after = self.cpu_seconds()?;
         Ok([0, 1, 2].map(|of| (after[of] - before[of]) * 100.0 / duration.as_secs_f64()))
+    }
+
+    /// Returns the CPU time so far of the source, the destination and all running nodes.
+    pub fn cpu_seconds(&self) -> Result<[f64; 3]> {
+        let seconds = |pid| anyhow::Ok(proc::cpu(pid)?.seconds());
+        let nodes: Result<f64> = self.fleet.running().map(|node| seconds(node.pid()?)).sum();
+        Ok([seconds(self.source.pid()?)?, seconds(self.destination.pid()?)?, nodes?])
     }
 
     pub fn kill_fleet(&mut self) -> Result<()> {

@@ -2,6 +2,7 @@
 //! Every measurement has a new fleet and a new topic.
 
 mod fleet;
+mod live_topic;
 mod network;
 
 use std::path::{Path, PathBuf};
@@ -45,7 +46,8 @@ pub struct Arguments {
     /// Measure only these rows
     #[arg(long, value_enum, value_delimiter = ',')]
     row: Vec<Row>,
-    /// Cap of each node's network in kB/s. 1500 for backlogs and 5000 for live loads by default
+    /// Cap of each node's network in kB/s. 1500 for backlogs and 5000 for live loads by default. In `live-topic` it is
+    /// the quota, 500 by default
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(300..=20_000))]
     cap: Option<u64>,
     #[command(flatten)]
@@ -60,6 +62,8 @@ enum Row {
     SlowNode,
     /// The time until a saturated node shares its busy partitions with an idle node
     SaturatedNode,
+    /// The worst lag of a small live topic beside a first copy, under a quota at either cluster
+    LiveTopic,
 }
 
 /// A cluster of one broker, which the nodes reach over the bridge.
@@ -97,6 +101,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         let mut bench = ScaleOutBench { network: &network, lockstep, directory, source, destination, table: String::new() };
         let outcome = rows.iter().try_for_each(|row| match row {
             Row::Backlog => FLEET_SIZES.into_iter().try_for_each(|nodes| bench.backlog(nodes, cap_or(1_500))),
+            Row::LiveTopic => bench.live_topic(cap_or(500)),
             Row::SlowNode => bench.slow_node(cap_or(5_000)),
             Row::SaturatedNode => bench.saturated_node(cap_or(5_000)),
         });
@@ -191,10 +196,7 @@ impl<'a> ScaleOutBench<'a> {
     fn mirror(&self, topic: &str, batches: u64, nodes: usize, cap: u64) -> Result<CappedFleet<'a>> {
         let mut fleet = CappedFleet::new(self.network);
         (0..nodes).try_for_each(|_| fleet.add_node(&self.lockstep, &self.directory.join(topic), cap))?;
-        let mut source = Client::open(&self.source.address)?;
-        source.create_topic(topic, PARTITIONS)?;
-        source.await_leaders(topic, PARTITIONS)?;
-        (0..batches).try_for_each(|_| source.produce_to_each(topic, 0..PARTITIONS, &[record()?]))?;
+        self.fill_topic(topic, batches)?;
         fleet.cli(&["cluster", "create", "source", "--bootstrap-server", &self.source.address])?;
         fleet.cli(&["cluster", "create", "destination", "--bootstrap-server", &self.destination.address])?;
         fleet.cli(&["link", "create", topic, "--source", "source", "--destination", "destination"])?;
@@ -204,6 +206,14 @@ impl<'a> ScaleOutBench<'a> {
         ensure!(first.is_some(), "the mirror of {topic} has no record after {WAIT_LIMIT:?}");
         sleep(WARM_UP);
         Ok(fleet)
+    }
+
+    fn fill_topic(&self, topic: &str, batches: u64) -> Result<Client> {
+        let mut source = Client::open(&self.source.address)?;
+        source.create_topic(topic, PARTITIONS)?;
+        source.await_leaders(topic, PARTITIONS)?;
+        (0..batches).try_for_each(|_| source.produce_to_each(topic, 0..PARTITIONS, &[record()?]))?;
+        Ok(source)
     }
 
     /// Writes `bytes_per_second` to each of the partitions while `measure` runs.
