@@ -25,15 +25,21 @@ impl Batched for MetadataQuery {
 }
 
 impl Client {
-    /// Returns the brokers and at most one topic, according to `broker` or else to a poll.
-    pub(super) async fn batched_metadata(
-        &self,
-        broker: Option<i32>,
-        topic: Option<&str>,
-    ) -> Result<Metadata, Error> {
-        let (client, query) = (self.clone(), MetadataQuery { broker, topic: topic.map(str::to_owned) });
+    /// Returns one broker's own metadata of a topic, even if it is stale. It may include other topics.
+    pub(super) async fn metadata_from(&self, broker: i32, topic: &str) -> SharedResult<Metadata> {
+        self.join_batch(Some(broker), Some(topic)).await
+    }
+
+    async fn join_batch(&self, broker: Option<i32>, topic: Option<&str>) -> SharedResult<Metadata> {
+        let client = self.clone();
+        let query = MetadataQuery { broker, topic: topic.map(str::to_owned) };
         let reply = self.batcher().join(query, move |batch| client.send_metadata_batch(batch)).await;
-        let all = shared_response(reply, || self.bootstrap())?;
+        shared_response(reply, || self.bootstrap())
+    }
+
+    /// Returns the brokers and at most one topic, according to a poll.
+    pub(super) async fn batched_poll(&self, topic: Option<&str>) -> Result<Metadata, Error> {
+        let all = self.join_batch(None, topic).await?;
         let own = topic.and_then(|name| Some((name.to_owned(), all.topics.get(name)?.clone())));
         Ok(Metadata {
             cluster_id: all.cluster_id.clone(),
@@ -48,7 +54,13 @@ impl Client {
         let names = Vec::from_iter(names);
         let metadata = match batch[0].broker {
             Some(broker) => {
-                self.request_metadata(&self.control(broker).await?, &metadata_request(Some(&names))).await
+                let address = self.bootstrap();
+                let request = metadata_request(Some(&names));
+                // The task outlives its callers, so that a slow login has finished by their next attempt.
+                let task = tokio::spawn(async move {
+                    self.request_metadata(&self.control(broker).await?, &request).await
+                });
+                task.await.map_err(|error| Error::Closed { address, reason: error.to_string() })?
             }
             None => self.poll_metadata(Some(&names)).await,
         };

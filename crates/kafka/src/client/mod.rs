@@ -203,17 +203,12 @@ impl Client {
     /// Returns the last error if no known broker and no bootstrap address responds.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
         let polled = match topics {
-            Some(topics @ ([] | [_])) => self.batched_metadata(None, topics.first().copied()).await,
+            Some(topics @ ([] | [_])) => self.batched_poll(topics.first().copied()).await,
             _ => Box::pin(self.poll_metadata(topics)).await,
         };
         let mut metadata = polled.inspect_err(|_| self.clear_poll_set())?;
         self.inner.epochs.lock().apply(&mut metadata);
         Ok(metadata)
-    }
-
-    /// Returns one broker's own metadata of a topic, even if it is stale.
-    pub(crate) async fn metadata_from(&self, broker: i32, topic: &str) -> Result<Metadata, Error> {
-        self.batched_metadata(Some(broker), Some(topic)).await
     }
 
     /// Returns the ids of the brokers in the last metadata.

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::task::{JoinSet, unconstrained};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::client::Client;
@@ -76,44 +76,33 @@ pub async fn leaders(
     let (mut first, mut reserve): (Vec<i32>, Vec<i32>) = listed.iter().copied().partition(is_replica);
     first.extend(reserve.drain(..NON_REPLICA_BROKERS.min(reserve.len())));
 
-    let (sender, mut receiver) = mpsc::channel(listed.len().max(1));
-    let request_from = |brokers: Vec<i32>| {
-        let count = brokers.len();
-        for broker in brokers {
-            // The task outlives the call, so that a slow login has finished by the next attempt.
-            let (client, name, sender) = (client.clone(), name.to_owned(), sender.clone());
-            tokio::spawn(async move {
-                drop(sender.try_send((broker, client.metadata_from(broker, &name).await)))
-            });
-        }
-        count
-    };
+    let ask = |broker: i32| async move { (broker, client.metadata_from(broker, name).await) };
     let started = Instant::now();
-    let mut pending = request_from(first);
+    let mut pending: FuturesUnordered<_> = first.into_iter().map(ask).collect();
     let mut tally = Tally { name, expected, listed: &listed, responses: BTreeMap::new() };
     let mut errors = BTreeMap::new();
+    let mut deadline = started + timeouts.for_all;
     let verdicts = loop {
-        let verdicts: Vec<_> =
-            partitions.iter().map(|(index, p)| (**index, tally.confirmation(**index, p))).collect();
-        let waits_for_all = pending > 0 && started.elapsed() < timeouts.for_all;
-        if !waits_for_all {
-            let is_open = verdicts.iter().any(|(_, verdict)| matches!(verdict, Confirmation::Undecided(_)));
-            if !is_open || started.elapsed() >= timeouts.for_majority {
-                break verdicts;
-            }
-            pending += request_from(std::mem::take(&mut reserve));
-            if pending == 0 {
-                break verdicts;
-            }
-        }
-        let deadline = started + if waits_for_all { timeouts.for_all } else { timeouts.for_majority };
-        if let Ok(Some((broker, response))) = timeout_at(deadline, receiver.recv()).await {
-            pending -= 1;
+        // A response that has arrived counts even if a busy node gets to it after the deadline.
+        while let Ok(Some((broker, response))) = timeout_at(deadline, unconstrained(pending.next())).await {
             match response {
                 Ok(response) => drop(tally.responses.insert(broker, response)),
                 Err(error) => drop(errors.insert(broker, error)),
             }
+            // After the wait for all, any response may complete a majority.
+            deadline = started + timeouts.for_all;
         }
+        let verdicts: Vec<_> =
+            partitions.iter().map(|(index, p)| (**index, tally.confirmation(**index, p))).collect();
+        let is_open = verdicts.iter().any(|(_, verdict)| matches!(verdict, Confirmation::Undecided(_)));
+        if !is_open || started.elapsed() >= timeouts.for_majority {
+            break verdicts;
+        }
+        pending.extend(reserve.drain(..).map(ask));
+        if pending.is_empty() {
+            break verdicts;
+        }
+        deadline = started + timeouts.for_majority;
     };
     let cause = errors.first_key_value().map(|(broker, error)| format!(" (broker {broker}: {error})"));
     let reason = |(index, verdict)| match verdict {

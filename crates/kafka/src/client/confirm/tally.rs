@@ -1,6 +1,7 @@
 //! Decides from brokers' responses whether partition leaders and group coordinators are confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::client::metadata::{Metadata, PartitionMetadata, TopicMetadata};
 use crate::error::ErrorCode;
@@ -30,7 +31,7 @@ pub(super) struct Tally<'a> {
     pub expected: &'a TopicMetadata,
     /// The brokers that the newest metadata lists.
     pub listed: &'a BTreeSet<i32>,
-    pub responses: BTreeMap<i32, Metadata>,
+    pub responses: BTreeMap<i32, Arc<Metadata>>,
 }
 
 impl Tally<'_> {
@@ -41,14 +42,15 @@ impl Tally<'_> {
         let Some(leader) = partition.leader else {
             return Confirmation::Contradicted(format!("partition {index} has no leader"));
         };
-        let claim = format!("broker {leader} leads partition {index} at epoch {}", partition.leader_epoch);
+        let claim = || format!("broker {leader} leads partition {index} at epoch {}", partition.leader_epoch);
         let mut agreeing = BTreeSet::new();
         for (broker, response) in &self.responses {
             match self.vote(response, index, partition) {
                 Vote::Agrees => drop(agreeing.insert(*broker)),
                 Vote::Contradicts(how) => {
                     return Confirmation::Contradicted(format!(
-                        "the metadata reported that {claim}, but broker {broker} {how}"
+                        "the metadata reported that {}, but broker {broker} {how}",
+                        claim()
                     ));
                 }
                 Vote::Abstains => {}
@@ -60,7 +62,7 @@ impl Tally<'_> {
             return Confirmation::Confirmed;
         }
         let missing = replicas.union(self.listed).filter(|broker| !agreeing.contains(broker));
-        Confirmation::Undecided(format!("{} did not confirm that {claim}", format_brokers(missing)))
+        Confirmation::Undecided(format!("{} did not confirm that {}", format_brokers(missing), claim()))
     }
 
     fn vote(&self, response: &Metadata, index: i32, expected: &PartitionMetadata) -> Vote {
@@ -132,7 +134,8 @@ mod tests {
     fn verdict(replicas: &[i32], listed: &[i32], responses: &[(i32, Option<TopicMetadata>)]) -> Confirmation {
         let expected = same().expect("a topic");
         let partition = PartitionMetadata { replicas: replicas.to_vec(), ..expected.partitions[&0].clone() };
-        let responses = responses.iter().map(|(broker, topic)| (*broker, response(listed, topic.clone())));
+        let responses =
+            responses.iter().map(|(broker, topic)| (*broker, response(listed, topic.clone()).into()));
         let listed = &listed.iter().copied().collect();
         Tally { name: TOPIC, expected: &expected, listed, responses: responses.collect() }
             .confirmation(0, &partition)
@@ -170,7 +173,7 @@ mod tests {
         let is_confirmed = |lacks_elections, epoch, other| {
             let (expected, listed) = (topic(0, &[(1, epoch)]), [1, 2].into());
             let said = |leader| Metadata { lacks_elections, ..response(&[1, 2], Some(topic(0, &[leader]))) };
-            let responses = [(1, said((1, epoch))), (2, said(other))].into();
+            let responses = [(1, said((1, epoch)).into()), (2, said(other).into())].into();
             let tally = Tally { name: TOPIC, expected: &expected, listed: &listed, responses };
             tally.confirmation(0, &expected.partitions[&0]) == Confirmation::Confirmed
         };
