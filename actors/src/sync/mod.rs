@@ -100,7 +100,12 @@ impl SyncWriter {
 
 /// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.
 pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    is_synced(link, mirror) && mirror.is_managed_by(node)
+    may_manage(link, node) && is_synced(link, mirror) && mirror.is_managed_by(node)
+}
+
+/// Spares the other nodes a look at each mirror, which costs a large link a cache miss.
+fn may_manage(link: &Link, node: NodeId) -> bool {
+    link.manager.assignment.as_ref().is_none_or(|manager| manager.node == node)
 }
 
 fn is_synced(link: &Link, mirror: &MirrorTopic) -> bool {
@@ -108,7 +113,7 @@ fn is_synced(link: &Link, mirror: &MirrorTopic) -> bool {
 }
 
 /// Returns true if `node` runs the checks of the topic that only read. They go on during a pause.
-pub(crate) fn is_checked_by(mirror: &MirrorTopic, node: NodeId) -> bool {
-    let is_paused = mirror.status == catalog::MirrorStatus::Paused && mirror.producer.is_some();
-    (mirror.is_mirrored() || is_paused) && mirror.is_managed_by(node)
+pub(crate) fn is_checked_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
+    let is_paused = || mirror.status == catalog::MirrorStatus::Paused && mirror.producer.is_some();
+    may_manage(link, node) && (mirror.is_mirrored() || is_paused()) && mirror.is_managed_by(node)
 }

@@ -18,6 +18,13 @@ use super::context::LinkContext;
 /// The time for which changes of the catalog are collected before a task looks at them. It is also the shortest time
 /// between the starts of two rounds.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A task spends at most one in this many parts of its time on looking at a changed catalog.
+const COLLECTION_PER_SCHEDULE_TIME: u32 = 100;
+const COLLECTION_TIME_MAX: Duration = Duration::from_secs(2);
+/// On a large link, a periodic sync rests this many times as long as its round took, so that it leaves time for
+/// set-ups and stops. The limit keeps a timeout from delaying the next attempt much.
+const REST_PER_ROUND_TIME: u32 = 4;
+const REST_MAX: Duration = Duration::from_secs(20);
 /// The shortest pause before a round that was requested early.
 const REQUESTED_PAUSE: Duration = Duration::from_secs(1);
 
@@ -83,6 +90,11 @@ pub trait LinkTask: Send {
     }
 }
 
+/// Returns the shortest pause after a round of a large link.
+pub(crate) fn rest_after(round_time: Duration) -> Duration {
+    (round_time * REST_PER_ROUND_TIME).min(REST_MAX)
+}
+
 /// The times from which the next round follows.
 struct Timer {
     round_began: Option<Instant>,
@@ -128,6 +140,7 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
         changes.mark_unchanged();
         let applied = context.catalog.applied();
         let link = applied.catalog.links.get(&context.link);
+        let looked_at = Instant::now();
         let schedule = link.map_or(Schedule::Off, |link| task.schedule(&context, &applied.catalog, link));
         let is_on = !matches!(schedule, Schedule::Off | Schedule::CleanUp(_) | Schedule::Standby(_));
         if was_on.replace(is_on) != Some(is_on) {
@@ -159,9 +172,14 @@ pub async fn run<T: LinkTask>(context: LinkContext, mut task: T) {
             Schedule::Standby(pause) => Some(now + pause),
             _ => due,
         };
+        let mut collection_time = T::collection_time(&context);
+        if context.clusters.is_large() && !collection_time.is_zero() {
+            let for_cost = (now - looked_at) * COLLECTION_PER_SCHEDULE_TIME;
+            collection_time = collection_time.max(for_cost.min(COLLECTION_TIME_MAX));
+        }
         let changed = async {
             let result = changes.changed().await;
-            sleep(T::collection_time(&context)).await;
+            sleep(collection_time).await;
             result
         };
         tokio::select! {

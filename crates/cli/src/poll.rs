@@ -11,7 +11,7 @@ use crate::terminal::progress::ProgressBar;
 
 /// Producers may be blocked until the command returns.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The polls of a large link then take a fifth of a node's core.
 const PAUSE_PER_POLL_TIME: u32 = 4;
 /// Work that ends within this time of its first stop needs no announcement, because its result says the same.

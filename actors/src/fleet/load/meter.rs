@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use catalog::{LinkId, PartitionKey};
+use data_path::config::link_size::LinkSize;
 use data_path::status::load::LoadReading;
 
 use super::demand::Demand;
@@ -37,7 +38,10 @@ const IDLE_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub struct LoadMeter {
-    partitions: BTreeMap<PartitionKey, MeteredPartition>,
+    /// The partitions in the order of their keys.
+    partitions: Vec<(PartitionKey, MeteredPartition)>,
+    /// True while no partition has a demand to report.
+    is_reported: bool,
     /// It includes partitions that have left, so that a node does not look slower after a handover.
     window: VecDeque<CopiedBytes>,
     report: LoadReport,
@@ -62,10 +66,16 @@ struct CopiedBytes {
 
 impl LoadMeter {
     pub fn is_due(&self, now: Duration) -> bool {
-        self.sampled_at.is_none_or(|at| now >= at + SAMPLE_INTERVAL)
+        // A sample visits every partition, and says little about a node without traffic.
+        let factor = if self.is_busy(now) {
+            1
+        } else {
+            LinkSize::of_partitions(self.partitions.len()).urgent_factor()
+        };
+        self.sampled_at.is_none_or(|at| now >= at + SAMPLE_INTERVAL * factor)
     }
 
-    /// Takes a sample of all partitions on this node.
+    /// Takes a sample of all partitions on this node, which come in the order of their keys.
     pub fn sample(
         &mut self,
         now: Duration,
@@ -74,14 +84,18 @@ impl LoadMeter {
     ) {
         let elapsed = now.saturating_sub(self.sampled_at.replace(now).unwrap_or(now));
         let usual_bytes = self.mean_bytes_per_offset();
-        let mut before = std::mem::take(&mut self.partitions);
+        let mut before = std::mem::replace(&mut self.partitions, Vec::with_capacity(readings.len()))
+            .into_iter()
+            .peekable();
+        self.is_reported = false;
         let mut copied = CopiedBytes { elapsed, ..CopiedBytes::default() };
         let mut with_held = Flow::default();
         self.report = LoadReport::default();
         for (key, reading) in readings {
-            let Some(mut partition) = before.remove(&key) else {
+            while before.next_if(|(other, _)| *other < key).is_some() {}
+            let Some((_, mut partition)) = before.next_if(|(other, _)| *other == key) else {
                 self.partitions
-                    .insert(key, MeteredPartition { demand: Demand::new(reading), rate: 0, reported: 0 });
+                    .push((key, MeteredPartition { demand: Demand::new(reading), rate: 0, reported: 0 }));
                 continue;
             };
             let bytes = partition.demand.record(reading, elapsed);
@@ -110,7 +124,7 @@ impl LoadMeter {
                 report.partition_copied_max =
                     report.partition_copied_max.max(partition.demand.copied_per_second());
             }
-            self.partitions.insert(key, partition);
+            self.partitions.push((key, partition));
         }
         self.add_copied_rates(copied);
         if self.report.total.copied.max(with_held.growth).max(with_held.backlog_bytes) >= BUSY_FROM_BYTES {
@@ -119,7 +133,8 @@ impl LoadMeter {
     }
 
     fn mean_bytes_per_offset(&self) -> f64 {
-        let sizes = || self.partitions.values().filter_map(|partition| partition.demand.bytes_per_offset());
+        let sizes =
+            || self.partitions.iter().filter_map(|(_, partition)| partition.demand.bytes_per_offset());
         sizes().sum::<f64>() / sizes().count().max(1) as f64
     }
 
@@ -147,8 +162,11 @@ impl LoadMeter {
 
     /// Returns the changed demands for the next heartbeat, and marks them as reported.
     pub fn take_changes(&mut self) -> Vec<(PartitionKey, u64)> {
+        if self.is_reported {
+            return Vec::new();
+        }
         let changed = self.partitions.iter_mut().filter(|(_, partition)| partition.has_changed());
-        let mark_reported = |(key, partition): (&PartitionKey, &mut MeteredPartition)| {
+        let mark_reported = |(key, partition): &mut (PartitionKey, MeteredPartition)| {
             partition.reported = partition.rate;
             (key.clone(), partition.rate)
         };
@@ -159,13 +177,15 @@ impl LoadMeter {
             });
             rates.extend(small.take(SMALL_RATES_PER_HEARTBEAT).map(mark_reported));
         }
+        self.is_reported = rates.is_empty();
         rates
     }
 
     /// Marks all demands as unreported. Call this when the coordinator has changed or may have missed a
     /// heartbeat.
     pub fn reset_reported(&mut self) {
-        self.partitions.values_mut().for_each(|partition| partition.reported = 0);
+        self.partitions.iter_mut().for_each(|(_, partition)| partition.reported = 0);
+        self.is_reported = false;
     }
 }
 

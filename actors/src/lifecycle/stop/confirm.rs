@@ -62,8 +62,7 @@ async fn leaders(
     link: &Link,
 ) -> Vec<Option<Wait>> {
     // The confirmation queries the brokers in this client's latest metadata.
-    let names: Vec<&str> = topics.iter().map(|(name, _)| *name).collect();
-    if let Err(error) = client.metadata(Some(&names)).await {
+    if let Err(error) = client.metadata(Some(&[])).await {
         return vec![Some(Wait::Cluster { side, error: Arc::new(error) }); topics.len()];
     }
     let timeouts = scaled(ConfirmTimeouts::FULL, LinkSize::of(link).urgent_factor());

@@ -19,6 +19,9 @@ use crate::sync::wait::Wait;
 
 /// The loop collects results and catalog changes for this long before it looks at all topics again.
 const PASS_PAUSE: Duration = Duration::from_millis(10);
+/// The passes share a task with the steps, and leave them most of its time.
+const PAUSE_PER_PASS_TIME: u32 = 4;
+const PASS_PAUSE_MAX: Duration = Duration::from_millis(300);
 
 /// Returns true if the mirror's stop is final and `node` must complete it.
 pub(crate) fn is_due(mirror: &MirrorTopic, node: NodeId) -> bool {
@@ -47,6 +50,7 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
         for names in &plan.sets {
             running.push(steps::attempt(&context, &reports, stops.take(names)));
         }
+        let pause = (PASS_PAUSE * context.clusters.size().factor()).max(now.elapsed() * PAUSE_PER_PASS_TIME);
         tokio::select! {
             biased;
             // Tokio's budget would split the requests of the fences into small batches.
@@ -54,7 +58,7 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
             () = sleep_until(plan.next_due_at.unwrap_or(now)), if plan.next_due_at.is_some() => {}
             changed = changes.changed() => if changed.is_err() { return },
         }
-        let deadline = Instant::now() + PASS_PAUSE * context.clusters.size().factor();
+        let deadline = Instant::now() + pause.min(PASS_PAUSE_MAX);
         while let Ok(Some(set)) = timeout_at(deadline, unconstrained(running.next())).await {
             stops.put_back(set);
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::{MirrorTopic, TopicId};
-use data_path::clusters::link_clusters::LinkClusters;
+use data_path::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
 use kafka::TopicMetadata;
 use tokio::time::Instant;
@@ -30,8 +30,12 @@ pub(super) struct LogEnds {
 }
 
 impl LogEnds {
-    /// Reads all mirrors, and then all sources.
-    pub async fn read(clusters: &LinkClusters, mirrors: &[Arc<MirrorTopic>]) -> Result<Self, Wait> {
+    /// Reads all mirrors, and then all sources. It first tries the leaders in `known`.
+    pub async fn read(
+        clusters: &LinkClusters,
+        known: &LinkMetadata,
+        mirrors: &[Arc<MirrorTopic>],
+    ) -> Result<Self, Wait> {
         let silent = |side: Side| move |error: kafka::Error| Wait::Cluster { side, error: Arc::new(error) };
         let at_destination =
             mirrors.iter().map(|mirror| (mirror.name.clone(), mirror.destination_topic_id)).collect();
@@ -39,10 +43,21 @@ impl LogEnds {
         let at_source = mirrors.iter().map(|mirror| (mirror.source_topic.clone(), TopicId::NONE)).collect();
         // Records above the high watermark can still be lost. They do not count at the mirror, but they do
         // count at the source.
-        let mirrors =
-            log_offsets::read(clusters.destination(), &at_destination, OffsetKind::HighWatermark).await;
+        let mirrors = log_offsets::read_from_known_leaders(
+            clusters.destination(),
+            &known.destination,
+            &at_destination,
+            OffsetKind::HighWatermark,
+        )
+        .await;
         let mirrors = mirrors.map_err(silent(Side::Destination))?;
-        let sources = log_offsets::read(clusters.source(), &at_source, OffsetKind::LogEnd).await;
+        let sources = log_offsets::read_from_known_leaders(
+            clusters.source(),
+            &known.source,
+            &at_source,
+            OffsetKind::LogEnd,
+        )
+        .await;
         Ok(Self { mirrors, sources: sources.map_err(silent(Side::Source))? })
     }
 

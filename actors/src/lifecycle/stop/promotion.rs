@@ -29,6 +29,8 @@ pub(super) struct Promotion {
     pub schema_pass: Option<WantedPass>,
     /// The number of attempts at the last syncs that did not complete.
     pub failed_syncs: usize,
+    /// True once a confirmation has failed. The link's cached metadata may then name a former leader.
+    pub doubts_leaders: bool,
     pub source_producers: SourceProducers,
     /// The latest reading, if it shows that the mirror has caught up with a quiet source.
     pub reading: Option<LogEndReading>,

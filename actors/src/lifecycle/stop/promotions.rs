@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
+use data_path::clusters::link_clusters::LinkMetadata;
 use data_path::config::link_size::PARTITIONS_PER_STEP;
 use tokio::time::{Instant, sleep_until};
 
@@ -33,6 +34,14 @@ const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(2);
 /// Returns true if `node` must find out when the mirror's promotion may become final.
 pub(crate) fn is_catching_up(mirror: &MirrorTopic, node: NodeId) -> bool {
     is_stopped_by(mirror, node) && !mirror.is_fenced() && !mirror.is_landing()
+}
+
+/// Where a reading of a large link finds the partition leaders. Their metadata is most of its cost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leaders {
+    /// The link's metadata is enough, because a confirmation follows before any fence.
+    Cached,
+    Fresh,
 }
 
 #[derive(Clone)]
@@ -87,7 +96,7 @@ impl PromotionLoop {
                 promotion.observe(Err(Wait::WriteBlock));
             }
         }
-        self.read_log_ends(promotions).await;
+        self.read_log_ends(promotions, Leaders::Cached).await;
         self.check_schemas(catalog, link, promotions).await;
         for promotion in promotions.iter_mut() {
             promotion.check_catalog(link, self.context.clusters.now_ms());
@@ -107,7 +116,7 @@ impl PromotionLoop {
                 confirmed_at = self.renew_confirmations(link, promotions, confirmed_at).await;
             }
             keep_together(promotions, may_release);
-            self.renew_readings(promotions).await;
+            self.renew_readings(promotions, Leaders::Cached).await;
             // The release accepts an aged reading. One slow broker would otherwise keep the link held for ever.
             hold.release(&*self.context.catalog, link, promotions).await;
         }
@@ -116,7 +125,7 @@ impl PromotionLoop {
         // one submission.
         for chunk in split_into_chunks(promotions) {
             self.renew_confirmations(link, chunk, confirmed_at).await;
-            self.renew_readings(chunk).await;
+            self.renew_readings(chunk, Leaders::Fresh).await;
             self.fence_fresh(chunk).await;
         }
     }
@@ -131,7 +140,7 @@ impl PromotionLoop {
         if confirmed_at.elapsed() <= CONFIRMATION_AGE_MAX {
             return confirmed_at;
         }
-        self.read_log_ends(promotions).await;
+        self.read_log_ends(promotions, Leaders::Cached).await;
         self.confirm_brokers(link, promotions).await;
         Instant::now()
     }
@@ -163,19 +172,24 @@ impl PromotionLoop {
         }
     }
 
-    async fn renew_readings(&self, promotions: &mut [Promotion]) {
+    async fn renew_readings(&self, promotions: &mut [Promotion], leaders: Leaders) {
         if ready(promotions).any(|promotion| self.is_outdated(promotion)) {
-            self.read_log_ends(promotions).await;
+            self.read_log_ends(promotions, leaders).await;
         }
     }
 
     /// Reads the mirrors that wait for nothing else.
-    async fn read_log_ends(&self, promotions: &mut [Promotion]) {
+    async fn read_log_ends(&self, promotions: &mut [Promotion], leaders: Leaders) {
         let mirrors: Vec<_> = ready(promotions).map(|promotion| promotion.mirror.clone()).collect();
         if mirrors.is_empty() {
             return;
         }
-        let ends = LogEnds::read(&self.context.clusters, &mirrors).await;
+        let clusters = &self.context.clusters;
+        let uses_cache = leaders == Leaders::Cached
+            && clusters.is_large()
+            && !ready(promotions).any(|promotion| promotion.doubts_leaders);
+        let known = if uses_cache { clusters.metadata() } else { LinkMetadata::default() };
+        let ends = LogEnds::read(clusters, &known, &mirrors).await;
         for promotion in ready(promotions) {
             promotion.observe(ends.as_ref().map_err(Wait::clone).and_then(|ends| ends.of(&promotion.mirror)));
         }
@@ -218,6 +232,7 @@ impl PromotionLoop {
             .collect();
         let waits = confirm::brokers(&self.context.clusters, link, &readings).await;
         for (promotion, wait) in due.iter_mut().zip(waits) {
+            promotion.doubts_leaders |= wait.is_some();
             promotion.waits.extend(wait);
         }
     }
@@ -286,7 +301,13 @@ impl PromotionLoop {
     /// Waits for the next pass. A change in the catalog can start it at once, because producers may be blocked.
     async fn pause(&self, catalog: &Catalog, link: &Link, promotions: &[Promotion]) {
         let now = Instant::now();
-        let next_pass = promotions.iter().map(|promotion| promotion.next_pass(now)).min();
+        let mut next_pass = promotions.iter().map(|promotion| promotion.next_pass(now)).min();
+        // A reading of a large link takes seconds, so one during the quiet time would delay the one that counts.
+        let awaits_only_quiet = |promotion: &Promotion| promotion.is_held && promotion.obstacle().is_none();
+        if self.context.clusters.is_large() && promotions.iter().all(awaits_only_quiet) {
+            next_pass =
+                promotions.iter().filter_map(|promotion| promotion.catch_up.quiet_at()).max().or(next_pass);
+        }
         let before = Triggers::of(catalog, link, self.context.node);
         let has_changed = |now: &Arc<Applied>| {
             let link = now.catalog.links.get(&link.id);

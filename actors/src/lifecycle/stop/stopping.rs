@@ -78,6 +78,7 @@ pub(super) struct Stopping {
     pub attempt: usize,
     pub due_at: Instant,
     pause: Duration,
+    gather_max: Duration,
     /// The reason why the last attempt did not complete the step.
     pub wait: Option<Wait>,
     pub fence: FenceRetryState,
@@ -89,8 +90,11 @@ impl Stopping {
     pub fn new(mirror: Arc<MirrorTopic>, size: LinkSize, now: Instant) -> Self {
         let limit =
             if is_promotion(&mirror) { PROMOTION_ACKNOWLEDGED_WITHIN } else { FAILOVER_ACKNOWLEDGED_WITHIN };
+        // A large promotion becomes final in parts, and each set reads all groups and ACLs.
+        let gather_max = if is_promotion(&mirror) { GATHER_MAX * size.factor() } else { GATHER_MAX };
         Self {
             mirror,
+            gather_max,
             step: Step::Acknowledgements,
             attempt: 0,
             due_at: now + limit * size.urgent_factor(),
@@ -180,7 +184,7 @@ pub(super) fn plan<'a>(idle: impl Iterator<Item = &'a Stopping>, expects_more: b
     for ((step, attempt, _), topics) in groups {
         let mut due_at = topics.iter().map(|topic| topic.due_at).min().unwrap_or(now);
         if step == Step::Loss && attempt == 0 && expects_more {
-            due_at += GATHER_MAX;
+            due_at += topics[0].gather_max;
         }
         let names = topics.iter().map(|topic| topic.mirror.name.clone());
         if due_at > now || step == Step::Acknowledgements {

@@ -1,5 +1,6 @@
 //! Chooses the topics whose metadata this node keeps, and passes a refresh on to the partitions that it concerns.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
@@ -30,8 +31,23 @@ pub(super) fn topics(catalog: &Catalog, link: &Link, node: NodeId) -> LinkTopics
     topics
 }
 
-fn has_changed(before: &Arc<Metadata>, now: &Arc<Metadata>, topic: &str) -> bool {
-    !Arc::ptr_eq(before, now) && before.topics.get(topic) != now.topics.get(topic)
+/// Returns the topics that were added, removed or changed. It passes once over both sorted maps.
+fn changed_topics<'a>(before: &'a Arc<Metadata>, now: &'a Arc<Metadata>) -> BTreeSet<&'a str> {
+    let mut changed = BTreeSet::new();
+    if Arc::ptr_eq(before, now) {
+        return changed;
+    }
+    let mut earlier = before.topics.iter().peekable();
+    for (name, topic) in &now.topics {
+        while let Some((removed, _)) = earlier.next_if(|(other, _)| *other < name) {
+            changed.insert(removed.as_str());
+        }
+        if earlier.next_if(|(other, _)| *other == name).is_none_or(|(_, old)| old != topic) {
+            changed.insert(name.as_str());
+        }
+    }
+    changed.extend(earlier.map(|(removed, _)| removed.as_str()));
+    changed
 }
 
 impl LinkSupervisorState {
@@ -55,19 +71,14 @@ impl LinkSupervisorState {
             return;
         }
         let before = std::mem::replace(&mut self.metadata, now.clone());
-        let is_unchanged = Arc::ptr_eq(&before.source, &now.source)
-            && Arc::ptr_eq(&before.destination, &now.destination)
-            && !now.is_wrong_cluster();
+        let mut changed = changed_topics(&before.destination, &now.destination);
+        let sources = changed_topics(&before.source, &now.source);
+        if !sources.is_empty() {
+            let mirrors = self.link.mirrors.values().filter(|mirror| sources.contains(&*mirror.source_topic));
+            changed.extend(mirrors.map(|mirror| &*mirror.name));
+        }
         for ((topic, _), partition) in &mut self.partitions {
-            if is_unchanged && !partition.has_old_metadata {
-                continue;
-            }
-            let Some(mirror) = self.link.mirrors.get(topic) else { continue };
-            if partition.has_old_metadata
-                || now.is_wrong_cluster()
-                || has_changed(&before.source, &now.source, &mirror.source_topic)
-                || has_changed(&before.destination, &now.destination, topic)
-            {
+            if partition.has_old_metadata || now.is_wrong_cluster() || changed.contains(&**topic) {
                 // A partition ignores the message while it starts a run, so it gets another one later.
                 partition.has_old_metadata = partition.stats.state() != PartitionState::Running;
                 let _ = partition.actor.cast(PartitionMessage::MetadataChanged);
@@ -83,5 +94,23 @@ impl LinkSupervisorState {
         }
         self.publish_status();
         self.start_lag_check();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::ErrorCode;
+
+    use super::*;
+
+    #[test]
+    fn added_removed_and_changed_topics_are_found() {
+        let metadata = |topics: &[(&str, i16)]| {
+            let topics = topics.iter().map(|(name, code)| (name.to_string(), Err(ErrorCode(*code))));
+            Arc::new(Metadata { topics: topics.collect(), ..Metadata::default() })
+        };
+        let before = metadata(&[("a", 1), ("b", 1), ("d", 1), ("e", 1), ("f", 1)]);
+        let now = metadata(&[("b", 1), ("c", 1), ("d", 2), ("e", 1)]);
+        assert_eq!(changed_topics(&before, &now), ["a", "c", "d", "f"].into());
     }
 }

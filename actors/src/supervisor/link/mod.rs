@@ -71,11 +71,11 @@ const RELEASE_WAIT: Duration = Duration::from_millis(50);
 
 /// The pause before a reconciliation, as a multiple of the duration of the previous one. With thousands of
 /// partitions, reconciling without a pause would starve the partition actors.
-const RECONCILE_PAUSE_FACTOR: u32 = 2;
+const RECONCILE_PAUSE_FACTOR: u32 = 4;
 const RECONCILE_PAUSE_MIN: Duration = Duration::from_millis(1);
 const RECONCILE_PAUSE_MAX: Duration = Duration::from_millis(30);
 /// A reconciliation looks at every pending mirror, so a large link needs a longer pause. A stop waits for two pauses.
-const LARGE_LINK_RECONCILE_PAUSE_MAX: Duration = Duration::from_millis(150);
+const LARGE_LINK_RECONCILE_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The dependencies that all links of a node share.
 #[derive(Clone)]

@@ -197,7 +197,7 @@ impl LinkSupervisorState {
     /// stopped. Paused, failed and restarting partitions keep their status rows.
     pub(super) fn remove_stale_state(&mut self, topics: &BTreeSet<Arc<str>>) {
         self.backoffs.retain(|_, backoff| !backoff.has_recovered(Instant::now()));
-        let Self { link, partitions, in_doubt, node_context, .. } = self;
+        let Self { link, partitions, in_doubt, node_context, clusters, .. } = self;
         let here = node_context.node;
         let owner = |topic: &Arc<str>, partition: u32| {
             let partition = link.mirrors.get(topic)?.partitions.get(partition as usize)?;
@@ -218,11 +218,14 @@ impl LinkSupervisorState {
             let elsewhere = owner(topic, partition).flatten().is_some_and(|owner| owner != here);
             elsewhere && !runs(topic, partition)
         });
-        node_context.status_registry.retain_topics(&link.id, |topic| {
+        let is_managed = |topic: &Arc<str>| {
             let mirror = link.mirrors.get(topic);
             mirror
                 .is_some_and(|mirror| mirror.manager_assignment().is_none_or(|manager| manager.node == here))
-        });
+        };
+        if !clusters.is_large() || !topics.iter().all(is_managed) {
+            node_context.status_registry.retain_topics(&link.id, is_managed);
+        }
     }
 }
 

@@ -12,13 +12,14 @@ use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
 use settings::link_keys::ACL_SYNC_MS;
+use tokio::time::Instant;
 
 use super::round::AclSyncState;
 use super::stop_checks::StopChecks;
 use super::{AclSync, TASK};
 use crate::sync::context::LinkContext;
 use crate::sync::problems;
-use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::runner::{self, LinkTask, Schedule};
 
 /// A new mirror at an open destination must not wait a whole interval for its first ACL, nor a revert for its end.
 const NEW_MIRROR_INTERVAL: Duration = Duration::from_millis(250);
@@ -34,6 +35,7 @@ pub struct AclTask {
     link_of_last_round: Option<Arc<Link>>,
     /// The factor by which a settled link's pause grows. It is zero before the first round.
     slowdown: u32,
+    round_time: Duration,
 }
 
 impl AclTask {
@@ -48,7 +50,8 @@ impl AclTask {
         let is_idle = self.state.is_settled
             && !link.mirrors.values().any(is_promoting)
             && self.link_of_last_round.as_ref().is_some_and(|before| !affects_acls(link, before));
-        Schedule::After(if is_idle { interval * self.slowdown } else { interval })
+        let pause = if is_idle { interval * self.slowdown } else { interval };
+        Schedule::After(pause.max(runner::rest_after(self.round_time)))
     }
 }
 
@@ -112,6 +115,7 @@ impl LinkTask for AclTask {
             }
             return Vec::new();
         };
+        let began = Instant::now();
         if let Err(error) = sync.round(&settings, &mut self.state, &mut found).await {
             // An ACL must be absent in two consecutive reads, so a failed round restarts the confirmation.
             self.state.clear_pending_removals();
@@ -119,6 +123,7 @@ impl LinkTask for AclTask {
         } else {
             Box::pin(self.stop_checks.run(context, &mut found)).await;
         }
+        self.round_time = began.elapsed();
         self.state.is_settled &= !problems::has_link_error(&found);
         self.slowdown = LinkSize::slowdown(link, ACL_SYNC_MS.name);
         // The other kinds of error are results of the comparison.

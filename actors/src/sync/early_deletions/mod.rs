@@ -80,7 +80,7 @@ impl LinkTask for EarlyDeletionWatch {
 /// Compares log starts. A partition whose leader does not respond is left for the next round.
 async fn suspects(context: &LinkContext, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
     let mut watched = Vec::new();
-    for topic in link.mirrors.values().filter(|mirror| is_checked_by(mirror, context.node)) {
+    for topic in link.mirrors.values().filter(|mirror| is_checked_by(link, mirror, context.node)) {
         let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
         watched.extend(healthy.map(|(index, partition)| {
             // The log of an adopted or reversed topic may have started anywhere below its end at that time.

@@ -27,6 +27,7 @@ use super::scan::GroupScan;
 use crate::sync::problems::{self, Request};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const INTERVAL_DURING_OPERATION: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub struct Differences {
@@ -132,7 +133,11 @@ impl OppositeWatch {
         slowdown: u32,
         findings: &mut Findings,
     ) {
-        if self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL * slowdown) {
+        // The comparison reads every group, and producers may be waiting for an operation on either link.
+        let links = || context.applied.catalog.routes().opposite(link.0).chain([link.0]);
+        let gives_way = slowdown > 1 && links().any(|link| link.running_operation().is_some());
+        let interval = if gives_way { INTERVAL_DURING_OPERATION } else { CHECK_INTERVAL * slowdown };
+        if self.checked_at.is_none_or(|at| at.elapsed() >= interval) {
             let clients = (context.clusters.group_source(), context.clusters.group_destination());
             let found = compare(clients, &context.applied.catalog, link, &mut self.scan).await;
             self.checked_at = Some(Instant::now());

@@ -114,6 +114,9 @@ impl LinkTask for OffsetSync {
                     period = period.min(HURRIED_PERIOD_MIN);
                 }
                 period = period.max(large_link_period(state.cache.slowdown));
+                if state.cache.slowdown > 1 && synced > 0 && has_set_ups_or_stops(link) {
+                    period = period.max(runner::rest_after(state.took));
+                }
                 // The groups of reverted topics have no offset until a round has run.
                 if catalog.is_finishing_revert(link) {
                     period = period.min(HURRIED_PERIOD_MIN);
@@ -262,6 +265,11 @@ fn set_up_period(before: Option<usize>, now: usize) -> Duration {
 /// Returns the shortest period that the link's size allows.
 fn large_link_period(slowdown: u32) -> Duration {
     if slowdown > 1 { (HURRIED_PERIOD_MIN * slowdown).min(LARGE_PERIOD_MAX) } else { Duration::ZERO }
+}
+
+fn has_set_ups_or_stops(link: &Link) -> bool {
+    let is_changing = |status| matches!(status, MirrorStatus::PendingMirror | MirrorStatus::PendingStopped);
+    link.mirrors.values().any(|mirror| is_changing(mirror.status))
 }
 
 fn effective_interval(wanted: Duration, link: &Link) -> Duration {

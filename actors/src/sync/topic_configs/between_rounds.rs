@@ -81,7 +81,7 @@ impl LinkTask for ConfigChecks<'_> {
         let is_due = Instant::now() >= self.due;
         let is_sync_late = self.last_sync.lock().elapsed() >= 2 * default_interval(link);
         let mut mirrors = Vec::new();
-        for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, context.node)) {
+        for mirror in link.mirrors.values().filter(|mirror| is_checked_by(link, mirror, context.node)) {
             let is_unread = mirror.facts.destination.is_none() || !self.sync.has_reading(mirror);
             let is_new = is_unread && self.tried.insert(mirror.name.clone());
             if is_new || (is_due && (is_sync_late || !self.sync.syncs(link, mirror))) {
@@ -115,7 +115,7 @@ impl ConfigSync {
         };
         let include = settings::topic::synced_topic_configs(&link.configs);
         let (mut mirrors, keys) = (checker.current(mirrors), read::keys(&include));
-        mirrors.retain(|mirror| is_checked_by(mirror, self.context.node));
+        mirrors.retain(|mirror| is_checked_by(link, mirror, self.context.node));
         if mirrors.is_empty() {
             return;
         }

@@ -77,7 +77,6 @@ pub async fn read_within(
 ) -> Result<Readings, Error> {
     let names: Vec<&str> = topics.keys().map(|name| &**name).collect();
     let mut metadata = within(limit, "Metadata", client.metadata(Some(&names))).await?;
-    let mut by_leader = ByLeader::new();
     let mut listed = Vec::new();
     for (name, id) in topics {
         let topic = match metadata.topics.remove(&**name) {
@@ -86,6 +85,46 @@ pub async fn read_within(
             Some(Err(code)) => Err(Unreadable::Refused(code)),
             None => Err(Unreadable::Unlisted),
         };
+        listed.push((name, topic));
+    }
+    Ok(read_listed(client, listed, kind, limit).await)
+}
+
+/// Works like [`read`], but reads the metadata only of topics for which the leaders in `known` give no full result.
+/// A former leader may answer, so the caller must confirm the leaders before it relies on the offsets.
+pub async fn read_from_known_leaders(
+    client: &Client,
+    known: &Metadata,
+    topics: &BTreeMap<Arc<str>, TopicId>,
+    kind: OffsetKind,
+) -> Result<Readings, Error> {
+    let mut listed = Vec::new();
+    for (name, id) in topics {
+        if let Some(Ok(topic)) = known.topics.get(&**name)
+            && id.may_match(topic.topic_id.as_bytes())
+        {
+            listed.push((name, Ok(topic.clone())));
+        }
+    }
+    let mut readings = read_listed(client, listed, kind, Duration::MAX).await;
+    let is_full = |found: &TopicOffsets| found.offsets.len() == found.metadata.partitions.len();
+    readings.retain(|_, reading| reading.as_ref().is_ok_and(is_full));
+    if readings.len() < topics.len() {
+        let mut rest = topics.clone();
+        rest.retain(|name, _| !readings.contains_key(name));
+        readings.extend(read(client, &rest, kind).await?);
+    }
+    Ok(readings)
+}
+
+async fn read_listed(
+    client: &Client,
+    listed: Vec<(&Arc<str>, Result<TopicMetadata, Unreadable>)>,
+    kind: OffsetKind,
+    limit: Duration,
+) -> Readings {
+    let mut by_leader = ByLeader::new();
+    for &(name, ref topic) in &listed {
         for (&partition, found) in topic.iter().flat_map(|topic| &topic.partitions) {
             let Some(leader) = found.leader else { continue };
             by_leader
@@ -93,7 +132,6 @@ pub async fn read_within(
                 .or_default()
                 .push((TopicPartition { topic: name.clone(), partition }, found.leader_epoch));
         }
-        listed.push((name, topic));
     }
     let requested_at = Instant::now();
     let responses = ask_leaders(client, by_leader, kind, limit).await;
@@ -111,10 +149,10 @@ pub async fn read_within(
         }
         Ok(TopicOffsets { metadata, offsets, requested_at, received_at })
     };
-    Ok(listed
+    listed
         .into_iter()
         .map(|(name, topic)| (name.clone(), topic.and_then(|topic| collect(name, topic))))
-        .collect())
+        .collect()
 }
 
 /// Asks the leaders that `metadata` names. Returns the offsets and the errors of the failed requests. The caller checks

@@ -11,6 +11,8 @@ use settings::link_keys;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchSettings {
     pub wait_max_ms: i32,
+    /// True if no config sets the wait or the bytes to wait for, so that a longer wait delays no record.
+    pub may_wait_longer: bool,
     pub min_bytes: i32,
     pub response_bytes_max: usize,
     /// True if that size is the default, so that the responses of a distant source may exceed it.
@@ -54,6 +56,8 @@ impl LinkSettings {
         Self {
             fetch: FetchSettings {
                 wait_max_ms: link_keys::FETCH_WAIT_MAX_MS.number(configs) as i32,
+                may_wait_longer: link_keys::FETCH_WAIT_MAX_MS.configured(configs).is_none()
+                    && link_keys::FETCH_MIN_BYTES.configured(configs).is_none(),
                 min_bytes: link_keys::FETCH_MIN_BYTES.number(configs) as i32,
                 response_bytes_max: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs) as usize,
                 may_grow: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs)

@@ -21,8 +21,9 @@ const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// This bound holds even if the wall clock jumps back.
 const SAMPLES_MAX: usize = 720;
-/// The interval grows by [`INTERVAL_MIN`] for this many partitions, which keeps the cost of sampling level.
-const PARTITIONS_PER_STEP: usize = 10_000;
+/// The interval grows by [`INTERVAL_MIN`] for this many reports, which keeps the cost of sampling level. Each node asks
+/// for a report on each partition.
+const REPORTS_PER_STEP: usize = 20_000;
 
 /// The samples of each link, oldest first. It is cheap to clone.
 #[derive(Clone, Default)]
@@ -99,7 +100,8 @@ fn growth(before: &Counters, now: &Counters) -> u64 {
 /// Returns the time between two samples.
 pub fn interval(catalog: &Catalog) -> Duration {
     let mirrors = catalog.links.values().flat_map(|link| link.mirrors.values());
-    let steps = 1 + mirrors.map(|mirror| mirror.partitions.len()).sum::<usize>() / PARTITIONS_PER_STEP;
+    let partitions: usize = mirrors.map(|mirror| mirror.partitions.len()).sum();
+    let steps = 1 + partitions * catalog.nodes.len() / REPORTS_PER_STEP;
     INTERVAL_MIN.saturating_mul(u32::try_from(steps).unwrap_or(u32::MAX)).min(INTERVAL_MAX)
 }
 

@@ -33,6 +33,7 @@ use runtime::clock::WallClock;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::FetchSettings;
 use crate::pipeline::Pipeline;
 use crate::pipeline::appender::QueueKey;
@@ -90,6 +91,9 @@ const HELD_WAIT_MAX: Duration = Duration::from_millis(100);
 const ASSIGNMENT_BURST: Duration = Duration::from_secs(1);
 const BURST_WAIT_MAX_MS: i32 = 100;
 
+/// Even an empty fetch costs both sides work for each partition, so a large link waits up to this many times as long.
+const WAIT_FACTOR_MAX: u32 = 3;
+
 /// A handle to a fetcher task. The task ends when the last handle is dropped.
 #[derive(Clone)]
 pub struct Fetcher {
@@ -114,6 +118,7 @@ impl Fetcher {
             registration: None,
             credit: pipeline.broker_credit(group.destination_broker),
             settings,
+            clusters: pipeline.clusters.clone(),
             read_ahead: ReadAhead::new(settings.response_bytes_max),
             network: network.clone(),
             empty_reads: EmptyReads::default(),
@@ -158,6 +163,7 @@ struct FetcherTask {
     /// Set while the fetcher has at least one partition.
     registration: Option<FetcherRegistration>,
     settings: FetchSettings,
+    clusters: Arc<LinkClusters>,
     metrics: LinkMetrics,
     clock: WallClock,
     session: FetchSession,
@@ -246,6 +252,9 @@ impl FetcherTask {
     fn wait_max_ms(&self) -> i32 {
         match self.assigned_at.elapsed() < ASSIGNMENT_BURST {
             true => self.settings.wait_max_ms.min(BURST_WAIT_MAX_MS),
+            false if self.settings.may_wait_longer => {
+                self.settings.wait_max_ms * self.clusters.size().factor().min(WAIT_FACTOR_MAX) as i32
+            }
             false => self.settings.wait_max_ms,
         }
     }

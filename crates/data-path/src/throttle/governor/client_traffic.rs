@@ -111,14 +111,21 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         tokio::time::sleep(pause.max(pause_min)).await;
         // The first measurement lifts the limit of a new governor.
         if count > 1 {
-            wait_for_backlog(shared, polled_at, configured).await;
+            wait_for_backlog(shared, polled_at, configured, partitions).await;
         }
     }
 }
 
 /// Waits while this node sends next to nothing, because the budget limits nothing then. The node still polls
 /// now and then, for the metric of the clients' writes.
-async fn wait_for_backlog(shared: &GovernorShared, polled_at: Instant, configured: Option<u64>) {
+async fn wait_for_backlog(
+    shared: &GovernorShared,
+    polled_at: Instant,
+    configured: Option<u64>,
+    partitions: usize,
+) {
+    let steps = partitions.div_ceil(PARTITIONS_PER_INTERVAL).max(1) as u32;
+    let manager_interval = (POLL_INTERVAL_MAX * steps).min(IDLE_POLL_INTERVAL);
     while is_idle(shared) {
         let applied = shared.catalog.applied();
         if capacity::configured(&applied.catalog, &shared.cluster_id) != configured {
@@ -126,7 +133,7 @@ async fn wait_for_backlog(shared: &GovernorShared, polled_at: Instant, configure
         }
         let manages = |link: &Link| link.manager.named().is_none_or(|node| node == shared.catalog.node());
         let is_manager = applied.catalog.routes().arriving_at(&shared.cluster_id).any(manages);
-        let interval = if is_manager { POLL_INTERVAL_MAX } else { IDLE_POLL_INTERVAL };
+        let interval = if is_manager { manager_interval } else { IDLE_POLL_INTERVAL };
         if polled_at.elapsed() >= interval {
             return;
         }
