@@ -84,7 +84,7 @@ impl FetcherTask {
         let mut wait_max_ms = self.wait_max_ms();
         if let Turn::Live(wait) = turn {
             network_bytes = network_bytes.map(|bytes| bytes.max(SLOW_LIVE_BYTES_MIN));
-            wait_max_ms = wait_max_ms.min(wait.as_micros().div_ceil(1_000) as i32);
+            wait_max_ms = wait_max_ms.min(wait.as_nanos().div_ceil(1_000_000) as i32);
         }
         let lower_sizes = [network_bytes, self.brief_response_bytes(turn)].into_iter().flatten();
         let slow_bytes = lower_sizes.min().filter(|bytes| *bytes < full_bytes);
