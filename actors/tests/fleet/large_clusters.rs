@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use broker::{ApiKey, Caller, Cluster, Fault, Profile, Quirk, TopicConfigs};
 use catalog::{Action, MirrorStatus};
+use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::status::problem::{ProblemKind, Subject};
 use kafka::api::topics::TopicAdminError;
 use kafka::api::{create_topics, topics};
@@ -284,4 +285,27 @@ async fn the_log_start_sync_reports_an_unreadable_group_as_a_group() {
     let errors = tasks.iter().filter(|task| task.name == "LogStartSync").flat_map(|task| task.errors());
     let found = Vec::from_iter(errors.map(|error| (error.kind, error.subject.clone())));
     assert_eq!(found, [(ProblemKind::NotAuthorized, Subject::Group("secret".into()))]);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_reading_needs_metadata_only_for_the_topics_whose_known_leader_is_gone() {
+    let clusters = Clusters::without_topics(2);
+    for (name, replicas) in [("stays", vec![1]), ("moves", vec![2, 1])] {
+        clusters.west.with(|state| state.create_assigned(name, vec![replicas], TopicConfigs::default()));
+    }
+    let client = client(&clusters, "16777216");
+    let known = client.metadata(None).await.expect("metadata");
+    clusters.west.stop_broker(2, broker::Stop::Clean);
+    let (sender, asked) = std::sync::mpsc::channel();
+    clusters.west.interceptors().add(move |_: &Caller, request: &m::MetadataRequest| {
+        for name in request.topics.iter().flatten().flat_map(|topic| &topic.name) {
+            sender.send(name.to_string()).expect("a receiver");
+        }
+        Fault::Pass
+    });
+    let topics = ["stays", "moves"].map(|name| (name.into(), catalog::TopicId::NONE)).into();
+    let readings = log_offsets::read_from_known_leaders(&client, &known, &topics, OffsetKind::LogEnd).await;
+    let readings = readings.expect("readings");
+    assert_eq!(readings.values().flatten().map(|topic| topic.offsets.len()).sum::<usize>(), 2);
+    assert_eq!(Vec::from_iter(asked.try_iter()), ["moves"]);
 }

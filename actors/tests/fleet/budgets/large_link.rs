@@ -1,12 +1,14 @@
 //! A link that is just large enough to pace its reads and to fence in chunks.
 
+use broker::TopicConfigs;
 use catalog::link_operation::{OperationRequest, ReverseLink};
 use catalog::{LinkId, MirrorStatus};
 use data_path::config::link_size::LinkSize;
 use data_path::support::catalog_port::CatalogPort;
 use tokio::time::{sleep, timeout};
 
-use super::link::{LinkFleet, RECORDS, Shape, allows_writes, new_link};
+use super::link::{LinkFleet, RECORDS, Shape, allows_writes, new_link, topic};
+use super::offsets::configure;
 use crate::SECOND;
 use crate::fake_consensus::FakeCatalogPort;
 use crate::world::node;
@@ -65,4 +67,30 @@ async fn a_large_link_is_promoted_and_reversed_with_its_last_records_and_offsets
         assert_eq!(end, Some(2 * RECORDS), "{topic}");
         assert_eq!(catalog.links[&back].mirrors[topic.as_str()].status, MirrorStatus::Active, "{topic}");
     }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_promotion_does_not_rely_on_a_former_leader_in_its_cached_metadata() {
+    let world = LinkFleet::start(Shape { brokers: 3, ..Shape::of(1) }).await;
+    world.protect().await;
+    configure(&world, "metadata.max.age.ms", "40000");
+    let large = topic(1);
+    let leader = world.east.with(|state| {
+        let leader = state.partition(&topic(0), 0).expect("a partition").replicas[0] % 3 + 1;
+        let follower = leader % 3 + 1;
+        state.create_assigned(
+            &large,
+            vec![vec![leader, follower]; TOPICS * PARTITIONS],
+            TopicConfigs::default(),
+        );
+        leader
+    });
+    world.wait_until("the large mirror", || world.count(MirrorStatus::Active) == 2).await;
+    sleep(5 * SECOND).await;
+
+    world.east.cut_off_broker(leader, "");
+    world.append(&world.east, &large);
+    world.operate(OperationRequest::Promote { blocks_writes: false, back: None }).await;
+    let end = world.west.with(|state| state.partition(&large, 0).map(|partition| partition.log.end()));
+    assert_eq!(end, Some(RECORDS));
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use broker::{Caller, Fault, Settings, Stop, TcpCluster, TopicConfigs, system_clock};
@@ -106,6 +107,17 @@ async fn stale_broker_alone_neither_reverts_nor_confirms_a_leader() {
     assert!(why.starts_with("brokers 2, 3 did not confirm that broker 1 leads partition 0"), "{why}");
     let found = confirm::coordinators(&uninformed, &[1, 2, 3].into(), &[1, 2, 3].into(), &["a"]).await;
     assert_eq!(found["a"], Err("brokers 2, 3 did not confirm the group's coordinator".into()));
+}
+
+#[tokio::test]
+async fn responses_count_although_a_busy_caller_reads_them_after_the_deadline() {
+    let east = start(3, &[1, 2, 3]).await;
+    let client = client(&east);
+    let topic = topic(&client).await;
+    let mut confirmation = std::pin::pin!(confirm_leader(&client, &topic));
+    assert!(confirmation.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    tokio::time::sleep(ConfirmTimeouts::FULL.for_majority).await;
+    assert_eq!(confirmation.await, Ok(()));
 }
 
 #[tokio::test]
