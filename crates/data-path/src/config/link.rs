@@ -11,7 +11,7 @@ use settings::link_keys;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchSettings {
     pub wait_max_ms: i32,
-    /// True if no config sets the wait or the bytes to wait for, so that a longer wait delays no record.
+    /// True if the wait and the bytes to wait for have their defaults, so that a longer wait delays no record.
     pub may_wait_longer: bool,
     pub min_bytes: i32,
     pub response_bytes_max: usize,
@@ -56,8 +56,9 @@ impl LinkSettings {
         Self {
             fetch: FetchSettings {
                 wait_max_ms: link_keys::FETCH_WAIT_MAX_MS.number(configs) as i32,
-                may_wait_longer: link_keys::FETCH_WAIT_MAX_MS.configured(configs).is_none()
-                    && link_keys::FETCH_MIN_BYTES.configured(configs).is_none(),
+                may_wait_longer: [link_keys::FETCH_WAIT_MAX_MS, link_keys::FETCH_MIN_BYTES]
+                    .iter()
+                    .all(|key| key.number(configs) == key.number(&BTreeMap::new())),
                 min_bytes: link_keys::FETCH_MIN_BYTES.number(configs) as i32,
                 response_bytes_max: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs) as usize,
                 may_grow: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs)

@@ -72,7 +72,7 @@ async fn futures_poll<F: Future + Unpin>(future: &mut F) -> std::task::Poll<F::O
 
 #[test]
 fn fetchers_that_share_a_broker_leave_a_sixth_of_its_credit() {
-    let broker = LinkCredit::new(link_limits(80 * MIB)).for_broker(true);
+    let broker = LinkCredit::new(CreditLimits::default()).for_broker(true);
     let mut fetchers: Vec<FetcherRegistration> = (0..8).map(|_| broker.register_fetcher()).collect();
     assert_eq!(broker.response_bytes_max(100 * MIB), 8 * MIB, "eight fetches saturate a round trip of 80 ms");
     fetchers.push(broker.register_fetcher());
