@@ -98,7 +98,8 @@ pub fn progress(facts: Facts<'_>, operation: &LinkOperation) -> LinkOperationRow
     total.extend(cut.map(|cut| format!(" The result is {}.", cut.verdict())));
     let done = operation.topics.values().filter(|topic| topic.state == TopicState::Done);
     if let deleted @ 1.. = done.filter_map(|topic| Some(topic.failback.as_ref()?.lost())).sum::<i64>() {
-        total.push_str(&format!(" It deleted {deleted} offsets that only '{overwritten}' held."));
+        let offsets = if deleted == 1 { "offset" } else { "offsets" };
+        total.push_str(&format!(" It deleted {deleted} {offsets} that only '{overwritten}' held."));
     }
     let has_last_contact = assessed.as_ref().is_some_and(|assessed| assessed.loss.last_known_at.is_some());
     LinkOperationRow {
