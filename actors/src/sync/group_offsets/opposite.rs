@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
+use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
 use offset_rules::back::may_write_source;
@@ -114,6 +115,17 @@ pub async fn compare(
     found
 }
 
+/// The comparison reads every offset on the opposite link's mirrors, so a standby link without mirrors can have a costly
+/// one. It then gives way to operations, for which producers may be waiting.
+fn check_interval(catalog: &Catalog, link: &Link, slowdown: u32) -> Duration {
+    let opposite = || catalog.routes().opposite(link);
+    let slowdown = opposite().map(|other| LinkSize::of(other).factor()).fold(slowdown, u32::max);
+    if slowdown > 1 && opposite().chain([link]).any(|link| link.running_operation().is_some()) {
+        return INTERVAL_DURING_OPERATION;
+    }
+    CHECK_INTERVAL * slowdown
+}
+
 /// Repeats the comparison for the link's risk. One node of a link runs it.
 #[derive(Default)]
 pub struct OppositeWatch {
@@ -133,10 +145,7 @@ impl OppositeWatch {
         slowdown: u32,
         findings: &mut Findings,
     ) {
-        // The comparison reads every group, and producers may be waiting for an operation on either link.
-        let links = || context.applied.catalog.routes().opposite(link.0).chain([link.0]);
-        let gives_way = slowdown > 1 && links().any(|link| link.running_operation().is_some());
-        let interval = if gives_way { INTERVAL_DURING_OPERATION } else { CHECK_INTERVAL * slowdown };
+        let interval = check_interval(&context.applied.catalog, link.0, slowdown);
         if self.checked_at.is_none_or(|at| at.elapsed() >= interval) {
             let clients = (context.clusters.group_source(), context.clusters.group_destination());
             let found = compare(clients, &context.applied.catalog, link, &mut self.scan).await;
@@ -169,5 +178,26 @@ impl OppositeWatch {
             ..ObservedRisk::new(detail)
         });
         Some(RiskChange::of_link(RiskKind::GroupNotSyncedBack, risk))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use data_path::config::link_size::PARTITIONS_PER_STEP;
+    use data_path::support::fixture::{self, HERE, owned_by};
+
+    use super::*;
+
+    #[test]
+    fn a_standby_link_compares_a_large_opposite_link_less_often() {
+        let large = fixture::link(&[("orders", vec![owned_by(HERE, false); 2 * PARTITIONS_PER_STEP])]);
+        let standby = Link {
+            source_cluster_id: large.destination_cluster_id.clone(),
+            destination_cluster_id: large.source_cluster_id.clone(),
+            ..Link::default()
+        };
+        let mut catalog = Catalog::default();
+        catalog.links.insert(large.id.clone(), Arc::new(large));
+        assert_eq!(check_interval(&catalog, &standby, 1), 2 * CHECK_INTERVAL);
     }
 }
