@@ -39,7 +39,7 @@ pub(crate) fn is_catching_up(mirror: &MirrorTopic, node: NodeId) -> bool {
 /// Where a reading of a large link finds the partition leaders. Their metadata is most of its cost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Leaders {
-    /// The link's metadata is enough, because a confirmation follows before any fence.
+    /// The link's metadata is enough, because every fence needs a recent confirmation of the leaders.
     Cached,
     Fresh,
 }

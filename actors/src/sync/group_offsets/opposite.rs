@@ -116,7 +116,7 @@ pub async fn compare(
 }
 
 /// The comparison reads every offset on the opposite link's mirrors, so a standby link without mirrors can have a costly
-/// one. It then gives way to operations, for which producers may be waiting.
+/// one. It then runs less often during operations, for which producers may be waiting.
 fn check_interval(catalog: &Catalog, link: &Link, slowdown: u32) -> Duration {
     let opposite = || catalog.routes().opposite(link);
     let slowdown = opposite().map(|other| LinkSize::of(other).factor()).fold(slowdown, u32::max);

@@ -176,7 +176,7 @@ struct FetcherTask {
     /// The mean size of the backlogs' batches under a quota, or 0 if it is unknown.
     backlog_batch_bytes: usize,
     last_turn: Turn,
-    /// The last time at which backlogs gave way to a waiting live partition.
+    /// The last time at which waiting live partitions got a fetch of their own.
     live_turn_at: Instant,
     routing: Routing,
     entries: BTreeMap<EntryKey, FetchAssignment>,
