@@ -39,7 +39,7 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 ///   sync, and the other features to which `feature.rs` gives this level
 /// - 20 and 21: the features to which `feature.rs` gives these levels
 ///
-/// Version 0.2.0 has level 19, and version 0.3.0 has level 20. No release has level 21 yet.
+/// Version 0.2.0 has level 19, 0.3.0 has level 20, and 0.4.0 has level 21. The next new command needs level 22.
 pub const LEVEL: u32 = 21;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.

@@ -14,9 +14,9 @@ use catalog::*;
 
 /// One encoded command of each kind, in the order of the variants.
 const RECORDED: &str = include_str!("commands.txt");
-/// The command level and the number of kinds of commit e6761b88 and of versions 0.2.0 and 0.3.0. Each wrote that
+/// The command level and the number of kinds of commit e6761b88 and of versions 0.2.0 to 0.4.0. Each wrote that
 /// many lines of [`RECORDED`].
-const RELEASED_KINDS: [(u32, usize); 3] = [(18, 65), (19, 81), (20, 98)];
+const RELEASED_KINDS: [(u32, usize); 4] = [(18, 65), (19, 81), (20, 98), (21, 99)];
 
 pub fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }

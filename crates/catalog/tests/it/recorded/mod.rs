@@ -3,11 +3,13 @@
 
 mod commands;
 mod commands_20;
+mod commands_21;
 mod snapshots;
 mod values;
 mod values_16;
 mod values_17;
 mod values_18;
+mod values_19;
 
 use catalog::recovery::LinkRecord;
 use catalog::{CommandError, Outcome, codec};
@@ -27,9 +29,10 @@ fn read_lines(file: &str) -> Vec<Vec<u8>> {
 #[test]
 fn every_value_has_a_recorded_line() {
     let snapshots = snapshots::FORMATS.map(|format| codec::encode_catalog(&snapshots::value_of(format)));
-    let files: [(&str, Vec<Vec<u8>>); 3] = [
+    let files: [(&str, Vec<Vec<u8>>); 4] = [
         ("snapshots.txt", snapshots.collect()),
         ("commands_20.txt", commands_20::actions().iter().map(codec::encode).collect()),
+        ("commands_21.txt", commands_21::actions().iter().map(codec::encode).collect()),
         ("recovery.txt", vec![values_18::recovery_record().encode().expect("valid")]),
     ];
     let mut missing = Vec::new();
@@ -67,4 +70,7 @@ fn a_recovery_record_is_written_as_the_release_wrote_it() {
     let recorded = snapshot(&read_lines("recovery.txt")[0]);
     assert_eq!(recorded[0], 18);
     assert_eq!(snapshot(&values_18::recovery_record().encode().expect("valid")), recorded);
+    // Version 0.4.0 leaves out all that format 19 has added.
+    let newer = values_18::recovery_record_of(&values_19::catalog());
+    assert_eq!(snapshot(&newer.encode().expect("valid")), recorded);
 }

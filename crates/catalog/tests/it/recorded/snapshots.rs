@@ -1,5 +1,5 @@
 //! Checks the snapshots that the released commits wrote and read back: formats 4 to 15 by b033b91, format 16 by
-//! e6761b88, format 17 by 45663d1b (0.2.0), and format 18 by 0.3.0.
+//! e6761b88, format 17 by 45663d1b (0.2.0), format 18 by 0.3.0, and format 19 by 0.4.0.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::writers::Writers;
 use catalog::{Catalog, EarlyDeletion, KeylessRecords, MirrorTopic};
 
-use super::{read_lines, values, values_16, values_17, values_18};
+use super::{read_lines, values, values_16, values_17, values_18, values_19};
 
-pub const FORMATS: RangeInclusive<u8> = 4..=18;
+pub const FORMATS: RangeInclusive<u8> = 4..=19;
 
 fn recorded() -> Vec<Vec<u8>> {
     let snapshots = read_lines("snapshots.txt");
@@ -22,6 +22,7 @@ fn recorded() -> Vec<Vec<u8>> {
 
 pub fn value_of(format: u8) -> Catalog {
     match format {
+        19 => values_19::catalog(),
         18 => values_18::catalog(),
         17 => values_17::catalog(),
         16 => values_16::catalog(),

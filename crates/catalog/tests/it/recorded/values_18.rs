@@ -47,11 +47,14 @@ pub fn catalog() -> Catalog {
 }
 
 pub fn recovery_record() -> LinkRecord {
-    let catalog = catalog();
+    recovery_record_of(&catalog())
+}
+
+pub fn recovery_record_of(catalog: &Catalog) -> LinkRecord {
     let mut link = Link::clone(catalog.links.values().next().expect("a link"));
     // A reader refuses a mirror without partitions.
     link.mirrors.retain(|_, mirror| !mirror.partitions.is_empty());
-    LinkRecord::of(&catalog, &link, |_, _| true, &mut RecordedMirrors::default())
+    LinkRecord::of(catalog, &link, |_, _| true, &mut RecordedMirrors::default())
 }
 
 fn extend_link(link: &mut Link) {
