@@ -8,6 +8,8 @@
 
 mod demand;
 pub mod meter;
+#[cfg(test)]
+mod recorded;
 pub mod report;
 pub mod reported;
 #[cfg(test)]

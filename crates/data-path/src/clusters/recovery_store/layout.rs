@@ -220,4 +220,14 @@ mod tests {
         let large = vec![5; 524_289];
         assert_eq!(written(3, 4, &large)[1][33..], [0_u8, 0, 0, 1, 5]);
     }
+
+    /// A fleet that skipped this fragment would recover a link whose record was removed.
+    #[test]
+    fn the_encoding_of_a_removed_record_is_unchanged() {
+        let fields: [&[u8]; 5] =
+            [&[2], &[0, 0, 0, 0, 0, 0, 0, 3], &[0, 0, 0, 0, 0, 0, 0, 4], &[0, 0, 0, 0, 0, 0, 0, 7], &[0; 12]];
+        let encoded: Vec<Vec<u8>> = vec![fields.concat()];
+        assert_eq!(written(3, 4, b""), encoded);
+        assert_eq!(read(&[written(3, 3, b"former"), encoded].concat()), Ok(Vec::new()));
+    }
 }

@@ -1,8 +1,10 @@
-//! Checks the fields that version 0.3.0 added to a node's status. A reader ignores an unknown field, so a renamed
-//! field would be lost without an error during an upgrade.
+//! Checks the fields that versions 0.3.0 and 0.4.0 added to a node's status. A reader ignores an unknown field, so a
+//! renamed field would be lost without an error during an upgrade.
 
-use assessment::snapshot::{ObservedLink, ObservedMirror};
+use assessment::snapshot::{ObservedLink, ObservedMirror, StatusResponse};
+use catalog::NodeId;
 use data_path::status::copy_work::CopyWork;
+use data_path::status::readings::{Ages, Check};
 use serde_json::{Value, from_str, from_value, to_value};
 
 const LINK: &str = r#"{
@@ -19,6 +21,21 @@ const LINK: &str = r#"{
 }"#;
 
 const MIRROR: &str = r#"{"behind_transactions": [1], "copy": [2, 3, 4, 5, 6, 7, 8]}"#;
+
+const LINK_0_4: &str = r#"{
+    "state": "ACTIVE", "error": "NO_ERROR", "source_available": true,
+    "readings": {"topic_list": 1, "topic_probe": 2, "group_probe": 3, "acls": 4},
+    "problems": {"task": [
+        {"kind": "UPSTREAM_RISK", "subject": {"topic": "t"}, "detail": "a"},
+        {"kind": "GROUP_OFFSET_NOT_REVERTED", "subject": {"group": "g"}, "detail": "b"},
+        {"kind": "TOPICS_HIDDEN", "subject": "link", "detail": "c"},
+        {"kind": "GROUPS_HIDDEN", "subject": "link", "detail": "d"}
+    ]}
+}"#;
+
+const MIRROR_0_4: &str = r#"{"readings": {"records": 5, "offsets": 6, "configs": 7}}"#;
+
+const RESPONSE_0_4: &str = r#"{"slow_nodes": [[8, "slow"]]}"#;
 
 #[test]
 fn the_status_of_a_link_keeps_its_fields() {
@@ -45,4 +62,31 @@ fn the_status_of_a_mirror_keeps_its_fields() {
     let written = to_value(mirror).unwrap();
     assert_eq!(written["behind_transactions"], recorded["behind_transactions"]);
     assert_eq!(written["copy"], recorded["copy"]);
+}
+
+#[test]
+fn the_status_of_a_link_keeps_its_readings_and_the_problems_of_version_0_4() {
+    let recorded: Value = from_str(LINK_0_4).unwrap();
+    let link: ObservedLink = from_str(LINK_0_4).unwrap();
+    let ages = [(Check::TopicList, 1), (Check::TopicProbe, 2), (Check::GroupProbe, 3), (Check::Acls, 4)];
+    assert_eq!(link.readings, Ages::from(ages));
+    let written = to_value(link).unwrap();
+    assert_eq!(written["readings"], recorded["readings"]);
+    assert_eq!(written["problems"], recorded["problems"]);
+}
+
+#[test]
+fn the_status_of_a_mirror_keeps_its_readings() {
+    let recorded: Value = from_str(MIRROR_0_4).unwrap();
+    let mirror: ObservedMirror = from_str(MIRROR_0_4).unwrap();
+    assert_eq!(mirror.readings, Ages::from([(Check::Records, 5), (Check::Offsets, 6), (Check::Configs, 7)]));
+    assert_eq!(to_value(mirror).unwrap()["readings"], recorded["readings"]);
+}
+
+#[test]
+fn the_status_of_the_coordinator_keeps_its_slow_nodes() {
+    let recorded: Value = from_str(RESPONSE_0_4).unwrap();
+    let response: StatusResponse = from_str(RESPONSE_0_4).unwrap();
+    assert_eq!(response.slow_nodes, [(NodeId(8), "slow".to_owned())]);
+    assert_eq!(to_value(response).unwrap()["slow_nodes"], recorded["slow_nodes"]);
 }
