@@ -167,7 +167,10 @@ fn a_promotion_fails_until_its_group_is_granted(node: &Node, east: &str, west: &
     let promote = ["mirror", "promote", PLAIN, "--link", LINK, "--yes", "--wait"];
     let refused = node.cli_output(&promote)?;
     ensure!(refused.status.code() == Some(1), "{refused:?}");
-    ensure!(refused.stderr.contains("group 'plain'") && refused.stderr.contains("grant"), "{refused:?}");
+    for part in ["on group 'plain' in 'west'", "--print-acls' prints the grants"] {
+        ensure!(refused.stderr.contains(part), "{refused:?}");
+    }
+    check_active_or_starting(node, WEST, LINK, PLAIN).context("after the refused promotion")?;
     acls::create(west, &["ALLOW User:alice READ GROUP LITERAL plain *"])?;
     node.cli(&promote)?;
     let found = groups::committed_offsets(west, PLAIN, PLAIN, 1)?;

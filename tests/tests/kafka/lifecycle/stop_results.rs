@@ -155,7 +155,7 @@ fn a_former_owner_must_acknowledge_the_stop() {
         let output = stop(fleet.node(&other)?, "promote", &["answered"])?;
         let (at_source, at_mirror) = ends("answered")?;
         ensure!(
-            at_source == at_mirror && !output.contains("fence"),
+            at_source == at_mirror && !output.contains("empty offset"),
             "{at_source:?}, {at_mirror:?}: {output}"
         );
 
