@@ -103,7 +103,7 @@ impl LinkTask for AclTask {
         }
     }
 
-    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let sync = AclSync { context: context.clone() };
         let mut found = Vec::new();
         self.link_of_last_round = Some(link.clone());
@@ -125,7 +125,7 @@ impl LinkTask for AclTask {
         }
         self.round_time = began.elapsed();
         self.state.is_settled &= !problems::has_link_error(&found);
-        self.slowdown = LinkSize::slowdown(link, ACL_SYNC_MS.name);
+        self.slowdown = LinkSize::of_pair(&applied.catalog, link).slowdown(link, ACL_SYNC_MS.name);
         // The other kinds of error are results of the comparison.
         let has_failed = found
             .iter()

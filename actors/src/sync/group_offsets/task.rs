@@ -145,7 +145,7 @@ impl LinkTask for OffsetSync {
         let state = self.state.insert(state);
         let ready = link.mirrors.values().filter(|mirror| mirror.producer.is_some()).count();
         state.period_min = set_up_period(state.ready_mirrors.replace(ready), ready);
-        state.cache.slowdown = LinkSize::slowdown(link, OFFSET_SYNC_MS.name);
+        state.cache.slowdown = LinkSize::of(link).slowdown(link, OFFSET_SYNC_MS.name);
         let begun = Instant::now();
         let RoundOutcome { found, blocker } = state.both_directions(link_context, &context, link).await;
         state.took = begun.elapsed();

@@ -1,6 +1,6 @@
 //! Scales a link's time limits and default intervals with its size, because its reads take longer and cost more.
 
-use catalog::Link;
+use catalog::{Catalog, Link};
 
 /// The unscaled time limits and intervals suit this many partitions, also on busy machines.
 pub const PARTITIONS_PER_STEP: usize = 5_000;
@@ -10,7 +10,7 @@ const FACTOR_MAX: usize = 8;
 const URGENT_FACTOR_MAX: u32 = 4;
 
 /// The multiplier of a link's time limits and default intervals.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkSize(u32);
 
 impl LinkSize {
@@ -21,13 +21,19 @@ impl LinkSize {
         Self::of_partitions(link.mirrors.values().map(|mirror| mirror.partitions.len()).sum())
     }
 
+    /// Returns the largest size among the link and its opposite links. A standby link has no mirrors, but its syncs read
+    /// the same groups and ACLs.
+    pub fn of_pair(catalog: &Catalog, link: &Link) -> Self {
+        catalog.routes().opposite(link).map(Self::of).fold(Self::of(link), Self::max)
+    }
+
     pub fn of_partitions(count: usize) -> Self {
         Self(count.div_ceil(PARTITIONS_PER_STEP).clamp(1, FACTOR_MAX) as u32)
     }
 
     /// Returns the factor for the interval that `key` sets. An interval that the operator has chosen does not grow.
-    pub fn slowdown(link: &Link, key: &str) -> u32 {
-        if link.configs.contains_key(key) { 1 } else { Self::of(link).factor() }
+    pub fn slowdown(self, link: &Link, key: &str) -> u32 {
+        if link.configs.contains_key(key) { 1 } else { self.factor() }
     }
 
     pub fn is_large(self) -> bool {
@@ -53,9 +59,9 @@ mod tests {
     fn all_mirrors_count_and_only_a_default_interval_grows() {
         let partitions = vec![owned_by(HERE, false); PARTITIONS_PER_STEP];
         let mut link = fixture::link(&[("orders", partitions.clone()), ("payments", partitions)]);
-        assert_eq!(LinkSize::slowdown(&link, "acl.sync.ms"), 2);
+        assert_eq!(LinkSize::of(&link).slowdown(&link, "acl.sync.ms"), 2);
         link.configs.insert("acl.sync.ms".into(), "5000".into());
-        assert_eq!(LinkSize::slowdown(&link, "acl.sync.ms"), 1);
+        assert_eq!(LinkSize::of(&link).slowdown(&link, "acl.sync.ms"), 1);
     }
 
     #[test]
