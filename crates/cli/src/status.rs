@@ -10,7 +10,7 @@ use super::client::Received;
 use super::failure::Failure;
 use super::link::health_counts;
 use super::link::operation::block;
-use super::output::{self, or_unknown};
+use super::output::{self, counted, or_unknown};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  lockstep status --url http://node-1:7780,http://node-2:7780")]
@@ -87,7 +87,10 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
         ("Raft term", fleet.raft_term.to_string()),
         ("Applied index", fleet.applied_index.to_string()),
         ("Clusters", fleet.clusters.to_string()),
-        ("Mirror topics", format!("{} ({} partitions)", fleet.mirror_topics, fleet.mirror_partitions)),
+        (
+            "Mirror topics",
+            format!("{} ({})", fleet.mirror_topics, counted(fleet.mirror_partitions, "partition")),
+        ),
     ];
     fields.extend(fleet.stopped.clone().map(|reason| ("Stopped", reason)));
     let nodes = fleet.nodes.iter().map(|node| {
