@@ -1,5 +1,5 @@
 //! Encodes a record as [`MAGIC`], [`VERSION`] and one zstd frame with a checksum. The frame holds a catalog snapshot
-//! in format 18, so that version 0.3.0 can recover the link too.
+//! in format 18, so that version 0.3.0 can recover a link that sets no newer key.
 
 use std::io::{self, Read};
 use std::sync::Arc;
