@@ -76,7 +76,9 @@ pub fn read(registry: &StatusRegistry, links: &[LinkId]) -> NodeMeasures {
     }
     for (mirror, bytes) in appended {
         let Some(link) = measures.get_mut(&mirror.link) else { continue };
-        let partitions = registry.partitions(&mirror).into_iter().map(|view| PartitionMeasure {
+        // A consuming iterator would reuse the allocation of the much larger views.
+        let views = registry.partitions(&mirror);
+        let partitions = views.iter().map(|view| PartitionMeasure {
             partition: view.partition,
             lag: view.lag,
             lag_ms: view.lag_ms,

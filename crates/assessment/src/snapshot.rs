@@ -142,7 +142,8 @@ pub struct FleetSnapshot {
     pub link_views: BTreeMap<LinkId, BTreeMap<NodeId, ObservedLink>>,
     /// The nodes that own partitions of each link. Without this cache, each mirror of a silent node would scan its link.
     pub link_owners: BTreeMap<LinkId, BTreeSet<NodeId>>,
-    pub mirrors: BTreeMap<MirrorKey, BTreeMap<NodeId, ObservedMirror>>,
+    /// The reports are boxed, because even the smallest map has room for eleven values.
+    pub mirrors: BTreeMap<MirrorKey, BTreeMap<NodeId, Box<ObservedMirror>>>,
     /// The trust state of each node that reported it.
     pub trust: BTreeMap<NodeId, ObservedTrust>,
     /// The relays of each node that reported them.
@@ -251,7 +252,7 @@ impl FleetSnapshot {
             merged.group_states = Some(groups);
         }
         for (key, mirror) in response.mirrors {
-            self.mirrors.entry(key).or_default().insert(node, mirror);
+            self.mirrors.entry(key).or_default().insert(node, Box::new(mirror));
         }
         self.trust.extend(response.trust.map(|trust| (node, trust)));
         self.relays.extend(response.relays.map(|relays| (node, relays)));
