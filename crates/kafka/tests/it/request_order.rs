@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka::Error;
 use kafka::net::connection::{Api, Connection, ConnectionOptions};
 use kafka::net::frame::FramePool;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
@@ -108,4 +109,28 @@ async fn a_closed_connection_releases_its_stream_while_a_handle_exists() {
     let end = tokio::time::timeout(Duration::from_secs(5), broker).await.expect("closed at once");
     assert_eq!(end.expect("broker"), std::io::ErrorKind::UnexpectedEof);
     assert!(connection.closed().is_some());
+}
+
+/// A stop takes that error for a refusal, so it must not get the error of a sync that shares its connection.
+#[tokio::test]
+async fn only_the_request_for_a_large_list_learns_that_it_is_too_large() {
+    static LIST: Api = Api { key: 29, name: "DescribeAcls", versions: &[(1, false, &[])] };
+    let (near, mut far) = tokio::io::duplex(STREAM_BYTES);
+    tokio::spawn(async move {
+        let (id, _) = read_request(&mut far).await;
+        write_response(&mut far, id, &[0, 0, 0, 0, 0, 1, 0, 29, 0, 1, 0, 1]).await;
+        let (id, _) = read_request(&mut far).await;
+        read_request(&mut far).await;
+        write_response(&mut far, id, &[0; 200]).await;
+    });
+    let limit = Duration::from_secs(20);
+    let options =
+        ConnectionOptions { client_id: "test".into(), request_timeout: limit, frames: FramePool::new(0) };
+    let connection = Connection::open(Box::new(near), "broker:9092".into(), &options).await.expect("open");
+    let call = async || connection.start(&LIST, body(0), 100, limit).await?.wait().await;
+    let (first, second) = tokio::join!(biased; call(), call());
+    assert!(matches!(first, Err(Error::ListTooLarge { bytes: 204, .. })), "{first:?}");
+    for other in [second, call().await] {
+        assert!(matches!(other, Err(Error::Closed { .. })), "{other:?}");
+    }
 }

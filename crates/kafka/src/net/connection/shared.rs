@@ -175,6 +175,11 @@ impl Shared {
     /// Closes the connection unless it is already closed. This fails all requests in flight and aborts the
     /// connection's tasks, which closes the stream.
     pub fn close(&self, cause: Error) {
+        // Only the first request has asked for that list. The others can succeed on a new connection.
+        let (mut error_of_first, cause) = match cause {
+            Error::ListTooLarge { .. } => (Some(cause.clone()), self.closed_error(cause)),
+            _ => (None, cause),
+        };
         let (in_flight, aborts) = {
             let mut state = self.state.lock();
             if state.closed.is_some() {
@@ -187,7 +192,8 @@ impl Shared {
         self.permits.close();
         self.ended.send_replace(true);
         for request in in_flight {
-            let _ = request.reply.send(Err(cause.clone()));
+            let error = error_of_first.take().unwrap_or_else(|| cause.clone());
+            let _ = request.reply.send(Err(error));
         }
         aborts.iter().for_each(AbortHandle::abort);
     }
