@@ -97,10 +97,15 @@ impl LinkTask for AclTask {
             .as_ref()
             .is_some_and(|before| before.manager.node() != link.manager.node());
         if is_urgent || is_turning || is_new_manager || catalog.is_finishing_revert(link) {
-            Schedule::Every(NEW_MIRROR_INTERVAL)
-        } else {
-            self.usual_schedule(link, settings.interval)
+            return Schedule::Every(NEW_MIRROR_INTERVAL);
         }
+        // The link of the last round keeps its own copy of each mirror that has changed, so an equivalent one replaces it.
+        if self.slowdown > 1
+            && self.link_of_last_round.as_ref().is_some_and(|before| !affects_acls(link, before))
+        {
+            self.link_of_last_round = catalog.links.get(&link.id).cloned();
+        }
+        self.usual_schedule(link, settings.interval)
     }
 
     async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {

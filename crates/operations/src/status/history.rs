@@ -112,7 +112,10 @@ pub async fn keep(fleet: StatusCollector, consensus: Consensus, clock: WallClock
         let catalog = &applied.catalog;
         let measures = fleet.measures(catalog, catalog.links.keys().cloned().collect()).await;
         fleet.history.record(catalog, &measures, clock.now_ms());
-        tokio::time::sleep(interval(catalog)).await;
+        let pause = interval(catalog);
+        // An outdated catalog keeps its own copy of each mirror that changes meanwhile.
+        drop(applied);
+        tokio::time::sleep(pause).await;
     }
 }
 

@@ -80,6 +80,8 @@ pub async fn maintain_certificates(
         tls.update_expiry_metric(system_now_ms());
         let changes = applied.wait_for(|now| known.as_ref() != Some(&now.catalog.fleet.authorities));
         let interval = if is_pending() { ROTATION_CHECK_INTERVAL } else { CHECK_INTERVAL };
+        // An outdated catalog keeps its own copy of each mirror that changes meanwhile.
+        drop(now);
         // Another task handles the case that consensus has stopped.
         let _ = tokio::time::timeout(interval, async {
             if changes.await.is_err() {

@@ -6,7 +6,7 @@ mod readings;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use catalog::cuts::SealedTopic;
@@ -52,7 +52,7 @@ pub struct OrderedOffsets {
     /// True if the last reading got the source's ends, but none of the destination.
     pub lacks_destination: bool,
     /// The high watermarks of running mirrors. One is read again only if it differs from its source's log end.
-    known_ends: BTreeMap<Arc<str>, (Arc<MirrorTopic>, Vec<i64>)>,
+    known_ends: BTreeMap<Arc<str>, (Weak<MirrorTopic>, Vec<i64>)>,
 }
 
 impl OrderedOffsets {
@@ -108,7 +108,7 @@ impl OrderedOffsets {
         let source_ends =
             ends(Side::Source, OffsetKind::LogEnd, context.clusters.group_source(), &mirrors).await?;
         self.known_ends.retain(|topic, (mirror, known)| {
-            link.mirrors.get(topic).is_some_and(|now| Arc::ptr_eq(now, mirror))
+            link.mirrors.get(topic).is_some_and(|now| Arc::downgrade(now).ptr_eq(mirror))
                 && source_ends.get(topic) == Some(known)
         });
         let moved: Vec<_> =
@@ -129,7 +129,7 @@ impl OrderedOffsets {
         });
         for mirror in moved {
             if let Some(ends) = mirror_ends.get(&mirror.name) {
-                self.known_ends.insert(mirror.name.clone(), (mirror.clone(), ends.clone()));
+                self.known_ends.insert(mirror.name.clone(), (Arc::downgrade(mirror), ends.clone()));
             }
         }
         let seen =
