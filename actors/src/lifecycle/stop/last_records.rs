@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use data_path::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use data_path::clusters::log::idle_tail::LogPair;
+use data_path::config::link_size::PARTITIONS_PER_STEP;
 use data_path::support::concurrency::together;
 use futures_util::{StreamExt, stream};
 use tokio::time::timeout;
@@ -67,24 +68,24 @@ async fn compare(
         destination: Arc::new(destination.ok()?),
         ..LinkMetadata::default()
     };
-    // All logs are opened together, so that they share the requests for their offsets.
-    let mut opening = Vec::new();
+    let mut partitions = Vec::new();
     for topic in topics {
-        let mirror = &*topic.mirror;
-        for (index, end) in in_question(topic) {
-            opening.push(async move {
-                let logs =
-                    timeout(silence_max, LogPair::open(clusters, metadata, mirror, index)).await.ok()??;
-                Some((logs, mirror, index, end))
-            });
-        }
+        partitions.extend(in_question(topic).into_iter().map(|(index, end)| (&*topic.mirror, index, end)));
     }
     let mut comparisons = Vec::new();
-    for (logs, mirror, index, end) in together(opening).await.into_iter().flatten() {
-        comparisons.push(async move {
-            let is_match = Box::pin(logs.matches(clusters, mirror, index, end)).await?;
-            Some(((mirror.name.clone(), index), is_match))
-        });
+    // The logs of a chunk are opened together, so that they share the requests for their offsets.
+    for chunk in partitions.chunks(PARTITIONS_PER_STEP) {
+        let mut opening = Vec::new();
+        for &(mirror, index, _) in chunk {
+            opening.push(Box::pin(timeout(silence_max, LogPair::open(clusters, metadata, mirror, index))));
+        }
+        for (opened, &(mirror, index, end)) in together(opening).await.into_iter().zip(chunk) {
+            let Ok(Some(logs)) = opened else { continue };
+            comparisons.push(async move {
+                let is_match = Box::pin(logs.matches(clusters, mirror, index, end)).await?;
+                Some(((mirror.name.clone(), index), is_match))
+            });
+        }
     }
     let mut compared = stream::iter(comparisons).buffer_unordered(CONCURRENT_MAX);
     while let Some(result) = timeout(silence_max, compared.next()).await.ok()? {

@@ -58,7 +58,7 @@ impl FenceAttempt<'_> {
         // Nothing trims fillers after the stop, so they would remain as records of an ordinary topic.
         let trim_to = filled_to.min(ends.high_watermark);
         let trim_remark = match ends.start_offset < trim_to {
-            true => self.trim_prefix(&connection, &at, trim_to).await?,
+            true => Box::pin(self.trim_prefix(&connection, &at, trim_to)).await?,
             false => None,
         };
         let start = if trim_remark.is_none() { ends.start_offset.max(trim_to) } else { ends.start_offset };
@@ -84,9 +84,9 @@ impl FenceAttempt<'_> {
             // Clients have written many batches since the mirror ended, so a binary search finds their first
             // batch.
             let author = WriterIdentity { producer: self.producer, fill, adopted_end };
-            scan.records_end =
-                tail_check::first_foreign(&connection, &at, author, topic.topic_id, start, scan.records_end)
-                    .await;
+            let search =
+                tail_check::first_foreign(&connection, &at, author, topic.topic_id, start, scan.records_end);
+            scan.records_end = Box::pin(search).await;
         }
         Ok(EndedPartition { start, end: scan.end(ends.end_offset), trim_remark })
     }

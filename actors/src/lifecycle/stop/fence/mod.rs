@@ -133,7 +133,7 @@ pub async fn end_mirror(
 ) -> Result<FenceResult, String> {
     let fenced = match mirror.writers.fence {
         FenceDecision::NotNeeded => find(destination, key, mirror, gate, retry_state).await?,
-        _ => fence_producer(destination, key, mirror, gate, retry_state).await?,
+        _ => Box::pin(fence_producer(destination, key, mirror, gate, retry_state)).await?,
     };
     let Some(EstablishedFence { attempt, topic, mut remarks }) = fenced else {
         let remark = "the topic was deleted or recreated at the destination, so nothing was fenced";
@@ -141,7 +141,8 @@ pub async fn end_mirror(
             vec![StoppedPartition { records_end: 0, log_end: 0, source_end: None }; mirror.partitions.len()];
         return Ok(FenceResult { ends, remarks: vec![remark.into()], is_gone: true, starts: Vec::new() });
     };
-    let ends = attempt.targets.iter().map(|target| attempt.partition_end(&topic, mirror, target));
+    // All partitions of a link run this together, and the join would hold an unboxed future twice.
+    let ends = attempt.targets.iter().map(|target| Box::pin(attempt.partition_end(&topic, mirror, target)));
     let found = concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, ends.collect()).await?;
     let ends = found.iter().map(|partition| partition.end).collect();
     let starts = found.iter().map(|partition| partition.start).collect();
