@@ -17,7 +17,6 @@ use data_path::partition::{
     ResumeContext,
 };
 use data_path::pipeline::append_queue::{BatchSizeLimits, COALESCED_BYTES_MAX, LateWrites};
-use data_path::status::metrics::MirrorMetrics;
 use data_path::status::registry::{PartitionState, PartitionStats};
 use data_path::support::supervision::{TaskLabel, describe_failure};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
@@ -92,7 +91,7 @@ impl LinkSupervisorState {
             clusters: self.clusters.clone(),
             pipeline: self.pipeline.clone(),
             locks: self.locks.partitions.clone(),
-            metrics: MirrorMetrics::new(&self.link, &mirror),
+            metrics: self.node_context.status_registry.counters.of(&self.link, topic),
             catalog: self.node_context.catalog.clone(),
         });
         match Actor::spawn_linked(None, PartitionMirror, arguments, myself.get_cell()).await {

@@ -313,20 +313,17 @@ impl PartitionActorState {
         *stats.brokers.lock() = matches!(feeder, Feeder::Fetcher(_)).then_some(brokers);
         self.last_end = position;
         let handle = Arc::new(PartitionHandle(myself.clone()));
-        let writes_cleaner_fillers = queue.writes_cleaner_fillers();
+        let filler_kind = match resume_point.feed {
+            Feed::Source if queue.writes_cleaner_fillers() => FillerKind::Cleaner,
+            Feed::Source => FillerKind::Record,
+            Feed::Filler { .. } | Feed::Markers { .. } | Feed::Nothing => FillerKind::Prefix,
+        };
         let open = OpenQueue {
             key: queue_key.clone(),
             queue,
             stats: stats.clone(),
             owner: QueueOwner::new(handle.clone(), run),
-            metrics: match resume_point.feed {
-                Feed::Source if writes_cleaner_fillers => AppendMetrics {
-                    fillers: (FillerKind::Cleaner, metrics.cleaner_fillers.clone()),
-                    ..metrics.raw.clone()
-                },
-                Feed::Source => metrics.raw.clone(),
-                Feed::Filler { .. } | Feed::Markers { .. } | Feed::Nothing => metrics.filler.clone(),
-            },
+            metrics: AppendMetrics { mirror: metrics.clone(), filler_kind },
             lease_generation: *lease_generation,
             leader_epoch: resume_point.destination_leader_epoch,
         };

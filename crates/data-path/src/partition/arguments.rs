@@ -31,7 +31,7 @@ pub struct PartitionArguments {
     pub locks: Arc<PartitionLocks>,
     pub stats: Arc<PartitionStats>,
     pub trim_age: Arc<TrimAge>,
-    pub metrics: MirrorMetrics,
+    pub metrics: Arc<MirrorMetrics>,
     pub catalog: Arc<dyn CatalogPort>,
 }
 

@@ -4,16 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use catalog::{Action, CommandError, MirrorKey, Outcome};
-use metrics::Counter;
 
 use crate::partition::arguments::PartitionArguments;
+use crate::status::metrics::MirrorMetrics;
 use crate::support::catalog_port::CatalogPort;
 
 pub struct LossReporter {
     mirror: MirrorKey,
     partition: u32,
     assignment_epoch: u64,
-    counter: Counter,
+    metrics: Arc<MirrorMetrics>,
     catalog: Arc<dyn CatalogPort>,
 }
 
@@ -22,13 +22,7 @@ impl LossReporter {
         let PartitionArguments { partition, assignment_epoch, .. } = *arguments;
         let mirror = arguments.mirror.clone();
         let catalog = arguments.catalog.clone();
-        Self {
-            mirror,
-            partition,
-            assignment_epoch,
-            counter: arguments.metrics.lost_to_retention.clone(),
-            catalog,
-        }
+        Self { mirror, partition, assignment_epoch, metrics: arguments.metrics.clone(), catalog }
     }
 
     /// Logs and counts the offsets, and waits until the catalog has them. It refuses them once the partition has another owner.
@@ -52,7 +46,7 @@ impl LossReporter {
                 "retention at the source deleted offsets {from} to {last} before they were mirrored; they are lost \
                  and will be filled as a gap"
             );
-            self.counter.increment((offsets.end - from) as u64);
+            self.metrics.lost_to_retention.increment((offsets.end - from) as u64);
         }
         let mirror = self.mirror.clone();
         self.catalog

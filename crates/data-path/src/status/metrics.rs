@@ -1,67 +1,143 @@
-//! The counters of one mirror topic. Each owner creates its own handles. The registry identifies counters by
-//! name and labels, so their values carry over.
+//! The counters of mirror topics. They bypass the metrics recorder, which needs 6 KB for the twelve series of a topic.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use catalog::{Link, MirrorTopic};
+use catalog::Link;
 use kafka::record::split::AppendPath;
-use metrics::Counter;
+use parking_lot::Mutex;
+use runtime::declared_metric::Metric;
 
-use crate::status::registry::FillerKind;
+use crate::status::partition::FillerKind;
 use crate::support::metric_table;
 
-#[derive(Clone)]
-pub struct MirrorMetrics {
-    /// The counters for append queues that carry source batches.
-    pub raw: AppendMetrics,
-    /// The counters for append queues that fill a missing prefix. Those queues carry no source records.
-    pub filler: AppendMetrics,
-    /// The gap offsets filled with cleaner fillers.
-    pub cleaner_fillers: Counter,
-    pub foreign_writes: Counter,
-    pub lost_to_retention: Counter,
+const PATHS: [(AppendPath, &str); 4] = [
+    (AppendPath::Raw, "raw"),
+    (AppendPath::Coalesced, "coalesced"),
+    (AppendPath::Reencoded, "reencoded"),
+    (AppendPath::Filler, "filler"),
+];
+const FILLER_KINDS: [FillerKind; 4] =
+    [FillerKind::Prefix, FillerKind::Control, FillerKind::Record, FillerKind::Cleaner];
+
+#[derive(Default)]
+pub struct Count(AtomicU64);
+
+impl Count {
+    pub fn increment(&self, amount: u64) {
+        self.0.fetch_add(amount, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
-/// The append counters of one mirror topic.
-#[derive(Clone)]
-pub struct AppendMetrics {
+/// The counters that the partitions of one mirror topic share.
+#[derive(Default)]
+pub struct MirrorMetrics {
     /// The bytes of the batches that hold source records.
-    pub bytes: Counter,
-    pub records: Counter,
-    pub batches: BTreeMap<AppendPath, Counter>,
-    /// The gap offsets filled with markers. `fillers` counts those filled with filler records.
-    pub markers: Counter,
-    pub fillers: (FillerKind, Counter),
+    pub bytes: Count,
+    pub records: Count,
+    pub foreign_writes: Count,
+    pub lost_to_retention: Count,
+    batches: [Count; PATHS.len()],
+    filled_offsets: [Count; FILLER_KINDS.len()],
 }
 
 impl MirrorMetrics {
-    pub fn new(link: &Link, mirror: &MirrorTopic) -> Self {
-        let labels @ [link, cluster, topic] = [&*link.name, &*link.destination, &*mirror.name];
-        let batches = |path| metric_table::MIRROR_BATCHES.series([link, cluster, topic, path]);
-        let gaps = |filler: FillerKind| {
-            metric_table::GAP_OFFSETS_FILLED.series([link, cluster, topic, filler.name()])
-        };
-        let fillers = |filler| (filler, gaps(filler));
-        let raw = AppendMetrics {
-            bytes: metric_table::MIRROR_BYTES.series(labels),
-            records: metric_table::MIRROR_RECORDS.series(labels),
-            batches: [
-                (AppendPath::Raw, "raw"),
-                (AppendPath::Coalesced, "coalesced"),
-                (AppendPath::Reencoded, "reencoded"),
-                (AppendPath::Filler, "filler"),
-            ]
-            .map(|(path, name)| (path, batches(name)))
-            .into(),
-            markers: gaps(FillerKind::Control),
-            fillers: fillers(FillerKind::Record),
-        };
-        Self {
-            filler: AppendMetrics { fillers: fillers(FillerKind::Prefix), ..raw.clone() },
-            raw,
-            cleaner_fillers: gaps(FillerKind::Cleaner),
-            lost_to_retention: metric_table::RETENTION_GAP_RECORDS.series(labels),
-            foreign_writes: metric_table::FOREIGN_WRITES.series(labels),
+    pub fn batches(&self, path: AppendPath) -> &Count {
+        &self.batches[path as usize]
+    }
+
+    pub fn filled_offsets(&self, kind: FillerKind) -> &Count {
+        &self.filled_offsets[kind as usize]
+    }
+}
+
+/// The counters of one append queue.
+pub struct AppendMetrics {
+    pub mirror: Arc<MirrorMetrics>,
+    /// The kind of the filler records that the queue writes.
+    pub filler_kind: FillerKind,
+}
+
+/// The names of a link, its destination and a mirror topic.
+type Labels = [Arc<str>; 3];
+
+/// The counters of all topics that this node has mirrored. They keep their values when a partition leaves and returns.
+#[derive(Default)]
+pub struct TopicCounters(Mutex<BTreeMap<Labels, Arc<MirrorMetrics>>>);
+
+impl TopicCounters {
+    pub fn of(&self, link: &Link, topic: &Arc<str>) -> Arc<MirrorMetrics> {
+        let labels = [link.name.clone(), link.destination.clone(), topic.clone()];
+        self.0.lock().entry(labels).or_default().clone()
+    }
+
+    /// Passes the metric, the label values and the value of each series to `visit`.
+    pub fn for_each_series(&self, mut visit: impl FnMut(Metric, &[&str], u64)) {
+        // The copy lets partitions start during a scrape.
+        let topics = self.0.lock().clone();
+        for ([link, cluster, topic], counters) in &topics {
+            for (declared, count) in [
+                (metric_table::MIRROR_BYTES, &counters.bytes),
+                (metric_table::MIRROR_RECORDS, &counters.records),
+                (metric_table::FOREIGN_WRITES, &counters.foreign_writes),
+                (metric_table::RETENTION_GAP_RECORDS, &counters.lost_to_retention),
+            ] {
+                visit(declared.metric, &[link, cluster, topic], count.get());
+            }
+            for (path, name) in PATHS {
+                let batches = counters.batches(path).get();
+                visit(metric_table::MIRROR_BATCHES.metric, &[link, cluster, topic, name], batches);
+            }
+            for kind in FILLER_KINDS {
+                let offsets = counters.filled_offsets(kind).get();
+                visit(metric_table::GAP_OFFSETS_FILLED.metric, &[link, cluster, topic, kind.name()], offsets);
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_has_all_series_from_its_start_and_keeps_their_values() {
+        let counters = TopicCounters::default();
+        let link = Link { name: "dr".into(), destination: "west".into(), ..Link::default() };
+        let orders = || counters.of(&link, &"orders".into());
+        orders().bytes.increment(1);
+        orders().bytes.increment(1);
+        orders().records.increment(3);
+        orders().foreign_writes.increment(4);
+        orders().lost_to_retention.increment(5);
+        orders().batches(AppendPath::Coalesced).increment(6);
+        orders().filled_offsets(FillerKind::Cleaner).increment(7);
+        let mut series = Vec::new();
+        counters.for_each_series(|metric, labels, value| {
+            assert_eq!(labels.len(), metric.labels.len());
+            series.push(format!("{} {} {value}", metric.name, labels.join(",")));
+        });
+        assert_eq!(
+            series,
+            [
+                "lockstep_mirror_bytes_total dr,west,orders 2",
+                "lockstep_mirror_records_total dr,west,orders 3",
+                "lockstep_foreign_write_total dr,west,orders 4",
+                "lockstep_retention_gap_records_total dr,west,orders 5",
+                "lockstep_mirror_batches_total dr,west,orders,raw 0",
+                "lockstep_mirror_batches_total dr,west,orders,coalesced 6",
+                "lockstep_mirror_batches_total dr,west,orders,reencoded 0",
+                "lockstep_mirror_batches_total dr,west,orders,filler 0",
+                "lockstep_gap_offsets_filled_total dr,west,orders,prefix 0",
+                "lockstep_gap_offsets_filled_total dr,west,orders,control 0",
+                "lockstep_gap_offsets_filled_total dr,west,orders,record 0",
+                "lockstep_gap_offsets_filled_total dr,west,orders,cleaner 7",
+            ]
+        );
     }
 }

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use crate::config::topic::left_out::LeftOut;
 use crate::status::flow::{CreditStatus, LeaseStatus, PacerStatus};
 use crate::status::group_states::GroupStates;
+use crate::status::metrics::TopicCounters;
 use crate::status::outages;
 use crate::status::outages::Outage;
 use crate::status::problem::{Problem, ProblemKind, Subject};
@@ -82,6 +83,7 @@ pub struct StatusRegistry {
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
     pub readings: Readings,
+    pub counters: TopicCounters,
     slow_nodes: Mutex<BTreeMap<NodeId, String>>,
 }
 
@@ -113,6 +115,7 @@ impl StatusRegistry {
             inner: Mutex::default(),
             outages: Mutex::default(),
             readings: Readings::default(),
+            counters: TopicCounters::default(),
             slow_nodes: Mutex::default(),
         }
     }

@@ -15,7 +15,7 @@ declare_metrics! {
     GAP_OFFSETS_FILLED:
         Counter("lockstep_gap_offsets_filled_total", Offsets, [link, cluster, topic, strategy])
         "Offsets without a source record that this node filled in the mirror topic. The strategy is \
-         control, record or prefix.";
+         control, record, cleaner or prefix.";
     RETENTION_GAP_RECORDS: Counter("lockstep_retention_gap_records_total", Offsets, [link, cluster, topic])
         "Offsets that retention deleted at the source before they were mirrored.";
     FOREIGN_WRITES: Counter("lockstep_foreign_write_total", Count, [link, cluster, topic])

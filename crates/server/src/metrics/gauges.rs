@@ -1,4 +1,4 @@
-//! Renders the gauges that describe the state at the time of the scrape.
+//! Renders the gauges that describe the state at the time of the scrape, and the counters of the mirror topics.
 //!
 //! These gauges are not kept in a metrics registry, because a series must disappear when its object is
 //! deleted or its value is unknown.
@@ -115,6 +115,11 @@ pub fn render(
                 mirror_topic(&mut gauges, labels, &row, node);
             }
         }
+    }
+    if let Some(registry) = registry {
+        registry
+            .counters
+            .for_each_series(|metric, labels, value| *gauges.sample(metric, labels) = value as f64);
     }
     if let Some(process) = process::read() {
         for (metric, value) in process {

@@ -61,15 +61,14 @@ impl Drop for QueueOwner {
 
 impl AppendMetrics {
     pub(super) fn record_append(&self, appended: &AppendedBatch, stats: &PartitionStats) {
-        self.batches.get(&appended.path).iter().for_each(|batches| batches.increment(1));
+        self.mirror.batches(appended.path).increment(1);
         if appended.fillers > 0 {
-            let (filler, count) = &self.fillers;
-            count.increment(appended.fillers as u64);
-            stats.record_filled(*filler, appended.fillers as u64);
+            self.mirror.filled_offsets(self.filler_kind).increment(appended.fillers as u64);
+            stats.record_filled(self.filler_kind, appended.fillers as u64);
         }
         if appended.path != AppendPath::Filler {
-            self.bytes.increment(appended.bytes as u64);
-            self.records.increment((appended.records - appended.fillers) as u64);
+            self.mirror.bytes.increment(appended.bytes as u64);
+            self.mirror.records.increment((appended.records - appended.fillers) as u64);
         }
     }
 }

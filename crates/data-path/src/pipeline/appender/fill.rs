@@ -137,7 +137,7 @@ impl AppenderTask {
             tracing::trace!(mark = "gap-filled-with-markers");
             tracing::debug!(%topic, partition, from = gap.from, to = gap.to, "gap filled with markers");
             entry.stats.appended_to(gap.to, self.clock.now_ms());
-            entry.metrics.markers.increment(gap.offsets() as u64);
+            entry.metrics.mirror.filled_offsets(FillerKind::Control).increment(gap.offsets() as u64);
             entry.stats.record_filled(FillerKind::Control, gap.offsets() as u64);
             self.ready.add(key, entry);
         }
