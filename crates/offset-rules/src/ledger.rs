@@ -65,7 +65,8 @@ struct MirrorEntries {
     /// The time at which a promotion last read the source. A round that began earlier may have older offsets.
     superseded_at: Option<Instant>,
     moves: ForwardMoves,
-    groups: BTreeMap<Arc<str>, BTreeMap<i32, Entry>>,
+    /// The entries are boxed, because even the smallest map has room for eleven values.
+    groups: BTreeMap<Arc<str>, BTreeMap<i32, Box<Entry>>>,
 }
 
 /// The state of one group in one partition.
@@ -326,7 +327,7 @@ impl Ledger {
     }
 
     fn known(&self, group: &str, at: &TopicPartition) -> Option<&Entry> {
-        self.mirrors.get(&at.topic)?.groups.get(group)?.get(&at.partition)
+        self.mirrors.get(&at.topic)?.groups.get(group)?.get(&at.partition).map(Box::as_ref)
     }
 
     /// Drops the mirrors for which `is_owned` is false, and entries that are no longer used.
@@ -353,7 +354,12 @@ impl Ledger {
             synced_back: None,
             used_at: now,
         };
-        let entry = mirror.groups.entry(group.into()).or_default().entry(at.partition).or_insert(new);
+        let entry = mirror
+            .groups
+            .entry(group.into())
+            .or_default()
+            .entry(at.partition)
+            .or_insert_with(|| Box::new(new));
         entry.used_at = now;
         Some(entry)
     }
