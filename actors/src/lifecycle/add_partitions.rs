@@ -131,7 +131,7 @@ async fn checked_starts(
     let logs = partition_leaders::retry_on(&partition_leaders::NOT_KNOWN_YET, LEADERS_WAIT, || async {
         let added = mirror.partitions.len() as i32..partitions as i32;
         let metadata = clusters.destination().metadata(Some(&[&*mirror.name])).await?;
-        let mut found = partition_leaders::listed(&metadata, &mirror.name)?.partitions.clone();
+        let mut found = partition_leaders::listed(&metadata, &mirror.name)?.partitions.as_ref().clone();
         found.retain(|index, _| added.contains(index));
         if found.len() < added.len() {
             let what = "Metadata of the new partitions".to_owned();
@@ -186,7 +186,7 @@ mod tests {
         let topic = TopicMetadata {
             topic_id: uuid::Uuid::from_bytes([topic_id; 16]),
             is_internal: false,
-            partitions: (0..partitions).map(|index| (index, partition.clone())).collect(),
+            partitions: Arc::new((0..partitions).map(|index| (index, partition.clone())).collect()),
         };
         Metadata { topics: BTreeMap::from([("orders".into(), Ok(topic))]), ..Metadata::default() }
     }

@@ -6,6 +6,7 @@
 //! changes later. Partitions that the source gains later are mirrored from their log start.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use catalog::{Action, MirrorKey, MirrorTopic, Prefix};
 use data_path::clusters::{partition_leaders, temporary_cleanup_policy};
@@ -137,7 +138,8 @@ pub(crate) async fn resolve_start_offsets(
     for (index, _) in found.partitions.range(..partitions(mirror)) {
         all.insert(*index, catalog_partition(catalog, key, *index)?);
     }
-    found.partitions.retain(|index, _| all.get(index).is_some_and(|known| known.prefix.is_none()));
+    Arc::make_mut(&mut found.partitions)
+        .retain(|index, _| all.get(index).is_some_and(|known| known.prefix.is_none()));
     let logs = read_source_logs(source, topic, &found, &mirror.configs).await;
     let logs = logs.map_err(|error| format!("source: {error}"))?;
     let is_cut = can_trim(&mirror.configs);
@@ -188,7 +190,7 @@ pub async fn read_source_logs(
     };
     // A fetch or a search by time takes one request for each partition.
     if skips_leading_gap || matches!(start, StartOffsetSpec::At { .. }) {
-        return partition_leaders::query_each(source, name, &topic.partitions, read).await;
+        return partition_leaders::query_each(source, name, topic.partitions.iter(), read).await;
     }
     partition_leaders::query_all(source, name, &topic.partitions, read).await
 }

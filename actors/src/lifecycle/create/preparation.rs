@@ -91,7 +91,7 @@ pub(super) async fn check_replicas(context: &LinkContext, set_up: &mut SetUp) ->
     let destination = context.clusters.destination();
     let name = &*set_up.mirror.name;
     let mut reads = Vec::new();
-    for (&index, found) in &set_up.readings.topic.partitions {
+    for (&index, found) in set_up.readings.topic.partitions.iter() {
         for &broker in &found.replicas {
             reads.push(async move {
                 let partition = index as u32;

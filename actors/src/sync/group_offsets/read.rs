@@ -380,7 +380,7 @@ mod tests {
         let found = TopicMetadata {
             topic_id: Uuid::from_bytes([7; 16]),
             is_internal: false,
-            partitions: BTreeMap::new(),
+            partitions: Default::default(),
         };
         let topics = BTreeMap::from([("orders".to_owned(), Ok(found))]);
         let metadata = Metadata { topics, ..Metadata::default() };

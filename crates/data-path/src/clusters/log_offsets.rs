@@ -125,7 +125,7 @@ async fn read_listed(
 ) -> Readings {
     let mut by_leader = ByLeader::new();
     for &(name, ref topic) in &listed {
-        for (&partition, found) in topic.iter().flat_map(|topic| &topic.partitions) {
+        for (&partition, found) in topic.iter().flat_map(|topic| topic.partitions.iter()) {
             let Some(leader) = found.leader else { continue };
             by_leader
                 .entry(leader)
@@ -138,7 +138,7 @@ async fn read_listed(
     let collect = |name: &Arc<str>, metadata: TopicMetadata| {
         let mut offsets = BTreeMap::new();
         let mut received_at = requested_at;
-        for (&partition, found) in &metadata.partitions {
+        for (&partition, found) in metadata.partitions.iter() {
             let Some(broker) = found.leader else { continue };
             let response = responses[&broker]
                 .as_ref()

@@ -72,8 +72,7 @@ where
     for (&index, partition) in partitions {
         let leader = leader_of(topic, index, partition)?;
         requests.push(async move {
-            // A dial has a large state, and most calls need none.
-            let connection = Box::pin(client.control(leader)).await?;
+            let connection = client.control(leader).await?;
             Ok::<_, Error>((index, request(connection, index, partition.leader_epoch).await?))
         });
     }

@@ -41,14 +41,18 @@ impl SharedMetadata {
         if topics.keys().eq(&wanted) {
             return;
         }
-        for (removed, _) in topics.extract_if(.., |topic, _| !wanted.contains(topic)) {
-            Arc::make_mut(latest).topics.remove(&*removed);
+        // A difference passes once over both sets, which is much faster than a search for each topic of a large link.
+        let known: BTreeSet<Arc<str>> = topics.keys().cloned().collect();
+        for removed in known.difference(&wanted) {
+            topics.remove(removed);
+            Arc::make_mut(latest).topics.remove(&**removed);
         }
-        for topic in wanted {
-            topics.entry(topic).or_insert_with(|| {
-                self.wanted.notify_one();
-                Reading { began: Instant::now(), is_published: false, doubted_until: None }
-            });
+        for added in wanted.difference(&known) {
+            topics.insert(
+                added.clone(),
+                Reading { began: Instant::now(), is_published: false, doubted_until: None },
+            );
+            self.wanted.notify_one();
         }
     }
 

@@ -206,7 +206,7 @@ mod tests {
         let topic = |is_internal| TopicMetadata {
             topic_id: uuid::Uuid::from_bytes([7; 16]),
             is_internal,
-            partitions: BTreeMap::new(),
+            partitions: Default::default(),
         };
         let topics = topics.iter().map(|(name, is_internal)| ((*name).into(), Ok(topic(*is_internal))));
         Metadata { topics: topics.collect(), ..Metadata::default() }

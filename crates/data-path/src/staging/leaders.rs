@@ -34,7 +34,7 @@ impl Leaders {
                     Err(code) => return Err(refusal(side, name, *code, "READ")),
                 };
             let topic: Arc<str> = (*name).into();
-            for (&partition, known) in &found.partitions {
+            for (&partition, known) in found.partitions.iter() {
                 let leader =
                     known.leader.ok_or_else(|| format!("{name}[{partition}] has no leader at the {side}"))?;
                 let position = FetchPosition {
@@ -71,7 +71,7 @@ impl Leaders {
     pub fn keep_only(&mut self, at: &TopicPartition) {
         self.partitions.retain(|known, _| known == at);
         for topic in self.metadata.topics.values_mut().flatten() {
-            topic.partitions.retain(|index, _| *index == at.partition);
+            Arc::make_mut(&mut topic.partitions).retain(|index, _| *index == at.partition);
         }
     }
 

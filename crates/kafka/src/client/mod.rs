@@ -227,7 +227,7 @@ impl Client {
         let lacks_elections = connection
             .offered()
             .is_some_and(|offered| !offered.contains_key(&(ApiKey::OffsetForLeaderEpoch as i16)));
-        let metadata = Metadata { lacks_elections, ..Metadata::from(response) };
+        let mut metadata = Metadata { lacks_elections, ..Metadata::from(response) };
         match (&self.inner.cluster_id, &metadata.cluster_id) {
             (Some(expected), Some(found)) if **expected != **found => {
                 Err(Error::WrongCluster { expected: expected.to_string(), found: found.clone() })
@@ -235,7 +235,7 @@ impl Client {
             _ => {
                 // Recording a list of all topics would fill the memory with topics that are not mirrored.
                 if self.inner.cluster_id.is_some() && request.topics.is_some() {
-                    self.inner.epochs.lock().record(&metadata, Instant::now());
+                    self.inner.epochs.lock().record(&mut metadata, Instant::now());
                 }
                 Ok(metadata)
             }
@@ -252,7 +252,8 @@ impl Client {
         if let Some(connection) = slot.as_ref().filter(|c| c.closed().is_none()) {
             return Ok(connection.clone());
         }
-        let connection = self.dial_broker(broker).await?;
+        // The dial is rare, and would enlarge the future of each of the thousands of partitions that call this together.
+        let connection = Box::pin(self.dial_broker(broker)).await?;
         *slot = Some(connection.clone());
         Ok(connection)
     }

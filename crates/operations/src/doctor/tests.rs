@@ -56,7 +56,7 @@ fn topic(partitions: i32, leader: Option<i32>) -> TopicMetadata {
     let partition =
         PartitionMetadata { leader, leader_epoch: 0, replicas: vec![1], in_sync_replicas: vec![1] };
     let partitions = (0..partitions).map(|index| (index, partition.clone())).collect();
-    TopicMetadata { topic_id: Default::default(), is_internal: false, partitions }
+    TopicMetadata { topic_id: Default::default(), is_internal: false, partitions: Arc::new(partitions) }
 }
 
 fn reach(round_trip_ms: u64) -> Reach {
@@ -105,10 +105,10 @@ fn report(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> DoctorReport {
     change(&mut facts);
     for row in &facts.mirrors {
         let report = ObservedMirror { partitions: row.mirror_lags.clone(), ..ObservedMirror::default() };
-        facts
-            .snapshot
-            .mirrors
-            .insert(link.key(&row.mirror_topic_name.as_str().into()), [(OWNER.node, report)].into());
+        facts.snapshot.mirrors.insert(
+            link.key(&row.mirror_topic_name.as_str().into()),
+            [(OWNER.node, Box::new(report))].into(),
+        );
     }
     let source = kafka::Metadata { topics: facts.source.topics.clone(), ..Default::default() };
     let link =

@@ -179,7 +179,7 @@ impl TrafficPoller {
         for (name, topic) in &found.topics {
             let Ok(topic) = topic else { continue };
             let name: Arc<str> = name.as_str().into();
-            for (&partition, partition_metadata) in &topic.partitions {
+            for (&partition, partition_metadata) in topic.partitions.iter() {
                 let key = TopicPartition { topic: name.clone(), partition };
                 if let Some(leader) = partition_metadata.leader
                     && watched.as_ref().is_none_or(|watched| watched.contains(&key))

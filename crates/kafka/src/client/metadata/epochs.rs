@@ -4,6 +4,7 @@
 //! responds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -31,18 +32,20 @@ pub(crate) struct HighestEpochs {
 
 #[derive(Debug)]
 struct TopicEpochs {
-    partitions: BTreeMap<i32, PartitionMetadata>,
+    partitions: Arc<BTreeMap<i32, PartitionMetadata>>,
     reported_at: Instant,
 }
 
 impl HighestEpochs {
-    /// Remembers every partition of `response` that is at least as new as the remembered one.
-    pub(crate) fn record(&mut self, response: &Metadata, now: Instant) {
+    /// Remembers every partition of `response` that is at least as new as the remembered one. An unchanged topic
+    /// then shares its partitions with the earlier responses.
+    pub(crate) fn record(&mut self, response: &mut Metadata, now: Instant) {
         self.sweep(now);
-        for topic in response.topics.values().flatten().filter(|topic| !topic.topic_id.is_nil()) {
+        for topic in response.topics.values_mut().flatten().filter(|topic| !topic.topic_id.is_nil()) {
             let known = match self.topics.get_mut(&topic.topic_id) {
                 Some(known) if known.partitions == topic.partitions => {
                     known.reported_at = now;
+                    topic.partitions = known.partitions.clone();
                     continue;
                 }
                 known => known.map(|known| &*known),
@@ -53,14 +56,14 @@ impl HighestEpochs {
                 continue;
             }
             self.partitions += added;
-            let empty = || TopicEpochs { partitions: BTreeMap::new(), reported_at: now };
-            let known = self.topics.entry(topic.topic_id).or_insert_with(empty);
+            let first = || TopicEpochs { partitions: topic.partitions.clone(), reported_at: now };
+            let known = self.topics.entry(topic.topic_id).or_insert_with(first);
             let mut is_current = true;
-            for (index, reported) in &topic.partitions {
+            for (index, reported) in topic.partitions.iter() {
                 match known.partitions.get(index) {
                     Some(highest) if highest.leader_epoch > reported.leader_epoch => is_current = false,
                     Some(highest) if highest == reported => {}
-                    _ => drop(known.partitions.insert(*index, reported.clone())),
+                    _ => drop(Arc::make_mut(&mut known.partitions).insert(*index, reported.clone())),
                 }
             }
             if is_current && known.partitions.len() == topic.partitions.len() {
@@ -74,9 +77,12 @@ impl HighestEpochs {
     pub(crate) fn apply(&self, response: &mut Metadata) {
         for topic in response.topics.values_mut().flatten() {
             let Some(known) = self.topics.get(&topic.topic_id) else { continue };
-            for (index, highest) in &known.partitions {
+            if Arc::ptr_eq(&known.partitions, &topic.partitions) {
+                continue;
+            }
+            for (index, highest) in known.partitions.iter() {
                 if topic.partitions.get(index).is_none_or(|own| own.leader_epoch < highest.leader_epoch) {
-                    topic.partitions.insert(*index, highest.clone());
+                    Arc::make_mut(&mut topic.partitions).insert(*index, highest.clone());
                 }
             }
         }
@@ -100,10 +106,22 @@ mod tests {
     /// Returns the leaders and epochs that the client uses after this response.
     fn after(epochs: &mut HighestEpochs, now: Instant, id: u8, leaders: &[(i32, i32)]) -> Vec<(i32, i32)> {
         let mut metadata = response(&[1, 2, 3], Some(topic(id, leaders)));
-        epochs.record(&metadata, now);
+        epochs.record(&mut metadata, now);
         epochs.apply(&mut metadata);
         let partitions = metadata.topics[TOPIC].as_ref().expect("the topic").partitions.values();
         partitions.map(|partition| (partition.leader.unwrap_or(-1), partition.leader_epoch)).collect()
+    }
+
+    #[test]
+    fn responses_share_unchanged_partitions_and_a_change_leaves_earlier_ones_alone() {
+        let mut epochs = HighestEpochs::default();
+        let [first, same, moved] = [(1, 4), (1, 4), (2, 5)].map(|leader| {
+            let mut metadata = response(&[1, 2, 3], Some(topic(7, &[leader])));
+            epochs.record(&mut metadata, Instant::now());
+            metadata.topics[TOPIC].clone().expect("the topic").partitions
+        });
+        assert!(Arc::ptr_eq(&first, &same));
+        assert_eq!([first[&0].leader, moved[&0].leader], [Some(1), Some(2)]);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Metadata responses for unit tests.
 
+use std::sync::Arc;
+
 use uuid::Uuid;
 
 use super::{Metadata, PartitionMetadata, TopicMetadata};
@@ -17,7 +19,11 @@ pub fn topic(id: u8, leaders: &[(i32, i32)]) -> TopicMetadata {
         in_sync_replicas: vec![1, 2, 3],
     };
     let partitions = (0..).zip(leaders.iter().map(partition)).collect();
-    TopicMetadata { topic_id: Uuid::from_bytes([id; 16]), is_internal: false, partitions }
+    TopicMetadata {
+        topic_id: Uuid::from_bytes([id; 16]),
+        is_internal: false,
+        partitions: Arc::new(partitions),
+    }
 }
 
 /// Returns a response about [`TOPIC`] that lists these brokers.

@@ -65,8 +65,8 @@ pub struct TopicMetadata {
     /// The topic id. It is nil if the broker has no topic ids (before Kafka 2.8).
     pub topic_id: Uuid,
     pub is_internal: bool,
-    /// The partitions by index.
-    pub partitions: BTreeMap<i32, PartitionMetadata>,
+    /// The partitions by index. The readings of one client share them while they do not change.
+    pub partitions: Arc<BTreeMap<i32, PartitionMetadata>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl From<MetadataResponse> for Metadata {
                     };
                     (p.partition_index, partition)
                 });
-                let partitions = partitions.collect();
+                let partitions = Arc::new(partitions.collect());
                 Some((
                     name,
                     Ok(TopicMetadata { topic_id: t.topic_id, is_internal: t.is_internal, partitions }),

@@ -97,9 +97,10 @@ mod tests {
         let mut destination = Metadata::default();
         for (name, count) in [("same", 1), ("grown", 2), ("new", 1), ("__consumer_offsets", 1)] {
             let partitions = (0..count).map(|index| (index, partition.clone())).collect();
-            destination
-                .topics
-                .insert(name.into(), Ok(TopicMetadata { partitions, ..TopicMetadata::default() }));
+            destination.topics.insert(
+                name.into(),
+                Ok(TopicMetadata { partitions: Arc::new(partitions), ..TopicMetadata::default() }),
+            );
         }
         let found = warnings(&Catalog::default(), &link, &destination);
         assert_eq!(found.len(), 3, "{found:?}");
