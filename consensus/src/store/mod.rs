@@ -54,8 +54,8 @@ pub(crate) use state_machine::CatalogStateMachine;
 /// The version of the table layout below. The values have their own version ([`codec::VERSION`]).
 const FORMAT: u32 = 1;
 
-/// The size of redb's cache. The default is 1 GiB, but the whole store is only a few MB.
-const CACHE_BYTES: usize = 16 * 1024 * 1024;
+/// The size of redb's cache. The default is 1 GiB, but a running node rarely reads more than its latest entries.
+const CACHE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The table with `format` (four bytes, little endian, readable by any version) and `identity`.
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");

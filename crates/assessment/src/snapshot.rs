@@ -251,7 +251,9 @@ impl FleetSnapshot {
             merged.reported_tasks = reported_tasks;
             merged.group_states = Some(groups);
         }
-        for (key, mirror) in response.mirrors {
+        for (key, mut mirror) in response.mirrors {
+            // The vector has room for at least four of these large rows, and a node often owns only one partition.
+            mirror.partitions.shrink_to_fit();
             self.mirrors.entry(key).or_default().insert(node, Box::new(mirror));
         }
         self.trust.extend(response.trust.map(|trust| (node, trust)));

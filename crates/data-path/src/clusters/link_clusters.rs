@@ -66,8 +66,8 @@ pub struct LinkTopics {
 /// The timeout of a request to a group coordinator. A stop has to wait for commits in flight.
 const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The most that a client keeps in buffers between reads, unless the link's credit covers them.
-const IDLE_FRAME_BYTES: usize = 4 * 1024 * 1024;
+/// The most that the buffers for reading staging topics keep between reads, because no credit covers them then.
+const STAGING_FRAME_BYTES: usize = 4 * 1024 * 1024;
 
 /// A link's access to its source and destination. All tasks and partitions of the link on this node share it.
 pub struct LinkClusters {
@@ -107,15 +107,11 @@ impl LinkClusters {
         lease: Arc<NodeLease>,
     ) -> Arc<Self> {
         let staging = destination.with_own_connections(GROUP_REQUEST_TIMEOUT);
-        let group_source = source.with_own_connections(GROUP_REQUEST_TIMEOUT);
-        let group_destination = destination.with_own_connections(GROUP_REQUEST_TIMEOUT);
-        for client in [&destination, &group_source, &group_destination, &staging] {
-            client.frames().set_limit(IDLE_FRAME_BYTES);
-        }
+        staging.frames().set_limit(STAGING_FRAME_BYTES);
         Arc::new(Self {
             limits: Mutex::new(BrokerLimits::assumed(&destination)),
-            group_source,
-            group_destination,
+            group_source: source.with_own_connections(GROUP_REQUEST_TIMEOUT),
+            group_destination: destination.with_own_connections(GROUP_REQUEST_TIMEOUT),
             refresh_pace: Mutex::new(RefreshPace::of_small_link(settings.metadata_max_age)),
             staging,
             metrics,

@@ -50,9 +50,8 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_secs(2);
 /// sends three requests.
 const PERMITS_PER_BROKER: usize = 32;
 
-/// The limit for the frame buffers of one cluster's connections, both used and idle. It equals the amount of
-/// data that a link may have in flight.
-const FRAME_BYTES_MAX: usize = 80 * 1024 * 1024;
+/// The limit for the frame buffers that a client reuses. A node has many clients, so only a link's credit raises it.
+const FRAME_BYTES_MAX: usize = 1024 * 1024;
 
 /// A client for one Kafka cluster. It is cheap to clone, and all clones share their connections.
 #[derive(Clone)]

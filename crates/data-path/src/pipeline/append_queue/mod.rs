@@ -115,7 +115,7 @@ impl AppendQueue {
             start,
             next_sequence: start.next_sequence,
             pending: PendingItems::new(start.batch_bytes),
-            in_flight: VecDeque::new(),
+            in_flight: VecDeque::with_capacity(1),
             filling: None,
             is_fencing: false,
             markers_max: gap::MARKERS_MAX,

@@ -57,7 +57,8 @@ pub(super) struct PendingItems {
 
 impl PendingItems {
     pub fn new(limits: BatchSizeLimits) -> Self {
-        Self { items: VecDeque::new(), limits }
+        // Most partitions of a large link never queue more than one item.
+        Self { items: VecDeque::with_capacity(1), limits }
     }
 
     #[inline]
