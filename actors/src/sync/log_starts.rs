@@ -377,7 +377,7 @@ mod tests {
             source_topic_id: TopicId::NONE,
             destination_topic_id: TopicId::NONE,
             status,
-            partitions: vec![Default::default(); 3],
+            partitions: vec![Default::default(); 3].into(),
             ..MirrorTopic::default()
         }
     }

@@ -96,7 +96,7 @@ async fn wait_for_copy(world: &TestFleet, seconds: u32) {
 
 async fn wait_for_failure(world: &TestFleet) -> catalog::Failure {
     world.until("the failure", 30 * SECOND, || recorded(world).first_failure().is_some()).await;
-    recorded(world).partitions.into_iter().find_map(|partition| partition.failure).expect("a failure")
+    recorded(world).partitions.iter().find_map(|partition| partition.failure.clone()).expect("a failure")
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

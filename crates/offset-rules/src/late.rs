@@ -26,7 +26,7 @@ pub fn promoted_mirrors(catalog: &Catalog, link: &Link) -> Vec<Arc<MirrorTopic>>
                 source_topic: reversed.name.clone(),
                 source_topic_id: reversed.destination_topic_id,
                 destination_topic_id: reversed.source_topic_id,
-                partitions: vec![Default::default(); reversed.partitions.len()],
+                partitions: vec![Default::default(); reversed.partitions.len()].into(),
                 ..MirrorTopic::default()
             }));
         }

@@ -279,7 +279,7 @@ mod tests {
         let cases = [("compact", 90_000), ("compact", 90_001), ("delete", 90_001)].map(|(policy, age_ms)| {
             let configs = [("cleanup.policy", policy), ("delete.retention.ms", "90000")];
             let mut mirror = MirrorTopic {
-                configs: configs.map(|(key, value)| (key.into(), value.into())).into(),
+                configs: configs.map(|(key, value)| (key.into(), value.into())).into_iter().collect(),
                 ..MirrorTopic::default()
             };
             mirror.cut.sealed = Some(Arc::default());

@@ -76,7 +76,7 @@ async fn request(
 ) -> Result<CreatedTopic, TopicAdminError> {
     let (name, partitions, factor) =
         (&mirror.name, mirror.partitions.len() as i32, mirror.replication_factor);
-    let mut configs = mirror.configs.clone();
+    let mut configs = (*mirror.configs).clone();
     configs.retain(|key, _| topic::is_topic_config(key) && !left_out.contains(key));
     let is_new_bound = |key: &str| key.ends_with(".before.max.ms") || key.ends_with(".after.max.ms");
     let mut created =
@@ -142,7 +142,7 @@ pub(super) async fn change(context: &LinkContext, set_up: &mut SetUp) -> Result<
             temporary_cleanup_policy::CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
         readings.required_configs.extend(temporary);
     }
-    let mut wanted = mirror.configs.clone();
+    let mut wanted = (*mirror.configs).clone();
     wanted.extend(readings.required_configs.clone());
     let mut changes = topic::difference(&wanted, &before);
     changes.extend(topic::widen_bounds(&before));

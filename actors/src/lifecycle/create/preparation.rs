@@ -57,7 +57,7 @@ pub(super) async fn hold_long(context: &LinkContext, set: &mut [SetUp]) -> SetRe
             source_layout,
             layout: factor.map(|factor| TopicLayout { replicas: factor.max(1) as u32, ..source_layout }),
             destination_brokers: metadata.brokers.len(),
-            topic_configs: mirror.configs.clone(),
+            topic_configs: (*mirror.configs).clone(),
             source_logs: readings.measured_logs.clone(),
             markers_max: temporary_cleanup_policy::markers_max(&link.configs),
             ..MirrorPlan::default()

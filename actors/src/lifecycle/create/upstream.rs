@@ -101,7 +101,7 @@ mod tests {
             let fillers =
                 Some(catalog::Fillers { to, cleaned_at_ms, ..catalog::Fillers::begin(None, 5, 1, 0) });
             let partitions = vec![catalog::model::MirrorPartition { fillers, ..Default::default() }];
-            awaits_cleaning(&MirrorTopic { status, partitions, ..Default::default() }, 100)
+            awaits_cleaning(&MirrorTopic { status, partitions: partitions.into(), ..Default::default() }, 100)
         };
         assert!(waits(MirrorStatus::Active, None, None));
         assert!(waits(MirrorStatus::Active, None, Some(99)));
@@ -111,7 +111,10 @@ mod tests {
         assert!(!waits(MirrorStatus::Stopped, None, None));
         let fillers = Some(catalog::Fillers::begin(None, 5, 1, 101));
         let partitions = vec![catalog::model::MirrorPartition { fillers, ..Default::default() }];
-        assert!(!awaits_cleaning(&MirrorTopic { partitions, ..Default::default() }, 100), "they are newer");
+        assert!(
+            !awaits_cleaning(&MirrorTopic { partitions: partitions.into(), ..Default::default() }, 100),
+            "they are newer"
+        );
     }
 
     #[test]

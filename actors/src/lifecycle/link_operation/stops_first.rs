@@ -45,8 +45,12 @@ mod tests {
             (MirrorStatus::Stopped, 5_001, 1, false),
         ] {
             let partitions = vec![MirrorPartition::default(); partitions];
-            let mirror =
-                MirrorTopic { status, partitions, stop: Some(stop.clone()), ..MirrorTopic::default() };
+            let mirror = MirrorTopic {
+                status,
+                partitions: partitions.into(),
+                stop: Some(stop.clone()),
+                ..MirrorTopic::default()
+            };
             let mut link = fixture::link(&[]);
             link.mirrors.insert("orders".into(), Arc::new(mirror));
             assert_eq!(has_many_stops(&link, now_ms), goes_first);

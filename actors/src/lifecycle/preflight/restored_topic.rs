@@ -36,8 +36,8 @@ pub fn validate<'a>(
             let mirror = MirrorTopic {
                 name: name.as_str().into(),
                 replication_factor: new.replication_factor,
-                configs: new.configs.clone(),
-                partitions: vec![Default::default(); new.partitions as usize],
+                configs: new.configs.clone().into(),
+                partitions: vec![Default::default(); new.partitions as usize].into(),
                 ..MirrorTopic::default()
             };
             match create::configs::create(destination, &mirror, &include, true).await {

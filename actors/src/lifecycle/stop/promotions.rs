@@ -373,7 +373,7 @@ mod tests {
     fn chunks_are_bounded_and_cover_every_topic() {
         let mut promotions = [2_000, 3_000, 1, 6_000, 1, 1].map(|count| {
             let partitions = vec![catalog::model::MirrorPartition::default(); count];
-            let mirror = Arc::new(MirrorTopic { partitions, ..MirrorTopic::default() });
+            let mirror = Arc::new(MirrorTopic { partitions: partitions.into(), ..MirrorTopic::default() });
             Promotion { mirror, ..Promotion::default() }
         });
         let lengths: Vec<_> = split_into_chunks(&mut promotions).iter().map(|chunk| chunk.len()).collect();

@@ -109,8 +109,8 @@ fn an_inherited_retention_returns_to_the_brokers_after_the_temporary_policy() {
         [("cleanup.policy", "compact"), ("retention.ms", "5"), (topic::inherited::KEY, "retention.ms")];
     let prefix = Some(catalog::Prefix { log_start: 9, settled: true });
     let mirror = MirrorTopic {
-        configs: topic::values(&configs(&created)),
-        partitions: vec![catalog::model::MirrorPartition { prefix, ..Default::default() }],
+        configs: topic::values(&configs(&created)).into(),
+        partitions: vec![catalog::model::MirrorPartition { prefix, ..Default::default() }].into(),
         ..MirrorTopic::default()
     };
     let temporary = configs(&temporary_cleanup_policy::CONFIGS);

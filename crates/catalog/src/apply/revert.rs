@@ -168,7 +168,7 @@ impl Catalog {
 impl MirrorTopic {
     /// A topic that keeps its records still lacks what its earlier mirror has left out.
     fn inherit_omissions(&mut self, stopped: &MirrorTopic) {
-        for (partition, before) in self.partitions.iter_mut().zip(stopped.partitions.clone()) {
+        for (partition, before) in self.partitions.iter_mut().zip(stopped.partitions.to_vec()) {
             partition.prefix = before.prefix;
             partition.lost = before.lost;
             partition.keyless = before.keyless;

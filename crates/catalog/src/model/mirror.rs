@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::persistent::Shared;
 use super::{Assignment, Failure, MirrorPartition, NodeId, TopicId};
 use crate::adoption::ExistingTopicState;
 use crate::events::History;
@@ -68,14 +69,14 @@ pub struct MirrorTopic {
     pub destination_topic_id: TopicId,
     pub replication_factor: Option<i16>,
     /// The configs that the user set at creation. They apply on top of the synced configs.
-    pub configs: BTreeMap<String, String>,
+    pub configs: Shared<BTreeMap<String, String>>,
     pub status: MirrorStatus,
     pub status_since_ms: i64,
     pub producer: Option<ProducerIdentity>,
     /// Set while the mirror is stopping and after it has stopped.
     pub stop: Option<Stop>,
     /// The partitions, indexed by partition number.
-    pub partitions: Vec<MirrorPartition>,
+    pub partitions: Shared<Vec<MirrorPartition>>,
     /// The recent status changes.
     pub history: History,
     /// Set if a failback created this mirror.

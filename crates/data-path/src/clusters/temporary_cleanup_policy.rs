@@ -120,7 +120,8 @@ mod tests {
         let mut mirror = MirrorTopic::clone(&fixture::link(&[("state", partitions)]).mirrors["state"]);
         mirror.configs = [("cleanup.policy", "compact"), ("retention.ms", "7000")]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into();
+            .into_iter()
+            .collect();
         mirror
     }
 

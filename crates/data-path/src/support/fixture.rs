@@ -27,7 +27,7 @@ pub fn mirror(name: &str, partitions: Vec<MirrorPartition>) -> MirrorTopic {
         destination_topic_id: TopicId([8; 16]),
         status: MirrorStatus::Active,
         producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
-        partitions,
+        partitions: partitions.into(),
         ..MirrorTopic::default()
     }
 }

@@ -38,7 +38,8 @@ fn link(mirrors: usize, configs: &[(&str, &str)]) -> Link {
             source_topic: name.clone(),
             status: MirrorStatus::Active,
             producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
-            partitions: vec![MirrorPartition { assignment: Some(OWNER), ..MirrorPartition::default() }],
+            partitions: vec![MirrorPartition { assignment: Some(OWNER), ..MirrorPartition::default() }]
+                .into(),
             ..MirrorTopic::default()
         };
         (name, Arc::new(mirror))

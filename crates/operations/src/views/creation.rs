@@ -8,7 +8,7 @@ use settings::topic::synced_topic_configs;
 /// Returns the mirror's configs that neither follow the source nor are held by Lockstep.
 pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {
     let synced = synced_topic_configs(&link.configs);
-    let mut configs = mirror.configs.clone();
+    let mut configs = (*mirror.configs).clone();
     configs.retain(|key, _| {
         !(synced.contains(key)
             || settings::topic::ALWAYS.contains(&key.as_str())

@@ -180,7 +180,7 @@ mod tests {
             ..Default::default()
         };
         let mirror = MirrorTopic {
-            partitions: vec![partition(9), Default::default(), partition(5)],
+            partitions: vec![partition(9), Default::default(), partition(5)].into(),
             ..Default::default()
         };
         let (leaders, followers) = fillers(&mirror, 0);

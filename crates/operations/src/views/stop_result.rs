@@ -148,7 +148,7 @@ mod tests {
             status: MirrorStatus::Stopped,
             status_since_ms: 5_000,
             stop: Some(stop),
-            partitions: vec![MirrorPartition::default(); 2],
+            partitions: vec![MirrorPartition::default(); 2].into(),
             writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
             ..MirrorTopic::default()
         }

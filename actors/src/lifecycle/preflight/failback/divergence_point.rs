@@ -274,8 +274,11 @@ mod tests {
             reversal: None,
             is_wave: false,
         };
-        let mut stopped =
-            MirrorTopic { stop: Some(stop), partitions: vec![Default::default(); 2], ..Default::default() };
+        let mut stopped = MirrorTopic {
+            stop: Some(stop),
+            partitions: vec![Default::default(); 2].into(),
+            ..Default::default()
+        };
         assert!(!has_left_out(&stopped));
         let partitions = [vec![], vec![2..4, 6..8]].map(|left_out| SealedPartition {
             end: 10,

@@ -66,7 +66,7 @@ async fn an_allow_waits_for_a_deny_that_another_node_writes() {
         let local = fixture::link(&[("a", vec![fixture::owned_by(HERE, false)])]).mirrors;
         let link = Arc::make_mut(catalog.links.get_mut(&world.key.link).expect("a link"));
         let remote = link.mirrors.get_mut(&world.key.topic).expect("a mirror");
-        Arc::make_mut(remote).partitions = vec![fixture::owned_by(NodeId(2), false)];
+        Arc::make_mut(remote).partitions = vec![fixture::owned_by(NodeId(2), false)].into();
         link.mirrors.extend(local);
     });
     world.source.set(&[EVERY_READ, GROUP, DENY]);

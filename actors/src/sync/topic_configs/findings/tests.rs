@@ -106,7 +106,7 @@ fn the_first_check_compares_with_the_creation_and_needs_the_source() {
     for (source, risks) in [(Some(""), &[ForeignConfig][..]), (Some(COMPACT), &[]), (None, &[])] {
         let mut checked = Checked::new("");
         checked.mirror().facts = Arc::default();
-        checked.mirror().configs = values(DEFAULTS);
+        checked.mirror().configs = values(DEFAULTS).into();
         assert_eq!(checked.check(&reading(source, COMPACT), NextStep::Sync), risks);
     }
 }
@@ -180,7 +180,7 @@ fn lower_durability_is_chosen_only_as_far_as_an_operator_set_it() {
         let mut checked = Checked::new("");
         checked.0.configs = values(link);
         checked.mirror().replication_factor = factor;
-        checked.mirror().configs = values(own);
+        checked.mirror().configs = values(own).into();
         let mut found = reading(None, "");
         found.destination.1 = TopicLayout { replicas, min_in_sync: Some(min), ..LAYOUT };
         checked.check(&found, NextStep::Nothing);

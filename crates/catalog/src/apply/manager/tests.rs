@@ -76,7 +76,7 @@ fn the_first_manager_waits_for_all_nodes_and_invalidates_their_epochs() {
     let mut catalog = fleet(1);
     let assignment = Some(Assignment { node: NODES[1], epoch: 7, unclean: false });
     let mirror = MirrorTopic {
-        partitions: vec![MirrorPartition { assignment, ..Default::default() }],
+        partitions: vec![MirrorPartition { assignment, ..Default::default() }].into(),
         ..Default::default()
     };
     catalog.link_mut(&id(0)).unwrap().mirrors.insert("t".into(), Arc::new(mirror));

@@ -247,11 +247,11 @@ fn with_mirrors(topics: &[&str]) -> Catalog {
         source_topic_id: TopicId([1; 16]),
         destination_topic_id: TopicId([2; 16]),
         replication_factor: None,
-        configs: BTreeMap::new(),
+        configs: Default::default(),
         status: MirrorStatus::Paused,
         status_since_ms: 7,
         producer: Some(ProducerIdentity { producer_id: 5, producer_epoch: 1 }),
-        partitions: vec![MirrorPartition::default()],
+        partitions: vec![MirrorPartition::default()].into(),
         ..MirrorTopic::default()
     };
     let link = Link {

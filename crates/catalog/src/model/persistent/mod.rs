@@ -6,6 +6,7 @@
 
 mod iter;
 mod set;
+mod shared;
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub use iter::{Change, Changes, Iter, Keys, Values};
 pub use set::PersistentSet;
+pub use shared::Shared;
 
 /// The entries in one node of the tree. A change copies this many, and a comparison reads this many on each level.
 const NODE_ENTRIES_MAX: usize = 32;

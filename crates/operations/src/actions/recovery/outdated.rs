@@ -83,7 +83,7 @@ mod tests {
             let mirror = MirrorTopic {
                 name: name.into(),
                 producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
-                partitions: vec![Default::default()],
+                partitions: vec![Default::default()].into(),
                 ..MirrorTopic::default()
             };
             link.mirrors.insert(name.into(), Arc::new(mirror));

@@ -48,7 +48,7 @@ impl World {
                 source_topic: name.clone(),
                 status: MirrorStatus::Active,
                 producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
-                partitions: vec![MirrorPartition { assignment, ..Default::default() }],
+                partitions: vec![MirrorPartition { assignment, ..Default::default() }].into(),
                 facts: Arc::new(TopicFacts { destination: Some(Default::default()), ..Default::default() }),
                 writers: Writers { fence: FenceDecision::NotNeeded, ..Default::default() },
                 ..Default::default()

@@ -50,7 +50,7 @@ impl Case {
                 source_topic: (*name).into(),
                 status: MirrorStatus::Active,
                 producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
-                partitions: vec![MirrorPartition { assignment, ..Default::default() }],
+                partitions: vec![MirrorPartition { assignment, ..Default::default() }].into(),
                 facts: Arc::new(TopicFacts { destination: Some(Default::default()), ..Default::default() }),
                 writers: Writers { fence: FenceDecision::NotNeeded, ..Default::default() },
                 ..Default::default()
