@@ -80,7 +80,8 @@ declare_keys! {
             Key::integer("replica.fetch.response.max.bytes", 8 * MIB, (64 * KIB, 64 * MIB));
         /// The number of bytes that a source broker waits for before it responds to a fetch.
         FETCH_MIN_BYTES = Key::integer("replica.fetch.min.bytes", 1, (1, i32::MAX as i64));
-        /// The longest time that a source broker waits for `replica.fetch.min.bytes`.
+        /// The longest time that a source broker waits for `replica.fetch.min.bytes`. While both keys have their
+        /// defaults, a link with more than 5,000 partitions waits up to three times as long.
         FETCH_WAIT_MAX_MS = Key::integer("replica.fetch.wait.max.ms", 500, (0, 30_000));
         /// With `auto`, small batches that are already waiting are merged into one. Offsets, keys, values,
         /// timestamps and headers do not change. With `off`, batches are never merged.
@@ -152,6 +153,7 @@ declare_keys! {
         /// The interval between two rounds of the offset sync. While a link of thousands of topics gains hundreds more,
         /// a shorter interval grows to at most 5 s. Unless the key is set, a link with more than 5,000 partitions has
         /// a round every 1.5 to 4 s, and checks unchanged groups at the destination every 20 to 80 s instead of 10 s.
+        /// While its mirrors are set up or stopped, its rounds can be up to 20 s apart.
         OFFSET_SYNC_MS = Key::integer("consumer.offset.sync.ms", 1_000, ONE_SECOND_TO_ONE_DAY).live();
         /// `no-rewind` keeps a destination offset that is ahead of the source's, unless Lockstep committed it.
         /// `source` overwrites it with the source's offset. `keep-destination` is like `no-rewind`, and also keeps
