@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// Has the methods and the encoding of `T`. The first mutable access after a clone copies the value.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
 pub struct Shared<T: Eq>(Arc<T>);
 
 impl<T: Eq> Deref for Shared<T> {
