@@ -99,7 +99,7 @@ impl LinkTask for AclTask {
         if is_urgent || is_turning || is_new_manager || catalog.is_finishing_revert(link) {
             return Schedule::Every(NEW_MIRROR_INTERVAL);
         }
-        // The link of the last round keeps its own copy of each mirror that has changed, so an equivalent one replaces it.
+        // The old link keeps outdated mirrors in memory. The current link replaces it if no change affects the ACLs.
         if self.slowdown > 1
             && self.link_of_last_round.as_ref().is_some_and(|before| !affects_acls(link, before))
         {

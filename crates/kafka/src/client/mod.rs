@@ -50,7 +50,7 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_secs(2);
 /// sends three requests.
 const PERMITS_PER_BROKER: usize = 32;
 
-/// The limit for the frame buffers that a client reuses. A node has many clients, so only a link's credit raises it.
+/// The initial limit for the frame buffers that a client reuses. A client that fetches many records gets a higher one.
 const FRAME_BYTES_MAX: usize = 1024 * 1024;
 
 /// A client for one Kafka cluster. It is cheap to clone, and all clones share their connections.

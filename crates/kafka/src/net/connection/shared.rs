@@ -175,7 +175,7 @@ impl Shared {
     /// Closes the connection unless it is already closed. This fails all requests in flight and aborts the
     /// connection's tasks, which closes the stream.
     pub fn close(&self, cause: Error) {
-        // Only the first request has asked for that list. The others can succeed on a new connection.
+        // An oversized list is the response to the oldest request. The other requests can succeed on a new connection.
         let (mut error_of_first, cause) = match cause {
             Error::ListTooLarge { .. } => (Some(cause.clone()), self.closed_error(cause)),
             _ => (None, cause),
