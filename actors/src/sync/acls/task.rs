@@ -130,7 +130,7 @@ impl LinkTask for AclTask {
         }
         self.round_time = began.elapsed();
         self.state.is_settled &= !problems::has_link_error(&found);
-        self.slowdown = LinkSize::of_pair(&applied.catalog, link).slowdown(link, ACL_SYNC_MS.name);
+        self.slowdown = LinkSize::for_acl_sync(&applied.catalog, link).slowdown(link, ACL_SYNC_MS.name);
         // The other kinds of error are results of the comparison.
         let has_failed = found
             .iter()

@@ -21,10 +21,13 @@ impl LinkSize {
         Self::of_partitions(link.mirrors.values().map(|mirror| mirror.partitions.len()).sum())
     }
 
-    /// Returns the largest size among the link and its opposite links. A standby link has no mirrors, but its syncs read
-    /// the same groups and ACLs.
-    pub fn of_pair(catalog: &Catalog, link: &Link) -> Self {
-        catalog.routes().opposite(link).map(Self::of).fold(Self::of(link), Self::max)
+    /// Returns the size that paces the ACL sync. A link without mirrors takes the size of its largest opposite link,
+    /// because it reads the same ACLs.
+    pub fn for_acl_sync(catalog: &Catalog, link: &Link) -> Self {
+        if !link.mirrors.is_empty() {
+            return Self::of(link);
+        }
+        catalog.routes().opposite(link).map(Self::of).fold(Self::SMALL, Self::max)
     }
 
     pub fn of_partitions(count: usize) -> Self {
@@ -62,6 +65,22 @@ mod tests {
         assert_eq!(LinkSize::of(&link).slowdown(&link, "acl.sync.ms"), 2);
         link.configs.insert("acl.sync.ms".into(), "5000".into());
         assert_eq!(LinkSize::of(&link).slowdown(&link, "acl.sync.ms"), 1);
+    }
+
+    #[test]
+    fn a_large_opposite_link_slows_the_acl_sync_only_of_a_link_without_mirrors() {
+        let large = fixture::link(&[("orders", vec![owned_by(HERE, false); 2 * PARTITIONS_PER_STEP])]);
+        let mut back = Link {
+            source_cluster_id: large.destination_cluster_id.clone(),
+            destination_cluster_id: large.source_cluster_id.clone(),
+            ..Link::default()
+        };
+        let mut catalog = Catalog::default();
+        catalog.links.insert(large.id.clone(), large.into());
+        assert_eq!(LinkSize::for_acl_sync(&catalog, &back).factor(), 2);
+
+        back.mirrors = fixture::link(&[("payments", vec![owned_by(HERE, false)])]).mirrors;
+        assert_eq!(LinkSize::for_acl_sync(&catalog, &back), LinkSize::SMALL);
     }
 
     #[test]
