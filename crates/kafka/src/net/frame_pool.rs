@@ -1,4 +1,4 @@
-//! The pool that reuses the buffers of response frames.
+//! The pool that reuses the buffers of Fetch responses.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -109,15 +109,23 @@ impl FramePool {
     /// Returns `UnexpectedEof` if the stream ends inside the frame, or any other error of the stream.
     pub async fn read<S: AsyncRead + Unpin>(&self, stream: &mut S, length: usize) -> std::io::Result<Bytes> {
         if length < POOLED_BYTES_MIN {
-            let mut buffer = Vec::with_capacity(length);
-            fill(&mut buffer, stream, length, length).await?;
-            return Ok(Bytes::from(buffer));
+            return read_unpooled(stream, length).await;
         }
         let mut frame = self.take(length);
         let retained = frame.retained_bytes;
         fill(&mut frame.buffer, stream, length, retained).await?;
         Ok(Bytes::from_owner(frame))
     }
+}
+
+/// Reads a frame into a buffer of its own, which is freed with the frame.
+pub(super) async fn read_unpooled<S: AsyncRead + Unpin>(
+    stream: &mut S,
+    length: usize,
+) -> std::io::Result<Bytes> {
+    let mut buffer = Vec::with_capacity(length.min(PREALLOCATED_BYTES_MAX));
+    fill(&mut buffer, stream, length, length).await?;
+    Ok(Bytes::from(buffer))
 }
 
 /// Reads `length` bytes into the buffer, which grows to at most `capacity_max`.

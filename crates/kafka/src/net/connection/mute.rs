@@ -35,6 +35,7 @@ pub(super) struct RequestKind {
     /// The request changes the cluster, so the time at which the broker executes it matters.
     pub is_write: bool,
     is_produce: bool,
+    pub(super) is_fetch: bool,
     is_heartbeat: bool,
     /// What the response lists, if its size grows with the cluster.
     pub(super) lists: Option<&'static str>,
@@ -87,6 +88,7 @@ impl RequestKind {
             quota,
             is_write,
             is_produce: key == ApiKey::Produce as i16,
+            is_fetch: key == K::Fetch as i16,
             is_heartbeat: key == K::ApiVersions as i16,
             lists: super::lists::subject(key),
         }

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::transfer::Measured;
 use super::{Gate, OutgoingRequest, RequestKind, SentRequest, Shared, WriteTiming, WriterCommand};
 use crate::error::Error;
-use crate::net::frame::FramePool;
+use crate::net::frame_pool::{FramePool, read_unpooled};
 use crate::net::tls;
 
 /// The size of the read buffer. A small response needs one system call, and a large response bypasses the
@@ -262,13 +262,20 @@ async fn read_response<S: AsyncRead + Unpin>(
         return Err(protocol_error(reason.into()));
     }
     shared.check_list_length(length)?;
-    let limit = shared.state.lock().in_flight.front().map(|w| w.frame_bytes_max);
-    let limit = limit.ok_or_else(|| protocol_error(format!("an unsolicited frame of {length} bytes")))?;
+    let request = shared.state.lock().in_flight.front().map(|w| (w.frame_bytes_max, w.kind));
+    let (limit, kind) =
+        request.ok_or_else(|| protocol_error(format!("an unsolicited frame of {length} bytes")))?;
     let length = usize::try_from(length).ok().filter(|l| (4..=limit).contains(l)).ok_or_else(|| {
         protocol_error(format!("a frame of {length} bytes where 4 to {limit} were expected"))
     })?;
     let mut stream = Measured::begin(stream, &shared.received, length);
-    let mut frame = frames.read(&mut stream, length).await.map_err(|e| shared.stream_error(e))?;
+    // Other large responses come in rare bursts, after which their buffers would stay idle in the pool.
+    let frame = if kind.is_fetch {
+        frames.read(&mut stream, length).await
+    } else {
+        read_unpooled(&mut stream, length).await
+    };
+    let mut frame = frame.map_err(|e| shared.stream_error(e))?;
     let correlation_id = frame.get_i32();
     let waiting = {
         let mut state = shared.state.lock();
