@@ -34,7 +34,7 @@ pub(super) async fn find_late_start(
     wanted_from: &[i64],
 ) -> Result<Option<String>, ReadError> {
     let wanted = |index: i32| wanted_from.get(index as usize).copied().unwrap_or(0);
-    let mut in_doubt = BTreeMap::clone(&topic.partitions);
+    let mut in_doubt = topic.partitions.as_ref().clone();
     in_doubt.retain(|index, _| starts.get(index).is_some_and(|start| *start > wanted(*index)));
     let logs = partition_leaders::log_ends(source, name, &in_doubt).await;
     let logs = logs.map_err(|error| ReadError::Retriable(format!("source: {error}")))?;
@@ -62,7 +62,7 @@ pub(super) async fn remembered_producers(
     topic: &TopicMetadata,
     starts: &EmptyStarts,
 ) -> Result<BTreeSet<i64>, Error> {
-    let mut partitions = BTreeMap::clone(&topic.partitions);
+    let mut partitions = topic.partitions.as_ref().clone();
     partitions.retain(|index, _| starts.contains_key(index));
     let read = |connection: Connection, index: i32, _: i32| async move {
         describe_producers(&connection, name, index).await

@@ -135,7 +135,7 @@ pub(crate) async fn resolve_start_offsets(
         None => return Err(format!("the source returned no metadata for topic '{topic}'")),
     };
     let mut all = BTreeMap::new();
-    for (index, _) in found.partitions.range(..partitions(mirror)) {
+    for index in found.partitions.keys().filter(|index| **index < partitions(mirror)) {
         all.insert(*index, catalog_partition(catalog, key, *index)?);
     }
     Arc::make_mut(&mut found.partitions)

@@ -34,7 +34,7 @@ pub mod text;
 pub use auth::login_context::LoginContext;
 pub use auth::sasl::{BearerToken, bearer_token};
 pub use client::Client;
-pub use client::metadata::{Metadata, PartitionMetadata, TopicMetadata};
+pub use client::metadata::{Metadata, PartitionMap, PartitionMetadata, TopicMetadata};
 pub use client::tls_export::{TlsPem, tls_as_pem};
 pub use config::material::decrypt_private_key;
 pub use config::{ClientConfig, ConfigError};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka::api::offsets::{self, LogEnds};
 use kafka::client::confirm::{self, ConfirmTimeouts};
-use kafka::{Client, Connection, Error, ErrorCode, Metadata, PartitionMetadata, TopicMetadata};
+use kafka::{Client, Connection, Error, ErrorCode, Metadata, PartitionMap, PartitionMetadata, TopicMetadata};
 use tokio::time::Instant;
 
 use crate::support::concurrency;
@@ -61,7 +61,7 @@ where
 pub async fn query_all<T, F>(
     client: &Client,
     topic: &str,
-    partitions: &BTreeMap<i32, PartitionMetadata>,
+    partitions: &PartitionMap,
     request: impl Fn(Connection, i32, i32) -> F,
 ) -> Result<BTreeMap<i32, T>, Error>
 where
@@ -157,7 +157,7 @@ where
 pub async fn log_ends(
     client: &Client,
     topic: &str,
-    partitions: &BTreeMap<i32, PartitionMetadata>,
+    partitions: &PartitionMap,
 ) -> Result<BTreeMap<i32, LogEnds>, Error> {
     query_all(client, topic, partitions, |connection, index, leader_epoch| async move {
         offsets::log_ends(&connection, topic, index, leader_epoch).await

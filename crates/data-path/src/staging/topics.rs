@@ -141,7 +141,7 @@ pub async fn check_usable(client: &Client, name: &str) -> Result<(), String> {
         let topic = partition_leaders::topic(client, name).await?;
         let trim =
             |connection, index, _| async move { offsets::delete_records(&connection, name, index, 0).await };
-        let first = if can_trim { topic.partitions.first_key_value() } else { None };
+        let first = if can_trim { topic.partitions.first() } else { None };
         partition_leaders::query_each(client, name, first, trim).await
     };
     partition_leaders::retry_on(&NOT_KNOWN_YET, MISSING_AFTER, trim_nothing).await.map_err(|error| {

@@ -155,7 +155,8 @@ struct AppenderTask {
     window: SendWindow,
     /// The end of the latest long mute, in milliseconds since the Unix epoch.
     long_mute_until_ms: i64,
-    queues: BTreeMap<QueueKey, QueueEntry>,
+    /// The entries are boxed, because the nodes of a map are often half empty.
+    queues: BTreeMap<QueueKey, Box<QueueEntry>>,
     ready: ReadyQueues,
     /// The queues that have pending data and are waiting for earlier requests to expire.
     waiting: BTreeSet<QueueKey>,
@@ -241,7 +242,7 @@ impl AppenderTask {
                     leader_epoch,
                     is_ready: false,
                 };
-                self.queues.insert(key, entry);
+                self.queues.insert(key, Box::new(entry));
             }
             AppenderCommand::Close { key, run } => {
                 if let Some(entry) = self.queues.get_mut(&key).filter(|e| e.owner.run == run) {

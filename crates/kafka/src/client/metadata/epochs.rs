@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{Metadata, PartitionMetadata};
+use super::{Metadata, PartitionMap};
 
 /// A topic is forgotten when no broker has reported its remembered epochs for this long. That removes deleted
 /// topics, and lets a client follow a cluster whose metadata was restored from a backup.
@@ -32,7 +32,7 @@ pub(crate) struct HighestEpochs {
 
 #[derive(Debug)]
 struct TopicEpochs {
-    partitions: Arc<BTreeMap<i32, PartitionMetadata>>,
+    partitions: Arc<PartitionMap>,
     reported_at: Instant,
 }
 

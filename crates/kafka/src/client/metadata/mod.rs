@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::messages::MetadataResponse;
+use litemap::LiteMap;
 use uuid::Uuid;
 
 use crate::error::ErrorCode;
@@ -66,8 +67,11 @@ pub struct TopicMetadata {
     pub topic_id: Uuid,
     pub is_internal: bool,
     /// The partitions by index. The readings of one client share them while they do not change.
-    pub partitions: Arc<BTreeMap<i32, PartitionMetadata>>,
+    pub partitions: Arc<PartitionMap>,
 }
+
+/// Most topics have so few partitions that a `BTreeMap` would be mostly empty.
+pub type PartitionMap = LiteMap<i32, PartitionMetadata>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
@@ -99,7 +103,8 @@ impl From<MetadataResponse> for Metadata {
                 if let Some(code) = ErrorCode::of(t.error_code) {
                     return Some((name, Err(code)));
                 }
-                let partitions = t.partitions.into_iter().map(|p| {
+                let mut partitions = PartitionMap::with_capacity(t.partitions.len());
+                partitions.extend(t.partitions.into_iter().map(|p| {
                     let partition = PartitionMetadata {
                         leader: (p.leader_id.0 >= 0).then_some(p.leader_id.0),
                         leader_epoch: p.leader_epoch,
@@ -107,8 +112,8 @@ impl From<MetadataResponse> for Metadata {
                         in_sync_replicas: p.isr_nodes.iter().map(|b| b.0).collect(),
                     };
                     (p.partition_index, partition)
-                });
-                let partitions = Arc::new(partitions.collect());
+                }));
+                let partitions = Arc::new(partitions);
                 Some((
                     name,
                     Ok(TopicMetadata { topic_id: t.topic_id, is_internal: t.is_internal, partitions }),
