@@ -1,4 +1,4 @@
-//! Decides which offsets a late group gets on promoted topics. It never replaces another client's commit.
+//! Decides which offsets a late group gets on promoted topics. It keeps each commit that it recognises as a client's.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! `link sync-offsets --late`: copies the offsets that a group has committed at the source since its topics were
-//! promoted (ADR 9). This is an exception of CT-3, and it never replaces another client's commit.
+//! promoted (ADR 9). This is an exception of CT-3.
 
 use std::collections::BTreeMap;
 

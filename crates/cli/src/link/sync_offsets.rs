@@ -32,7 +32,7 @@ pub struct SyncOffsets {
     #[arg(long, value_name = "GROUP")]
     reset: Vec<String>,
     /// Instead, copy what this group has committed at the source since its topics were promoted. Stop the group
-    /// first. Its own commits at the destination stay
+    /// first. Its own commits at the destination stay, except for lower ones without a leader epoch in a reversed topic
     #[arg(long, value_name = "GROUP", conflicts_with = "reset")]
     late: Option<String>,
     /// With --late, show the offsets without changing anything
