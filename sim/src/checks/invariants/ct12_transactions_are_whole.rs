@@ -111,7 +111,9 @@ impl<'a> Claim<'a> {
     fn add_sealed(&mut self, mirror: &'a MirrorTopic, destination: &State) {
         let (topic, Some(sealed)) = (&*mirror.name, &mirror.cut.sealed) else { return };
         for (index, partition) in (0..).zip(&sealed.partitions) {
-            let rest = destination.partition(topic, index).map_or(0, |found| found.log.end())..partition.end;
+            // The claim was read up to the high watermark, which trails the log end while followers stall.
+            let replicated = destination.partition(topic, index).map_or(0, |found| found.high_watermark());
+            let rest = replicated..partition.end;
             let kept = rest.filter(|offset| !partition.left_out.iter().any(|range| range.contains(offset)));
             self.records.entry((topic, index)).or_default().extend(kept);
         }
