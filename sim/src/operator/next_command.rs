@@ -156,7 +156,9 @@ impl CommandGenerator {
             .iter()
             .find(|to| !catalog.links.values().any(|l| *l.destination == *to.name))
         {
-            let asks_brokers = self.rng.percent(50);
+            // Each validation of the unreachable cluster can take seconds, for which a transition's schedule has no room.
+            let has_time = self.driver.is_none() || to.name != UNREACHABLE.name;
+            let asks_brokers = self.rng.percent(50) && has_time;
             return Some(ApiRequest::create_link(&SOURCE, to, &self.link_configs, asks_brokers));
         }
         if let Some(request) = self.removal(catalog) {
