@@ -9,9 +9,10 @@ use tikv_jemallocator::Jemalloc;
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
-/// A background thread returns unused pages to the kernel after two seconds, even while the node is idle. The
-/// number of arenas is fixed, so that memory use does not grow with the number of cores.
-const OPTIONS: &CStr = c"background_thread:true,dirty_decay_ms:2000,muzzy_decay_ms:0,narenas:4";
+/// A background thread returns unused pages to the kernel within half a second, even while the node is idle. An operation
+/// on a large link frees memory so fast that a longer delay raises the peak. The number of arenas is fixed, so that memory
+/// use does not grow with the number of cores.
+const OPTIONS: &CStr = c"background_thread:true,dirty_decay_ms:500,muzzy_decay_ms:0,narenas:4";
 
 /// Overrides jemalloc's weak symbol `const char *malloc_conf`, which `tikv-jemalloc-sys` prefixes with
 /// `_rjem_`. The options are in the source because `cargo install --git` does not read `.cargo/config.toml`.

@@ -16,7 +16,7 @@ fn the_binary_sets_its_own_allocator_options() {
         .skip(1)
         .map_while(|line| line.strip_prefix("<jemalloc>: -- Set conf value: "))
         .collect();
-    let expected = ["background_thread:true", "dirty_decay_ms:2000", "muzzy_decay_ms:0", "narenas:4"];
+    let expected = ["background_thread:true", "dirty_decay_ms:500", "muzzy_decay_ms:0", "narenas:4"];
     assert_eq!(accepted, expected, "{report}");
 }
 
