@@ -67,7 +67,12 @@ fn run(scenario: &Scenario, release: &Release<'_>) -> Result<()> {
     clusters.check_mirroring("after the loss of a volume")?;
     drop(clusters);
 
-    release.0.run("helm uninstall lockstep --wait --cascade foreground; find volumes -mindepth 2 -delete")?;
+    // `helm uninstall --wait` can fail long before its timeout, while the pods are still terminating.
+    release.0.run(
+        "helm uninstall lockstep
+         kubectl wait --for delete pod/lockstep-0 pod/lockstep-1 pod/lockstep-2 --timeout 4m
+         find volumes -mindepth 2 -delete",
+    )?;
     release.install("current", "")?;
     release.wait_for_fleet(3, 0).context("a new installation of this build")
 }
