@@ -1,4 +1,5 @@
-//! A small Kafka client for the benchmarks. It manages topics, reads log end offsets and writes single batches.
+//! A small Kafka client for the benchmarks. It manages topics and quotas, reads log end offsets and writes single
+//! batches.
 
 mod transactions;
 
@@ -6,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
@@ -13,8 +15,9 @@ use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsRe
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
-    MetadataRequest, ProduceRequest, TopicName, TransactionalId,
+    AlterClientQuotasRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
+    IncrementalAlterConfigsRequest, ListOffsetsRequest, MetadataRequest, ProduceRequest, TopicName,
+    TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
 use test_client::BlockingConnection;
@@ -25,6 +28,7 @@ const METADATA_VERSION: i16 = 4;
 const LIST_OFFSETS_VERSION: i16 = 2;
 const CREATE_TOPICS_VERSION: i16 = 4;
 const ALTER_CONFIGS_VERSION: i16 = 0;
+const ALTER_QUOTAS_VERSION: i16 = 0;
 const DELETE_TOPICS_VERSION: i16 = 1;
 
 const CLIENT_ID: &str = "lockstep-bench";
@@ -118,6 +122,19 @@ impl Client {
         {
             ensure!(result.error_code == 0, "reset {key} of {topic}: error {}", result.error_code);
         }
+        Ok(())
+    }
+
+    /// Sets a client id's quota `key`, such as `producer_byte_rate`.
+    pub fn set_quota(&mut self, client_id: &str, key: &str, bytes_per_second: u64) -> Result<()> {
+        let entity =
+            EntityData::default().with_entity_type(text("client-id")).with_entity_name(Some(text(client_id)));
+        let change = OpData::default().with_key(text(key)).with_value(bytes_per_second as f64);
+        let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![change]);
+        let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
+        let response = self.0.call(ALTER_QUOTAS_VERSION, &request).context("alter a client quota")?;
+        let result = response.entries.first().context("the AlterClientQuotas response is empty")?;
+        ensure!(result.error_code == 0, "set {key} of {client_id}: error {}", result.error_code);
         Ok(())
     }
 

@@ -5,7 +5,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use harness::kafka::admin::set_quota;
 use test_client::batch::Record;
 
 use super::{PARTITIONS, RECORD_BYTES, ScaleOutBench, record};
@@ -29,9 +28,10 @@ impl ScaleOutBench<'_> {
             ("producer_byte_rate", self.destination.address.clone()),
         ];
         for (key, address) in quotas {
-            set_quota(&address, "lockstep", key, quota as f64)?;
+            let mut admin = Client::open(&address)?;
+            admin.set_quota("lockstep", key, quota)?;
             let (lag, backlog_rate) = self.copy_beside_live_topic(&key.replace('_', "-"))?;
-            set_quota(&address, "lockstep", key, UNLIMITED_BYTES_PER_SECOND as f64)?;
+            admin.set_quota("lockstep", key, UNLIMITED_BYTES_PER_SECOND)?;
             let what = format!("Worst lag of a live topic under `{key}`");
             let share = backlog_rate / quota as f64;
             let result = format!("{:.1} s, and the backlog gets {share:.2} of the quota", lag.as_secs_f64());
