@@ -44,8 +44,8 @@ const ADDITIONS: [(Tier, &str); 3] = [
     (
         Tier::Full,
         "the long tests of the crates and on Kafka, upgrades from the releases, other brokers, systemd and \
-         Kubernetes, the long simulation, the packages, the other feature set and the API documentation: \
-         cargo xtask test --full",
+         Kubernetes, the long simulation, the packages, the tests of the other feature set and the API \
+         documentation: cargo xtask test --full",
     ),
     (
         Tier::Nightly,
@@ -180,6 +180,8 @@ fn run_kafka(runner: &Runner, installs: bool) -> Result<()> {
     // nextest from starting.
     let mut background = simulations(Build::Dev(features), &sim::BESIDE_KAFKA);
     background.push(Step::Clippy(features));
+    // No other step of this tier compiles the features that the README's commands use.
+    background.push(Step::Clippy(Features::Plain));
     beside(
         || runner.run(&background),
         || runner.run(&[Step::DeployFiles, Step::ApiCompatibility, Step::BrokerTests, Step::EveryFeature]),
