@@ -1,7 +1,7 @@
 //! Records the steps and tests that have passed, each with the checksum of its inputs.
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -37,7 +37,14 @@ impl Progress {
         self.passed.get(name) == Some(&checksum)
     }
 
+    /// Adds a pass to those in the file, because another run may have recorded passes meanwhile.
     pub fn record(&mut self, name: &str, checksum: u32) -> Result<()> {
+        let lock_path = self.file.with_extension("lock");
+        let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
+        lock.lock().with_context(|| format!("lock {}", lock_path.display()))?;
+        if let Some(recorded) = Progress::read(self.file.clone())? {
+            self.passed = recorded.passed;
+        }
         self.passed.insert(name.to_owned(), checksum);
         self.save()
     }
@@ -84,5 +91,20 @@ mod tests {
         assert!(!Progress::read(file()).unwrap().unwrap().has_passed("lints", 1));
         fs::write(file(), "{").unwrap();
         assert!(Progress::read(file()).is_err());
+    }
+
+    #[test]
+    fn two_runs_at_once_keep_the_passes_of_both() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = || folder.path().join("progress.json");
+        let mut first = Progress::new(file(), 77);
+        first.record("lints", 1).unwrap();
+        let mut second = Progress::read(file()).unwrap().unwrap();
+        first.record("lints", 2).unwrap();
+        second.record("data", 3).unwrap();
+
+        let both = Progress::read(file()).unwrap().unwrap();
+        assert!(both.has_passed("lints", 2));
+        assert!(both.has_passed("data", 3));
     }
 }
