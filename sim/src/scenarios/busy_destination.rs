@@ -36,6 +36,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 const QUOTA_PERCENT: u64 = 50;
 /// The quota starts after Lockstep has estimated the brokers' capacity.
 const QUOTA_FROM: Duration = Duration::from_secs(8);
+/// A node paces its backlogs below a quota, and not by the governor's floor. It pauses them for up to 12 s, and gives the
+/// pacing up after 30 s of further throttling (ADR 34). The clients and the quota stay this much longer.
+const QUOTA_PACING: Duration = Duration::from_secs(12 + 30);
 const THROTTLE_TIME_MS: u16 = 20;
 
 /// The backlog has about 80 MB, in batches that each keep a broker busy for a while.
@@ -66,7 +69,11 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
         ..SourceTopic::plain("topic-1", PAUSE)
     };
     let partitions = Side::Destination.spec().hosts.len() as i32;
-    let busy = Duration::from_secs(rng.between(LEAVE_S));
+    let mut busy = Duration::from_secs(rng.between(LEAVE_S));
+    let has_quota = rng.percent(QUOTA_PERCENT);
+    if has_quota {
+        busy += QUOTA_PACING;
+    }
     let topic = SourceTopic { partitions, ..SourceTopic::plain("clients", PAUSE) };
     SimOptions {
         busy,
@@ -76,15 +83,17 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
         },
         topics: vec![backlog],
         request_timeout_ms: REQUEST_TIMEOUT_MS,
-        busy_destination: Some(BusyDestination {
-            topic,
-            quota: rng.percent(QUOTA_PERCENT).then_some(QUOTA_FROM..busy),
-        }),
+        busy_destination: Some(BusyDestination { topic, quota: has_quota.then_some(QUOTA_FROM..busy) }),
         ..options.minimal()
     }
 }
 
 impl BusyDestination {
+    /// Returns the only period in which mirroring may stay below its minimum rate.
+    pub fn quota_pacing(&self) -> Option<Range<Duration>> {
+        self.quota.as_ref().map(|quota| quota.start..quota.start + QUOTA_PACING)
+    }
+
     /// Each broker works on one Produce request after the other, whoever sent it.
     pub fn limit_brokers(&self, destination: &SimCluster, time: &SimTime) {
         destination.create_topics(std::slice::from_ref(&self.topic));

@@ -1,6 +1,7 @@
 //! LV-3: while mirroring catches up, it and the destination's clients do not starve each other. The check
 //! applies only in the busy-destination scenario, because brokers have no throughput limit elsewhere.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use super::Invariant;
@@ -19,13 +20,19 @@ const FLOOR_BYTES_PER_SECOND: u64 = 1024 * 1024;
 const SPAN: Duration = Duration::from_secs(5);
 /// A margin for the batch, of at most one megabyte, that may be in flight when a span ends.
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
+/// The longest pause of a backlog under a quota (ADR 34).
+const PAUSE_MAX: Duration = Duration::from_secs(12);
 
 #[derive(Default)]
 pub struct NoStarvation {
+    /// This period does not count towards the length of a span. It is empty in a run without a quota.
+    quota_pacing: Range<Duration>,
     /// How long clients' requests took since mirroring began to catch up.
     latencies: Vec<Duration>,
     /// The start of the current span and the bytes mirrored by then, while mirroring catches up.
     span: Option<(Duration, u64)>,
+    /// The time of the last append, and the bytes mirrored by then.
+    last_append: (Duration, u64),
 }
 
 impl Invariant for NoStarvation {
@@ -44,6 +51,20 @@ impl Invariant for NoStarvation {
 }
 
 impl NoStarvation {
+    pub fn new(quota_pacing: Option<Range<Duration>>) -> Self {
+        Self { quota_pacing: quota_pacing.unwrap_or_default(), ..Self::default() }
+    }
+
+    fn check_pause(&mut self, now: Duration, mirrored_bytes: u64) -> Result<(), String> {
+        let (appended_at, bytes_before) = self.last_append;
+        if mirrored_bytes != bytes_before {
+            self.last_append = (now, mirrored_bytes);
+        } else if now > appended_at + PAUSE_MAX + IN_FLIGHT_MARGIN {
+            return Err(format!("nothing was mirrored to a busy destination for more than {PAUSE_MAX:?}"));
+        }
+        Ok(())
+    }
+
     fn check_throughput(&mut self, logs: &ClusterLogs<'_>) -> Result<(), String> {
         let mirrored_bytes: u64 =
             logs.checked_mirror_logs().map(|mirror_log| mirror_log.partition.log.stored_bytes()).sum();
@@ -53,11 +74,14 @@ impl NoStarvation {
             let latencies = std::mem::take(&mut self.latencies);
             return if self.span.take().is_some() { check_client_latency(latencies) } else { Ok(()) };
         }
-        let (since, before) = *self.span.get_or_insert((logs.at, mirrored_bytes));
-        if logs.at < since + SPAN {
+        self.check_pause(logs.at, mirrored_bytes)?;
+        let paced = logs.at.min(self.quota_pacing.end).saturating_sub(self.quota_pacing.start);
+        let now = logs.at - paced;
+        let (since, before) = *self.span.get_or_insert((now, mirrored_bytes));
+        if now < since + SPAN {
             return Ok(());
         }
-        self.span = Some((logs.at, mirrored_bytes));
+        self.span = Some((now, mirrored_bytes));
         check_mirrored_bytes(mirrored_bytes - before)
     }
 }
@@ -84,4 +108,18 @@ fn check_mirrored_bytes(bytes: u64) -> Result<(), String> {
         "{bytes} bytes were mirrored to a busy destination within {SPAN:?}, and the minimum \
      is {floor}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_append_ends_a_pause() {
+        let mut check = NoStarvation::default();
+        let readings = [(5, 100), (17, 100), (18, 200), (30, 200), (32, 200)];
+        let passes =
+            readings.map(|(second, bytes)| check.check_pause(Duration::from_secs(second), bytes).is_ok());
+        assert_eq!(passes, [true, true, true, true, false]);
+    }
 }
