@@ -11,8 +11,9 @@ pub fn run() -> Result<()> {
     format()?;
     lints(Features::Plain)?;
     let binaries = build::unit_tests(Features::Plain)?;
-    crate_tests::run(&binaries, Selection::Tools)?;
-    crate_tests::run(&binaries, Selection::Quick)
+    let run_unrecorded = |selection| crate_tests::run(&binaries, selection, |_| false, |_| Ok(()));
+    run_unrecorded(Selection::Tools)?;
+    run_unrecorded(Selection::Quick)
 }
 
 pub fn format() -> Result<()> {

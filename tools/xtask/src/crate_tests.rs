@@ -52,16 +52,33 @@ fn long_tests() -> impl Iterator<Item = (&'static str, &'static str)> {
 }
 
 /// Runs one test binary at a time, because some tests have deadlines. Each binary uses all cores.
-pub fn run(binaries: &[TestBinary], selection: Selection) -> Result<()> {
+///
+/// Each binary has its own pass. Its file name has Cargo's hash of its features and dependencies, so the two feature
+/// sets share the passes of the binaries that they have in common.
+pub fn run(
+    binaries: &[TestBinary],
+    selection: Selection,
+    has_passed: impl Fn(&str) -> bool,
+    record: impl Fn(&str) -> Result<()>,
+) -> Result<()> {
     let selected =
         Vec::from_iter(binaries.iter().filter_map(|tests| Some((tests, selection.filters(tests)?))));
     ensure!(!selected.is_empty(), "the build produced no tests");
     let mut failures = Vec::new();
     for (tests, filters) in selected {
+        let file_name = tests.path.file_name().unwrap_or_default().display();
+        let pass = [file_name.to_string(), filters.join(" ")].join(" ");
+        if has_passed(&pass) {
+            eprintln!("> {file_name}: passed earlier with the same sources");
+            continue;
+        }
         let mut command = Command::new(&tests.path);
         command.arg("--quiet").args(filters).current_dir(&tests.folder);
-        if let Err(error) = exec::run_within(&mut command, TEST_BINARY_LIMIT) {
-            failures.push(format!("the tests '{}' of {}: {error:#}", tests.name, tests.folder.display()));
+        match exec::run_within(&mut command, TEST_BINARY_LIMIT) {
+            Ok(()) => record(&pass)?,
+            Err(error) => {
+                failures.push(format!("the tests '{}' of {}: {error:#}", tests.name, tests.folder.display()));
+            }
         }
     }
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
@@ -70,6 +87,7 @@ pub fn run(binaries: &[TestBinary], selection: Selection) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
     use std::fs;
 
     use harness::workspace_root;
@@ -93,6 +111,23 @@ mod tests {
         assert!(
             workspace_root().join("actors/tests/fleet").join(REQUEST_BUDGETS.trim_end_matches(':')).is_dir()
         );
+    }
+
+    #[test]
+    fn a_binary_runs_again_only_after_a_failure_or_with_other_filters() {
+        let binaries =
+            ["true", "false"].map(|path| TestBinary { path: path.into(), ..binary("consensus", "it") });
+        let passes = RefCell::new(Vec::new());
+        let has_passed = |name: &str| passes.borrow().contains(&name.to_owned());
+        let record = |name: &str| {
+            passes.borrow_mut().push(name.to_owned());
+            Ok(())
+        };
+        for (selection, count) in [(Selection::Quick, 1), (Selection::Quick, 1), (Selection::Unoptimised, 2)]
+        {
+            assert!(run(&binaries, selection, has_passed, record).is_err());
+            assert_eq!(passes.borrow().len(), count);
+        }
     }
 
     /// A renamed test would silently lengthen every run again. A filter also skips each test whose name it begins.

@@ -118,10 +118,10 @@ impl Runner {
             Step::ApiDocumentation => check::docs()?,
             Step::OtherLinters => linters::run()?,
             Step::LinterSamples => linters::check_samples()?,
-            Step::ToolTests(_) => self.run_crate_tests(Selection::Tools)?,
-            Step::QuickCrateTests(_) => self.run_crate_tests(Selection::Quick)?,
-            Step::CrateTests(_) => self.run_crate_tests(Selection::Unoptimised)?,
-            Step::RequestBudgets => self.run_crate_tests(Selection::RequestBudgets)?,
+            Step::ToolTests(_) => self.run_crate_tests(step, Selection::Tools)?,
+            Step::QuickCrateTests(_) => self.run_crate_tests(step, Selection::Quick)?,
+            Step::CrateTests(_) => self.run_crate_tests(step, Selection::Unoptimised)?,
+            Step::RequestBudgets => self.run_crate_tests(step, Selection::RequestBudgets)?,
             Step::BrokerTests => exec::run(&mut self.nextest(step, Tests::Crates, &[])?)?,
             Step::Demo(_) => {
                 // The demo fails unless its mirror has every record of its source.
@@ -155,9 +155,12 @@ impl Runner {
         Ok(left_out)
     }
 
-    fn run_crate_tests(&self, selection: Selection) -> Result<()> {
+    fn run_crate_tests(&self, step: &Step, selection: Selection) -> Result<()> {
         let binaries = lock(&self.last_build).tests.clone();
-        crate_tests::run(&binaries, selection)
+        let checksum = step.checksum(&self.sources);
+        let has_passed = |name: &str| lock(&self.progress).has_passed(name, checksum);
+        let record = |name: &str| lock(&self.progress).record(name, checksum);
+        crate_tests::run(&binaries, selection, has_passed, record)
     }
 
     /// Runs the tests that have not passed with their module's present sources, and records each pass at once.
