@@ -10,7 +10,7 @@ use harness::workspace_root;
 use crate::{checkouts, exec, nextest};
 
 /// The commits of all releases, oldest first.
-pub const COMMITS: [&str; 4] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"];
+pub const COMMITS: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
 /// The release from which the package and the pods are upgraded, which is 0.3.0.
 const DEPLOYED_COMMIT: &str = COMMITS[3];
 /// The test module that needs all released binaries.

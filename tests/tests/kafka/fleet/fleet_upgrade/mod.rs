@@ -64,6 +64,7 @@ impl Release {
             Some("0.1.0") => 17,
             Some("0.2.0") => 19,
             Some("0.3.0") => 20,
+            Some("0.4.0") => 21,
             _ => bail!("the command level of {version:?} is unknown. Add it to `Release::new`"),
         };
         Ok(Release { binary, level })

@@ -62,7 +62,7 @@ fn upgrades_keep_the_fleet() {
 #[test]
 fn the_released_charts_upgrade_with_their_values() {
     with_kubernetes("chart-releases", |plane| {
-        for commit in ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"] {
+        for commit in ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"] {
             let mut archive = Command::new("git");
             archive.current_dir(workspace_root()).args(["archive", "--prefix=lockstep/", "--output"]);
             stdout(
