@@ -12,6 +12,9 @@ use serde::{Deserialize, Serialize};
 pub struct Progress {
     #[serde(skip)]
     file: PathBuf,
+    /// True until a new check has replaced the file.
+    #[serde(skip)]
+    is_new: bool,
     pub seed: u64,
     /// The name of a step or a test includes the seed if the result depends on it.
     passed: BTreeMap<String, u32>,
@@ -20,7 +23,7 @@ pub struct Progress {
 impl Progress {
     /// Returns a check in which nothing has passed. Saving it replaces the previous one.
     pub fn new(file: PathBuf, seed: u64) -> Progress {
-        Progress { file, seed, passed: BTreeMap::new() }
+        Progress { file, is_new: true, seed, passed: BTreeMap::new() }
     }
 
     /// Returns the check that `file` records, if the file exists.
@@ -37,16 +40,27 @@ impl Progress {
         self.passed.get(name) == Some(&checksum)
     }
 
-    /// Adds a pass to those in the file, because another run may have recorded passes meanwhile.
     pub fn record(&mut self, name: &str, checksum: u32) -> Result<()> {
+        self.save_with(Some((name.to_owned(), checksum)))
+    }
+
+    pub fn save(&mut self) -> Result<()> {
+        self.save_with(None)
+    }
+
+    /// Reads the file again first, because another run may have recorded passes meanwhile.
+    fn save_with(&mut self, pass: Option<(String, u32)>) -> Result<()> {
         let lock_path = self.file.with_extension("lock");
         let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
         lock.lock().with_context(|| format!("lock {}", lock_path.display()))?;
-        if let Some(recorded) = Progress::read(self.file.clone())? {
+        if !self.is_new
+            && let Some(recorded) = Progress::read(self.file.clone())?
+        {
             self.passed = recorded.passed;
         }
-        self.passed.insert(name.to_owned(), checksum);
-        self.save()
+        self.is_new = false;
+        self.passed.extend(pass);
+        self.write()
     }
 
     /// Returns the tests that are recorded under `prefix` with the checksum that they have now.
@@ -58,7 +72,7 @@ impl Progress {
     }
 
     /// The rename keeps the file whole if the run is killed.
-    pub fn save(&self) -> Result<()> {
+    fn write(&self) -> Result<()> {
         let unfinished = self.file.with_extension("new");
         fs::write(&unfinished, serde_json::to_vec_pretty(self)?)
             .and_then(|()| fs::rename(&unfinished, &self.file))
@@ -101,6 +115,7 @@ mod tests {
         first.record("lints", 1).unwrap();
         let mut second = Progress::read(file()).unwrap().unwrap();
         first.record("lints", 2).unwrap();
+        second.save().unwrap();
         second.record("data", 3).unwrap();
 
         let both = Progress::read(file()).unwrap().unwrap();

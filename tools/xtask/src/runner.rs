@@ -38,7 +38,7 @@ struct LastBuild {
 }
 
 impl Runner {
-    pub fn new(sources: Snapshot, progress: Progress) -> Result<Runner> {
+    pub fn new(sources: Snapshot, mut progress: Progress) -> Result<Runner> {
         progress.save()?;
         Ok(Runner {
             sources,
