@@ -67,6 +67,7 @@ pub enum Command {
 /// Kafka's tools, named like its scripts without `kafka-` and `.sh`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Tool {
+    Acls,
     Configs,
     ConsoleConsumer,
     ConsoleProducer,
@@ -79,6 +80,7 @@ pub enum Tool {
 impl Tool {
     fn class(self) -> &'static str {
         match self {
+            Tool::Acls => "org.apache.kafka.tools.AclCommand",
             Tool::Configs => "org.apache.kafka.tools.ConfigCommand",
             Tool::ConsoleConsumer => "org.apache.kafka.tools.consumer.ConsoleConsumer",
             Tool::ConsoleProducer => "org.apache.kafka.tools.ConsoleProducer",
