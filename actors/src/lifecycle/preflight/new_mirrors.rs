@@ -7,10 +7,10 @@ use catalog::ownership::RECORD_PREFIX;
 use catalog::topic_checks::TopicLayout;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use data_path::clusters::capabilities::weaker_guarantees;
-use data_path::clusters::{self, partition_leaders, temporary_cleanup_policy};
+use data_path::clusters::{self, gap_sample, partition_leaders, temporary_cleanup_policy};
 use data_path::config::link::GapFill;
 use data_path::config::topic::left_out::LeftOut;
-use data_path::config::topic::{Values, durability, values};
+use data_path::config::topic::{Values, durability, is_compacted, values};
 use futures_util::future::BoxFuture;
 use kafka::api::topics::TopicAdminError;
 use kafka::{Client, ErrorCode, TopicMetadata};
@@ -115,7 +115,7 @@ impl NewMirrors<'_> {
         drafts.read_each(|topic| self.validate(topic, rule, &synced)).await;
         if at_destination.capabilities.marker_obstacle().is_some() {
             let samples = Semaphore::new(SAMPLES_AT_ONCE);
-            drafts.read_each(|topic| self.sample_gaps(&mut topic.plan, &samples)).await;
+            drafts.read_each(|topic| self.sample_gaps(topic, &samples)).await;
         }
 
         let filled = drafts.names(|topic| {
@@ -129,7 +129,7 @@ impl NewMirrors<'_> {
         drafts.decide(|Draft { request, plan, left_out, .. }| {
             plan.destination_brokers = brokers;
             plan.weaker_guarantees.clone_from(&guarantees);
-            at_destination.check_plan(plan, GapFill::from_configs(&link.configs).for_mirror(&draft(plan)))?;
+            at_destination.check_plan(plan, self.fill_method(plan))?;
             plan.warnings.extend(replicas::warning(link, plan));
             configs::accept(plan, request, &self.destination_name(), std::mem::take(left_out))
         });
@@ -250,10 +250,25 @@ impl NewMirrors<'_> {
             .await
     }
 
-    async fn sample_gaps(&self, plan: &mut MirrorPlan, samples: &Semaphore) -> Result<(), PreflightError> {
-        let _permit = samples.acquire().await;
-        Box::pin(plan.sample_gaps(self.source, self.destination)).await;
+    /// Samples a topic for a destination without markers. The sample must be complete if a gap would rule out the mirror.
+    async fn sample_gaps(&self, topic: &mut Draft<'_>, samples: &Semaphore) -> Result<(), PreflightError> {
+        let Draft { plan, source, .. } = topic;
+        if !self.fill_method(plan).uses_markers(is_compacted(&plan.topic_configs)) {
+            let _permit = samples.acquire().await;
+            Box::pin(plan.sample_gaps(self.source, self.destination)).await;
+            return Ok(());
+        }
+        // A complete sample reads all its partitions at once, so a slow source completes one topic after another.
+        let _permits = samples.acquire_many(plan.partitions.min(gap_sample::PARTITIONS_MAX as u32)).await;
+        let brokers = self.destination.listed_brokers().len();
+        let sample =
+            gap_sample::complete_estimate(self.source, &plan.source_topic, source, plan.backlogs(), brokers);
+        plan.gaps = Box::pin(sample).await.map_err(|error| unreachable(&self.source_name(), &error))?;
         Ok(())
+    }
+
+    fn fill_method(&self, plan: &MirrorPlan) -> GapFill {
+        GapFill::from_configs(&self.link.configs).for_mirror(&draft(plan))
     }
 
     pub(super) fn source_name(&self) -> String {

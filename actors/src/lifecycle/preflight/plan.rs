@@ -1,6 +1,7 @@
 //! The plan for creating a mirror, with estimates of how long its gaps take to fill.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use catalog::command::NewMirror;
@@ -51,8 +52,12 @@ pub struct MirrorPlan {
 
 impl MirrorPlan {
     pub(super) async fn sample_gaps(&mut self, source: &kafka::Client, destination: &kafka::Client) {
-        let logs = self.source_logs.iter().map(|log| log.first_offset..log.end_offset).collect();
-        self.gaps = gap_sample::estimate(source, destination, &self.source_topic, logs).await;
+        self.gaps = gap_sample::estimate(source, destination, &self.source_topic, self.backlogs()).await;
+    }
+
+    /// Returns the offsets to mirror, indexed by partition.
+    pub(super) fn backlogs(&self) -> Vec<Range<i64>> {
+        self.source_logs.iter().map(|log| log.first_offset..log.end_offset).collect()
     }
 
     /// Records the existing destination topic in the plan. An adopted topic continues from its log end and

@@ -14,6 +14,7 @@ mod cuts;
 mod errors;
 mod events;
 mod failback;
+mod gap_samples;
 mod group_offsets;
 mod lacks;
 mod link_clients;
