@@ -42,7 +42,7 @@ impl Retention {
 pub struct Evidence {
     /// The source has a record with a timestamp at these offsets that `retention.ms` still covers.
     pub has_unexpired_record: bool,
-    /// The source has a record without a timestamp at these offsets.
+    /// The source has a record without a timestamp at these offsets, and this mirror has copied it.
     pub has_undated_record: bool,
     /// The source has any record at these offsets.
     pub has_record: bool,

@@ -87,9 +87,12 @@ impl<'a> EvidenceReader<'a> {
             has_unexpired_record = found.await?.is_some_and(|offset| missing.contains(&offset));
         }
         let created = mirror.history.front().filter(|first| first.change.from.is_none());
+        // The age of the mirror and its markers say nothing about the segments that the topic had before.
+        let adopted_end = mirror.adopted_end(at.partition as u32);
+        let mut mirrored = sample.iter().filter(|header| header.last_offset() >= adopted_end);
         Ok(Evidence {
             has_unexpired_record,
-            has_undated_record: sample.iter().any(|header| header.max_timestamp < 0),
+            has_undated_record: mirrored.any(|header| header.max_timestamp < 0),
             has_record: !sample.is_empty() || !is_complete,
             mirror_is_young: created.is_some_and(|created| is_kept(created.at_ms)),
             mirror_has_markers: mirror

@@ -6,6 +6,7 @@
 
 mod decision;
 mod evidence;
+mod first_starts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,6 +25,7 @@ use kafka::{Client, Error};
 
 use self::decision::Retention;
 use self::evidence::EvidenceReader;
+use self::first_starts::FirstStarts;
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::read;
 use crate::sync::is_checked_by;
@@ -57,6 +59,7 @@ type Decisions = BTreeMap<TopicPartition, Decided>;
 #[derive(Default)]
 pub struct EarlyDeletionWatch {
     decisions: Decisions,
+    first_starts: FirstStarts,
 }
 
 impl LinkTask for EarlyDeletionWatch {
@@ -69,7 +72,7 @@ impl LinkTask for EarlyDeletionWatch {
 
     async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let metadata = context.clusters.metadata();
-        let suspects = suspects(context, link, &metadata).await;
+        let suspects = suspects(context, link, &metadata, &mut self.first_starts).await;
         let current: BTreeSet<&TopicPartition> = suspects.iter().map(|suspect| &suspect.mirror).collect();
         self.decisions.retain(|mirror, _| current.contains(mirror));
         examine_suspects(context, link, &metadata, &suspects, &mut self.decisions).await;
@@ -78,25 +81,28 @@ impl LinkTask for EarlyDeletionWatch {
 }
 
 /// Compares log starts. A partition whose leader does not respond is left for the next round.
-async fn suspects(context: &LinkContext, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
-    let mut watched = Vec::new();
-    for topic in link.mirrors.values().filter(|mirror| is_checked_by(link, mirror, context.node)) {
+async fn suspects(
+    context: &LinkContext,
+    link: &Link,
+    metadata: &LinkMetadata,
+    first_starts: &mut FirstStarts,
+) -> Vec<Suspect> {
+    let topics: Vec<_> =
+        link.mirrors.values().filter(|mirror| is_checked_by(link, mirror, context.node)).collect();
+    first_starts.keep_only(&topics);
+    let mut partitions = Vec::new();
+    for topic in topics {
         let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
-        watched.extend(healthy.map(|(index, partition)| {
-            // The log of an adopted or reversed topic may have started anywhere below its end at that time.
-            let first_wanted = partition.prefix.map_or(0, |p| p.log_start).max(topic.adopted_end(index));
-            let suspect = Suspect {
-                topic: topic.clone(),
-                source: topic_partition(&topic.source_topic, index),
-                mirror: topic_partition(&topic.name, index),
-                missing: None,
-                reported: partition.deleted_early.map(|deleted| deleted.from..deleted.to),
-            };
-            (suspect, first_wanted)
+        partitions.extend(healthy.map(|(index, partition)| Suspect {
+            topic: topic.clone(),
+            source: topic_partition(&topic.source_topic, index),
+            mirror: topic_partition(&topic.name, index),
+            missing: None,
+            reported: partition.deleted_early.map(|deleted| deleted.from..deleted.to),
         }));
     }
     // The mirrors are read first. A source that deletes between the two reads then never appears to be behind.
-    let mirrors = watched.iter().map(|(suspect, _)| &suspect.mirror).collect();
+    let mirrors = partitions.iter().map(|suspect| &suspect.mirror).collect();
     let (mirror_starts, _) = log_offsets::list(
         context.clusters.destination(),
         &metadata.destination,
@@ -104,10 +110,15 @@ async fn suspects(context: &LinkContext, link: &Link, metadata: &LinkMetadata) -
         OffsetKind::LogStart,
     )
     .await;
-    watched.retain(|(suspect, first_wanted)| {
-        suspect.reported.is_some()
-            || mirror_starts.get(&suspect.mirror).is_some_and(|start| start > first_wanted)
-    });
+    let mut watched = Vec::new();
+    for suspect in partitions {
+        let Some(&log_start) = mirror_starts.get(&suspect.mirror) else { continue };
+        let first_wanted =
+            first_starts.first_wanted(&suspect.topic, suspect.mirror.partition as u32, log_start);
+        if suspect.reported.is_some() || log_start > first_wanted {
+            watched.push((suspect, first_wanted));
+        }
+    }
     let sources = watched.iter().map(|(suspect, _)| &suspect.source).collect();
     let (source_starts, _) =
         log_offsets::list(context.clusters.source(), &metadata.source, &sources, OffsetKind::LogStart).await;

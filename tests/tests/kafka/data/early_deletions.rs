@@ -31,6 +31,7 @@ fn a_mirror_keeps_what_its_source_keeps_or_reports_the_range() {
             let results = [
                 prefix_fillers_leave_undated_records_alone(&mut fixture).context("prefix fillers"),
                 early_deletions_are_reported(&mut fixture).context("the report"),
+                adopted_records_are_watched(&mut fixture).context("an adopted topic"),
                 gap_fillers_have_no_timestamp(&mut fixture).context("gap fillers"),
             ];
             let failures: Vec<String> =
@@ -54,6 +55,16 @@ fn wait_for_ends(fixture: &LinkFixture, topic: &str, wanted: (i64, i64)) -> Resu
         .with_context(|| {
             format!("the mirror of '{topic}' has {:?}, not {wanted:?}", mirror_ends(fixture, topic))
         })
+        .map(drop)
+}
+
+fn reported(fixture: &LinkFixture, topic: &str) -> Option<Value> {
+    Some(fixture.node.mirror_json(WEST, LINK, topic).ok()?["deleted_early"].take())
+}
+
+fn wait_for_report(fixture: &LinkFixture, topic: &str, wanted: Value) -> Result<()> {
+    poll_until(LIMIT, POLL, || reported(fixture, topic).filter(|found| *found == wanted))
+        .with_context(|| format!("'{topic}' reports {:?}, not {wanted}", reported(fixture, topic)))
         .map(drop)
 }
 
@@ -130,13 +141,6 @@ fn early_deletions_are_reported(fixture: &mut LinkFixture) -> Result<()> {
         delete_records(&west, topic, &[(0, 100)])?;
     }
 
-    let reported = |bridge: &LinkFixture, topic: &str| -> Option<Value> {
-        Some(bridge.node.mirror_json(WEST, LINK, topic).ok()?["deleted_early"].take())
-    };
-    let wait_for_report = |bridge: &LinkFixture, topic: &str, wanted: Value| {
-        poll_until(LIMIT, POLL, || reported(bridge, topic).filter(|found| *found == wanted))
-            .with_context(|| format!("'{topic}' reports {:?}, not {wanted}", reported(bridge, topic)))
-    };
     let from = |first: i64| json!([{"partition": 0, "first_offset": first, "last_offset": 99}]);
     for topic in early {
         wait_for_report(fixture, topic, from(0))?;
@@ -166,6 +170,33 @@ fn early_deletions_are_reported(fixture: &mut LinkFixture) -> Result<()> {
         log.lines().filter(|line| line.contains("WARN") && line.contains(WARNING)).collect();
     ensure!(warnings.len() == early.len(), "each topic must be logged once: {warnings:#?}");
     Ok(())
+}
+
+/// The topic lacks its first 20 records before the adoption, which is no deletion by the mirror.
+fn adopted_records_are_watched(fixture: &mut LinkFixture) -> Result<()> {
+    let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
+    let range = |first: i64, last: i64| json!([{"partition": 0, "first_offset": first, "last_offset": last}]);
+    let timestamp_ms = now_ms();
+    for (cluster, topic) in [(&east, "adopted"), (&west, "adopted"), (&east, "copied")] {
+        create_topic(cluster, topic, 1, &[])?;
+        write_values(cluster, topic, 0, &[b"value".as_slice(); 100], timestamp_ms)?;
+    }
+    delete_records(&west, "adopted", &[(0, 20)])?;
+    fixture.node.cli(&["mirror", "create", "adopted", "--link", LINK, "--adopt", "--yes"])?;
+    write(fixture, "adopted", 10, timestamp_ms)?;
+    wait_for_ends(fixture, "adopted", (20, 110))?;
+    // The report of a later mirror proves that the log start of the adopted topic has been read.
+    fixture.mirror(&["copied"])?;
+    wait_for_ends(fixture, "copied", (0, 100))?;
+    delete_records(&west, "copied", &[(0, 1)])?;
+    wait_for_report(fixture, "copied", range(0, 0))?;
+
+    delete_records(&west, "adopted", &[(0, 50)])?;
+    wait_for_report(fixture, "adopted", range(20, 49))?;
+    fixture.node.sigterm()?;
+    delete_records(&west, "adopted", &[(0, 60)])?;
+    fixture.node.restart()?;
+    wait_for_report(fixture, "adopted", range(20, 59))
 }
 
 /// The source's marker has a timestamp. The filler in its place must not pass that on to the mirror's segment.

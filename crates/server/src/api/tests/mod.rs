@@ -11,6 +11,7 @@ mod config_defaults;
 mod configs;
 mod confluent;
 mod cuts;
+mod early_deletions;
 mod errors;
 mod events;
 mod failback;

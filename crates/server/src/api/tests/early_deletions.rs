@@ -1,0 +1,55 @@
+//! A topic that already had records when it became a mirror reports their deletion like that of mirrored records.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{MIRRORS, TestNode};
+
+const LINK: &str = "/lockstep/v1/clusters/west/links/east-west";
+/// The link's manager compares the log starts at least twice in this time.
+const ROUNDS: Duration = Duration::from_secs(40);
+
+async fn operate(node: &TestNode, verb: &str, body: Value) {
+    let started = node.post(&format!("{LINK}/operation:{verb}"), body).await;
+    assert!(started.status < 300, "{started:?}");
+    sleep(ROUNDS).await;
+}
+
+async fn active_mirror(node: &TestNode, path: &str) -> Value {
+    node.wait_for(path, |mirror| mirror["mirror_status"] == "ACTIVE").await;
+    sleep(ROUNDS).await;
+    node.get(path).await.body
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_former_source_reports_only_what_it_deletes_after_the_reversal() {
+    let node = TestNode::mirroring().await;
+    node.east().trim("orders", 0, 2);
+    operate(&node, "promote", json!({"reverse": true})).await;
+    let path = "/kafka/v3/clusters/east/links/east-west-back/mirrors/orders";
+    let mirror = active_mirror(&node, path).await;
+    assert_eq!(mirror["protection"]["level"], "PROTECTED", "{mirror:#}");
+
+    node.east().trim("orders", 0, 5);
+    let mirror = active_mirror(&node, path).await;
+    assert_eq!(mirror["deleted_early"], json!([{"partition": 0, "first_offset": 2, "last_offset": 4}]));
+    assert_eq!(mirror["protection"]["level"], "AT_RISK");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_outlasts_a_revert() {
+    let node = TestNode::mirroring().await;
+    let path = format!("{MIRRORS}/orders");
+    let expected = json!([{"partition": 0, "first_offset": 0, "last_offset": 4}]);
+    node.west().trim("orders", 0, 5);
+    assert_eq!(active_mirror(&node, &path).await["deleted_early"], expected);
+    let topic_id = node.west().topic_id("orders");
+
+    operate(&node, "failover", json!({})).await;
+    operate(&node, "revert", json!({})).await;
+    let mirror = active_mirror(&node, &path).await;
+    assert_eq!(node.west().topic_id("orders"), topic_id, "the revert keeps the topic");
+    assert_eq!(mirror["deleted_early"], expected);
+}
