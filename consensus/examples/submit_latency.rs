@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use catalog::command::NodeDescription;
 use catalog::{Action, NodeId};
 use consensus::{Consensus, Options};
 
@@ -19,7 +20,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut latencies = Vec::with_capacity(SUBMITS);
     for n in 0..SUBMITS {
         let start = Instant::now();
-        consensus.submit(Action::StartNode { node: NodeId(1), name: format!("n{n}").into() }).await?;
+        let name = format!("n{n}").into();
+        let description =
+            NodeDescription { name, address: None, level: catalog::fleet::LEVEL, version: "0".into() };
+        consensus.submit(Action::RecordStart { node: NodeId(1), description }).await?;
         latencies.push(start.elapsed());
     }
     latencies.sort();

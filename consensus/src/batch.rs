@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, CommandError, Feature, Outcome, codec};
+use catalog::{Action, CommandError, Outcome, codec};
 use futures_util::future::join_all;
 use runtime::batch::Batched;
 use tokio::time::Instant;
@@ -38,10 +38,10 @@ impl Batched for Proposal {
     }
 }
 
-fn pack(actions: Vec<Action>, supports_batches: bool) -> Vec<Proposal> {
+fn pack(actions: Vec<Action>) -> Vec<Proposal> {
     let mut proposals: Vec<Proposal> = Vec::new();
     for action in actions {
-        let is_batchable = supports_batches && action.is_batchable();
+        let is_batchable = action.is_batchable();
         let weight =
             if is_batchable { codec::encode(&action).len().max(BYTES_MAX / ACTIONS_MAX) } else { BYTES_MAX };
         match proposals.last_mut() {
@@ -58,8 +58,7 @@ fn pack(actions: Vec<Action>, supports_batches: bool) -> Vec<Proposal> {
 impl Inner {
     pub(crate) async fn submit_together(self: &Arc<Self>, actions: Vec<Action>) -> Vec<Submitted> {
         let deadline = Instant::now() + self.submit_timeout;
-        let supports_batches = self.applied.borrow().catalog.supports(Feature::Batches);
-        let proposals = pack(actions, supports_batches).into_iter();
+        let proposals = pack(actions).into_iter();
         let results = join_all(proposals.map(|proposal| self.submit_proposal(proposal, deadline))).await;
         results.into_iter().flatten().collect()
     }
@@ -79,7 +78,8 @@ impl Inner {
                         .map(|result| result.clone().map_err(SubmitError::Refused))
                         .collect();
                 }
-                // The batch was not proposed, and the reason may concern another action.
+                // The batch was not proposed, and the reason may concern another action. A fleet with an outdated
+                // member, which may be unable to decode a batch, always takes this path.
                 Err(SubmitError::Refused(_)) => {}
                 Err(error) => return vec![Err(error.clone()); proposal.actions.len()],
             }

@@ -3,6 +3,7 @@
 //!
 //! - A command reaches the log at most once. It is resent only if it was definitely not proposed.
 //! - The leader checks that every member supports the command, and adds the timestamp.
+//! - While the fleet has an [outdated member](catalog::upgrade), only the commands that complete the upgrade pass.
 //! - A later read on the same node sees the caller's write.
 
 use std::sync::Arc;
@@ -43,6 +44,8 @@ impl Inner {
         deadline: Instant,
     ) -> Result<Outcome, SubmitError> {
         loop {
+            // The Raft leader may be the outdated member, which would not refuse the command.
+            self.applied.borrow().catalog.check_upgraded(&action)?;
             let leader = self.wait_for_leader(deadline).await?;
             let attempted_at = Instant::now();
             let submitted = if leader == self.identity.node_id {
@@ -84,6 +87,16 @@ impl Inner {
         // A command proposed without a quorum would be in doubt, and would usually be lost.
         if !is_leader || self.is_transferring() || self.has_lost_quorum() {
             return SubmitOutcome::NotProposed(leader.filter(|id| *id != self.identity.node_id));
+        }
+        let upgraded = self.applied.borrow().catalog.check_upgraded(&action);
+        match (upgraded, &action) {
+            (Ok(()), _) => {}
+            (Err(notice), Action::OperatorRequest { .. } | Action::AuditedRequest { .. }) => {
+                return SubmitOutcome::Refused(notice);
+            }
+            // A task of the outdated member could take a refusal to mean that it need not record its step. This
+            // outcome makes it wait, as during an election.
+            (Err(_), _) => return SubmitOutcome::NotProposed(None),
         }
         let allowed = self.applied.borrow().catalog.may_propose(&action);
         if let Err(rejection) = allowed.and_then(|()| self.check_removal_keeps_quorum(&action)) {
@@ -285,6 +298,19 @@ mod tests {
     use catalog::NodeId;
 
     use super::*;
+
+    /// An outdated member forwards its commands without the check of `submit_entry`.
+    #[tokio::test]
+    async fn the_leader_postpones_a_task_of_an_outdated_member_and_refuses_its_operator() {
+        let node = crate::Consensus::in_memory("new").await.expect("consensus");
+        node.submit(Action::StartNode { node: NodeId(7), name: "old".into() }).await.expect("applied");
+        let propose = |action| node.inner.propose_locally(action, Instant::now() + Duration::from_secs(5));
+        let change = Action::DeleteCluster { name: "c".into() };
+        let request = Action::OperatorRequest { via_node: NodeId(7), action: Box::new(change.clone()) };
+        assert!(matches!(propose(change).await, SubmitOutcome::NotProposed(None)));
+        let SubmitOutcome::Refused(refusal) = propose(request).await else { panic!("not refused") };
+        assert!(refusal.to_string().contains("upgrade the remaining nodes"), "{refusal}");
+    }
 
     #[test]
     fn a_command_that_an_older_leader_cannot_decode_is_rejected_without_retry() {

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use catalog::{NodeId, NodeState};
+use catalog::{Node, NodeId, NodeState};
 use openraft::{LogIdOptionExt, ServerState};
 use tokio::time::timeout;
 
@@ -25,8 +25,18 @@ impl Consensus {
     /// Transfers the leadership to another voter and returns the new leader. Returns `None` if this node is
     /// not the leader or no other voter takes over. Takes at most 2.5 s.
     pub async fn yield_leadership(&self) -> Option<NodeId> {
+        self.yield_to(|_| true).await
+    }
+
+    /// Works like [`Self::yield_leadership`], but only an [outdated member](catalog::upgrade) may take over.
+    pub async fn yield_to_outdated_member(&self) -> Option<NodeId> {
+        let applied = self.watch().borrow().clone();
+        self.yield_to(|id| applied.catalog.nodes.get(&id).is_some_and(Node::is_outdated)).await
+    }
+
+    async fn yield_to(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let inner = &self.inner;
-        let successor = inner.successor()?;
+        let successor = inner.successor(is_eligible)?;
         let _guard = TransferGuard::begin(inner);
         inner.hand_over_to(successor).await
     }
@@ -50,7 +60,7 @@ impl Drop for TransferGuard<'_> {
 
 impl Inner {
     /// Returns the live voter with the most log entries, preferring voters that are not about to stop.
-    fn successor(&self) -> Option<u64> {
+    fn successor(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         if metrics.state != ServerState::Leader {
@@ -61,6 +71,7 @@ impl Inner {
             .membership_config
             .voter_ids()
             .filter(|id| *id != self.identity.node_id && self.rpc.seen_within(*id, self.lease))
+            .filter(|id| is_eligible(NodeId(*id)))
             .max_by_key(|id| (self.successor_rank(NodeId(*id)), matched.get(id).copied().flatten()))
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use catalog::command::{NewLink, NewMirror};
-use catalog::{Action, CommandError, LinkId, MirrorKey, NodeId, Outcome, TopicId};
+use catalog::{Action, CommandError, LinkId, MirrorKey, Outcome, TopicId};
 use consensus::{Consensus, SubmitError};
 use tokio::task::JoinSet;
 
@@ -65,18 +65,6 @@ async fn create_mirrors(fleet: &Fleet) -> u64 {
 #[tokio::test(start_paused = true)]
 async fn concurrent_commands_share_an_entry() {
     assert!(create_mirrors(&Fleet::of(3, 1).await).await <= 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_fleet_with_an_older_member_gets_no_batch() {
-    let fleet = Fleet::of(3, 1).await;
-    fleet
-        .leader()
-        .await
-        .submit(Action::StartNode { node: NodeId(7), name: "old".into() })
-        .await
-        .expect("admitted");
-    assert_eq!(create_mirrors(&fleet).await, u64::from(MIRRORS));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

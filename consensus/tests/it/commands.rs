@@ -117,7 +117,7 @@ async fn concurrent_submits_are_all_applied_once() {
     let tasks: Vec<_> = (0..200)
         .map(|n| {
             let consensus = consensus.clone();
-            let start = Action::StartNode { node: catalog::NodeId(9), name: format!("{n}").into() };
+            let start = action(3 * n);
             tokio::spawn(async move { consensus.submit(start).await })
         })
         .collect();

@@ -47,21 +47,6 @@ async fn a_learner_takes_commands_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leader_rejects_commands_above_a_members_level() {
-    let fleet = Fleet::of(3, 1).await;
-    // This command adds a member of level 1, like a node from before the fleet was founded.
-    let admit = Action::StartNode { node: catalog::NodeId(7), name: "node-7".into() };
-    fleet.leader().await.submit(admit).await.expect("admitted");
-    let follower = fleet.nodes[fleet.a_follower().await].get();
-    let before = fleet.leader().await.status().last_applied;
-    let of_level_2 = Action::SetNodeState { node: follower.node_id(), state: catalog::NodeState::Draining };
-    let refused = follower.submit(of_level_2).await.expect_err("refused").to_string();
-    assert!(refused.contains("'node-7'") && refused.contains("upgrade it first"), "{refused}");
-    assert_eq!(fleet.leader().await.status().last_applied, before, "nothing was proposed");
-    follower.submit(create("c")).await.expect("what all know passes");
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_follower_without_a_raft_leader_says_that_nothing_was_proposed() {
     let mut fleet = Fleet::of(3, 1).await;
     let follower = fleet.a_follower().await;

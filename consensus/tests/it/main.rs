@@ -16,3 +16,4 @@ mod replication;
 mod restart;
 mod stopping;
 mod support;
+mod upgrade;

@@ -6,7 +6,7 @@ use tempfile::TempDir;
 use tokio::time::sleep;
 
 use crate::support::disk::Disk;
-use crate::support::fleet::Fleet;
+use crate::support::fleet::{Fleet, description};
 use crate::support::{SECOND, action, catalog, commands_held, options, submit_range};
 
 #[tokio::test(start_paused = true)]
@@ -161,7 +161,7 @@ async fn a_directory_in_use_or_without_a_node_is_refused() {
     assert!(matches!(refused, RecoverError::Open(OpenError::NotBootstrapped { .. })), "{refused:?}");
 
     let node = Consensus::bootstrap(options(dir.path())).await.expect("bootstrap");
-    let start = Action::StartNode { node: node.node_id(), name: "node-a".into() };
+    let start = Action::RecordStart { node: node.node_id(), description: description(0) };
     assert_eq!(node.submit(start).await.expect("submit"), Outcome::Done);
     let refused = recover(&options(dir.path())).expect_err("refused");
     assert!(matches!(refused, RecoverError::Open(OpenError::Locked { .. })), "{refused:?}");

@@ -131,7 +131,7 @@ async fn acknowledged_commands_survive_a_power_cut_at_any_write() {
     for seed in 0..3 {
         let disk = Disk::default();
         let dir = PathBuf::from(format!("seed {seed}"));
-        let options = || consensus::Options { clock: fixed_clock(), ..options(&dir) };
+        let options = || options(&dir);
         let consensus = Consensus::bootstrap_on(disk.clone(), options()).await.expect("bootstrap");
         disk.start_crash_images(seed);
         for n in 0..150 {
@@ -157,8 +157,11 @@ async fn acknowledged_commands_survive_a_power_cut_at_any_write() {
 async fn the_log_is_purged_by_its_bytes_long_before_it_has_many_entries() {
     let dir = TempDir::new().expect("a directory");
     // A window has about 15 commands.
-    let options =
-        consensus::Options { log_window_bytes: 2_000, ..consensus::Options::new(dir.path(), "node-a") };
+    let options = consensus::Options {
+        log_window_bytes: 2_000,
+        clock: fixed_clock(),
+        ..consensus::Options::new(dir.path(), "node-a")
+    };
     let consensus = Consensus::bootstrap(options.clone()).await.expect("bootstrap");
     for first in (0..120).step_by(20) {
         submit_range(&consensus, first..first + 20).await;

@@ -101,7 +101,7 @@ pub struct NodeRow {
     /// `LIVE` if the node responds to the node that handled the request, `STARTING` if it responds but runs
     /// no mirrors yet, and `SILENT` if it does not respond.
     pub state: NodeState,
-    /// The error that caused the state `SILENT`.
+    /// The error that caused the state `SILENT`, or the upgrade for which a `STARTING` node waits.
     #[schema(required = true)]
     pub state_message: Option<String>,
     /// Present while the fleet limits the node's work, because it fell behind while other nodes did not.

@@ -200,6 +200,13 @@ pub(crate) fn role(node: &NodeRow, is_leader_gone: bool) -> String {
     }
 }
 
+/// Returns the reason why the starting nodes wait, if the fleet knows one. All of them have the same reason.
+pub(crate) fn starting_notice(nodes: &[NodeRow]) -> Option<String> {
+    let mut starting = nodes.iter().filter(|node| node.state == NodeState::Starting);
+    let reason = starting.find_map(|node| node.state_message.as_ref())?;
+    Some(format!("The upgrade is not complete: {}.", api_model::text::printable(reason)))
+}
+
 fn table(rows: &[NodeRow]) -> String {
     let is_leader_gone = is_leader_gone(rows);
     let row = |node: &NodeRow| {
@@ -218,10 +225,14 @@ fn table(rows: &[NodeRow]) -> String {
             or_dash(node.address.as_ref()),
         ]
     };
-    output::table(
+    let table = output::table(
         &["NODE", "ID", "STATE", "DUTY", "RAFT", "MIRROR PARTITIONS", "VERSION", "ADDRESS"],
         rows.iter().map(row),
-    )
+    );
+    match starting_notice(rows) {
+        Some(notice) => format!("{table}\n\n{notice}"),
+        None => table,
+    }
 }
 
 fn description(node: &NodeRow) -> String {

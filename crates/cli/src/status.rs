@@ -64,6 +64,7 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let recovery =
         lost.iter().map(|lost| format!("{}\n{}\n  {}", lost.message, printable(&lost.fix), lost.command));
     let urgent = recovery
+        .chain(super::node::starting_notice(&fleet.nodes))
         .chain(links.iter().filter_map(outage))
         .chain(blocks)
         .chain(fleet.nodes.iter().filter_map(slow_node));

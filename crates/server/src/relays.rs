@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use catalog::{Action, Feature};
+use catalog::Action;
 use consensus::{Applied, Consensus};
 use peers::dial::TcpListen;
 use peers::join::Channel;
@@ -66,7 +66,7 @@ async fn publish_address(consensus: &Consensus, address: Option<Arc<str>>) {
     let is_outdated = |now: &Arc<Applied>| {
         now.catalog.relays.node_addresses.get(&node) != address.as_ref()
             && now.catalog.nodes.contains_key(&node)
-            && now.catalog.supports(Feature::Relays)
+            && now.catalog.upgrade_notice().is_none()
     };
     while applied.wait_for(is_outdated).await.is_ok() {
         if let Err(error) = consensus.submit(Action::SetRelayAddress { node, address: address.clone() }).await

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actors::supervisor::engine::{self, Engine};
 use catalog::command::NodeDescription;
-use consensus::Consensus;
+use consensus::{Applied, Consensus};
 use operations::secrets::{FleetKeys, SecretStore};
 use operations::status::StatusCollector;
 use peers::dial::Listen;
@@ -31,6 +31,10 @@ const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Well below the time after which other nodes consider this node lost.
 const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The interval at which a node that waits for an upgrade offers its Raft leadership. It is longer than an upgraded
+/// node needs to record its start, so a fleet that starts together changes its leader rarely.
+const UPGRADE_YIELD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The components that exist before the data plane starts. Cheap to clone.
 #[derive(Clone)]
@@ -112,6 +116,22 @@ impl Wiring {
             biased;
             recorded = self.record_start(description) => recorded,
             why = self.removed(transport) => anyhow::bail!(why),
+        }
+    }
+
+    /// Waits until the fleet has no [outdated member](catalog::upgrade). Call this after the start is recorded,
+    /// because only then is the applied catalog known to be current. The catalog admits no such member afterwards.
+    ///
+    /// The node sends no heartbeats in the meantime, so an outdated coordinator moves its partitions to other nodes.
+    ///
+    /// # Errors
+    /// Fails if the node was removed or must exit.
+    pub async fn wait_for_upgrade(&self, transport: &Transport) -> anyhow::Result<()> {
+        tokio::select! {
+            biased;
+            () = wait_for_outdated_members(&self.consensus) => Ok(()),
+            why = self.removed(transport) => anyhow::bail!(why),
+            why = self.stopped() => anyhow::bail!(why),
         }
     }
 
@@ -205,6 +225,29 @@ impl Wiring {
         }
         if tokio::time::timeout(CONSENSUS_STOP_MAX, self.consensus.shutdown()).await.is_err() {
             tracing::warn!("consensus did not stop within {CONSENSUS_STOP_MAX:?}; continuing the shutdown");
+        }
+    }
+}
+
+async fn wait_for_outdated_members(consensus: &Consensus) {
+    let mut applied = consensus.watch();
+    loop {
+        let Some(notice) = applied.borrow().catalog.upgrade_notice() else { return };
+        tracing::warn!("{notice}");
+        let yielding = async {
+            loop {
+                tokio::time::sleep(UPGRADE_YIELD_INTERVAL).await;
+                // This node runs no coordinator yet, and the outdated members need one for their leases.
+                if let Some(to) = consensus.yield_to_outdated_member().await {
+                    tracing::info!(%to, "transferred the Raft leadership to a node that is not upgraded yet");
+                }
+            }
+        };
+        let has_changed = |now: &Arc<Applied>| now.catalog.upgrade_notice().as_ref() != Some(&notice);
+        tokio::select! {
+            biased;
+            true = async { applied.wait_for(has_changed).await.is_ok() } => {}
+            () = yielding => {}
         }
     }
 }

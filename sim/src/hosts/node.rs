@@ -297,6 +297,7 @@ impl NodeHost {
         if !recorded {
             wiring.record_restart(&transport, &description).await?;
         }
+        wiring.wait_for_upgrade(&transport).await?;
         let peers: Arc<dyn Call> = Arc::new(wiring.peers.clone());
         let started = Engine::start(consensus.clone(), self.clocks(), dial, peers, self.credit).await;
         let engine = started?;

@@ -9,18 +9,20 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use catalog::command::NodeDescription;
 use catalog::{Action, Catalog, Command, NodeId, Outcome};
 use consensus::{Consensus, Options};
 use runtime::clock::WallClock;
 
 /// A node that the commands start again and again: a command applied twice shows as one start
 /// too many.
-const STARTED: NodeId = NodeId(9);
+pub const STARTED: NodeId = NodeId(9);
 
 /// Command number `n` of the sequence. Each third starts a node, the others create a cluster.
 pub fn action(n: u64) -> Action {
     if n.is_multiple_of(3) {
-        return Action::StartNode { node: STARTED, name: format!("start-{n}").into() };
+        let description = NodeDescription { name: format!("start-{n}").into(), ..fleet::description(0) };
+        return Action::RecordStart { node: STARTED, description };
     }
     let configs = BTreeMap::from([
         ("bootstrap.servers".to_owned(), format!("broker-{n}:9092")),
@@ -47,9 +49,15 @@ pub fn commands_held(catalog: &Catalog) -> u64 {
     held
 }
 
-/// Returns options under which a node takes a snapshot and purges its log every few commands.
+/// Returns options under which a node takes a snapshot and purges its log every few commands. The clock is
+/// that of [`model`].
 pub fn options(dir: &Path) -> Options {
-    Options { snapshot_after_entries: 20, log_kept_entries: 5, ..Options::new(dir, "node-a") }
+    Options {
+        snapshot_after_entries: 20,
+        log_kept_entries: 5,
+        clock: fixed_clock(),
+        ..Options::new(dir, "node-a")
+    }
 }
 
 pub fn catalog(consensus: &Consensus) -> Catalog {

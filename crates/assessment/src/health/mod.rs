@@ -185,7 +185,9 @@ fn of_partition(
     let Some(owner) = owner else { return unassigned(catalog, snapshot) };
     if snapshot.starting.contains(&owner) {
         let node = node_name(catalog, owner);
-        return Health::Undetermined.because(format!("node {node} is starting and does not run mirrors yet"));
+        let cause = catalog.upgrade_notice().map(|notice| format!(": {notice}")).unwrap_or_default();
+        return Health::Undetermined
+            .because(format!("node {node} is starting and does not run mirrors yet{cause}"));
     }
     if !is_mirrored {
         return Health::Waiting.because(format!("the mirror is {}", mirror.display_status()));

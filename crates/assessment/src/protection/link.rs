@@ -111,8 +111,7 @@ pub(super) fn not_checked(Facts { catalog, link, snapshot }: Facts<'_>) -> impl 
         }
         Some(_) => Some(Finding::new(ClusterUnusable, "the nodes cannot use both clusters")),
     };
-    let upgrade = (!catalog.supports(Feature::Risks))
-        .then_some("most risks are not looked for until every node runs this version");
+    let upgrade = catalog.upgrade_notice();
     outage.into_iter().chain(upgrade.map(|detail| Finding::new(NotChecked, detail).independent()))
 }
 

@@ -63,6 +63,7 @@ pub mod stop;
 pub mod stop_offsets;
 pub mod topic_checks;
 pub mod unfinished;
+pub mod upgrade;
 pub mod write_blocks;
 pub mod writers;
 

@@ -26,5 +26,6 @@ mod risks;
 mod schemas;
 mod secret_keys;
 mod support;
+mod upgrade;
 mod voters;
 mod writers;

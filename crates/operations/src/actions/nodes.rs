@@ -108,13 +108,14 @@ pub fn node_rows(catalog: &Catalog, status: &Status, snapshot: &FleetSnapshot) -
             None if snapshot.starting.contains(id) => states::NodeState::Starting,
             None => states::NodeState::Live,
         };
+        let waits_for_upgrade = state == states::NodeState::Starting && !node.is_outdated();
         NodeRow {
             node_id: id.to_string(),
             name: node.name.to_string(),
             address: node.address.as_ref().map(ToString::to_string),
             version: node.version.to_string(),
             state,
-            state_message: error.cloned(),
+            state_message: if waits_for_upgrade { catalog.upgrade_notice() } else { error.cloned() },
             slow_message: snapshot.slow_nodes.get(id).cloned(),
             duty: node.state.name().into(),
             raft_role: role,

@@ -22,7 +22,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Extension, Request};
+use axum::extract::{DefaultBodyLimit, Extension, MatchedPath, Request};
 use axum::http::{Method, StatusCode, Uri};
 use axum::middleware::{self, Next};
 use axum::response::Response;
@@ -35,7 +35,7 @@ use utoipa_axum::routes;
 
 use self::auth::AccessControl;
 use crate::api::extract::Authenticated;
-use crate::api::response::ErrorResponse;
+use crate::api::response::{ErrorResponse, HttpResult};
 use crate::metrics::Exporter;
 
 /// The timeout for one round trip to the Raft leader and one from the leader to a majority.
@@ -50,6 +50,7 @@ pub(crate) fn probes(api: Api, access: &AccessControl, exporter: Exporter) -> Ro
 pub fn router(api: Api, access: AccessControl, exporter: Exporter) -> Router {
     let routes = Router::from(documented_routes()).merge(confluent::routes());
     let routes = routes.route_layer(middleware::from_fn(auth::middleware::authorize_link));
+    let routes = routes.route_layer(middleware::from_fn(refuse_changes_during_upgrade));
     finish(
         routes.route_layer(middleware::from_fn(read_barrier)).merge(console::routes()),
         api,
@@ -69,6 +70,24 @@ async fn read_barrier(Authenticated(api): Authenticated, request: Request, next:
         let _ = tokio::time::timeout(READ_BARRIER_TIMEOUT, api.consensus.read()).await;
     }
     next.run(request).await
+}
+
+/// Refuses every change except the removal of a node while the fleet has an [outdated member](catalog::upgrade).
+/// Consensus refuses the commands too, but some requests write to a cluster first or have no command.
+async fn refuse_changes_during_upgrade(
+    Authenticated(api): Authenticated,
+    path: MatchedPath,
+    request: Request,
+    next: Next,
+) -> HttpResult<Response> {
+    let removes_node = request.method() == Method::DELETE && path.as_str() == "/lockstep/v1/nodes/{node}";
+    if !request.method().is_safe()
+        && !removes_node
+        && let Some(notice) = api.catalog().catalog.upgrade_notice()
+    {
+        return Err(ApiError::conflict(notice).into());
+    }
+    Ok(next.run(request).await)
 }
 
 /// Serves requests until `stopping` becomes true, then completes the requests in flight.

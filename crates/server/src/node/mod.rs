@@ -304,6 +304,7 @@ impl Startup {
         if !recorded {
             wiring.record_restart(&transport, &description).await?;
         }
+        wiring.wait_for_upgrade(&transport).await?;
         let fleet_keys = wiring.critical.spawn("FleetKeys", wiring.fleet_keys().keep());
         let peers: Arc<dyn Call> = Arc::new(wiring.peers.clone());
         let started = Engine::start(consensus.clone(), clocks.clone(), dial.clone(), peers, *credit);

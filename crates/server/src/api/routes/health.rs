@@ -36,7 +36,7 @@ pub async fn healthz() -> &'static str {
 pub struct ReadyQuery {
     /// Also requires that the node has rejoined its fleet: it takes part in mirroring, and it can reach a
     /// Raft leader that has a majority. A rolling restart should wait for this check before it stops the next
-    /// node.
+    /// node. A node that waits for the upgrade of other members also passes, and the body names them.
     member: bool,
 }
 
@@ -55,19 +55,23 @@ pub struct ReadyQuery {
 pub async fn readyz(
     Authenticated(api): Authenticated,
     ApiQuery(query): ApiQuery<ReadyQuery>,
-) -> HttpResult<&'static str> {
+) -> HttpResult<String> {
     let not_ready =
         |message: String| Err(ErrorResponse(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)));
     if let Some(reason) = api.consensus.status().stopped {
         return not_ready(format!("consensus has stopped on this node: {reason}; restart the node"));
     }
-    if query.member && api.status_registry().is_none() {
+    // A node that waits for outdated members must pass, or a rolling update would never reach them.
+    let catalog = &api.catalog().catalog;
+    let is_upgraded = catalog.nodes.get(&api.consensus.node_id()).is_some_and(|node| !node.is_outdated());
+    let upgrade_notice = catalog.upgrade_notice().filter(|_| is_upgraded);
+    if query.member && api.status_registry().is_none() && upgrade_notice.is_none() {
         return not_ready("this node has started but has not rejoined its fleet yet".to_owned());
     }
     if query.member && !reaches_majority(&api).await {
         return not_ready("this node cannot reach a Raft leader that has a majority".to_owned());
     }
-    Ok("ready\n")
+    Ok(upgrade_notice.map_or_else(|| "ready\n".to_owned(), |notice| format!("ready, but {notice}\n")))
 }
 
 async fn reaches_majority(api: &Api) -> bool {

@@ -31,6 +31,7 @@ mod schemas;
 mod secrets;
 mod selection;
 mod unfinished;
+mod upgrade;
 mod waves;
 mod writable;
 

@@ -103,14 +103,6 @@ async fn the_credentials_of_a_registry_are_neither_stored_nor_shown_as_text() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_fleet_with_an_older_node_ignores_a_registry() {
-    let node = TestNode::start_at_level(18).await;
-    node.create_cluster("east").await;
-    assert_has(&set(&node, "east", URL, "http://east.invalid").await.body["warnings"], "upgraded");
-    assert!(!node.catalog().clusters["east"].configs.contains_key(URL));
-}
-
 #[test]
 fn a_client_file_loses_only_the_registry_keys_that_the_caller_may_not_set() {
     let limited = Caller { clusters: Some(vec!["west".to_owned()].into()), ..Caller::unrestricted() };

@@ -2,12 +2,10 @@
 //!
 //! The embedded brokers have no logins, so these requests name the cluster id and skip the probe.
 
-use catalog::command::NodeDescription;
-use catalog::{Action, NodeId};
+use catalog::Action;
 use kafka::ClientConfig;
 use kafka::config::secret::{SecretValue, is_stored};
 use serde_json::{Value, json};
-use settings::cluster_keys::CLIENT_KEYS;
 
 use super::{CLUSTERS, LINKS, Reply, TestNode};
 
@@ -141,38 +139,25 @@ async fn a_token_url_with_a_query_is_a_secret() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_url_that_an_older_version_stored_is_hidden_at_once_and_encrypted_after_the_upgrade() {
-    for level in [18, 19] {
-        let node = TestNode::start_at_level(level).await;
-        use_token_url(&node, "https://login.invalid/token").await;
-        assert!(node.get(CLUSTERS).await.body.to_string().contains("https://login.invalid/token"));
-        let catalog = node.catalog();
-        let cluster = &catalog.clusters["west"];
-        let link = catalog.link_on("west", "l").unwrap();
-        let [of_cluster, of_link] = [&cluster.configs, &link.configs].map(|configs| {
-            configs.clone().into_iter().chain([(URL_KEY.to_owned(), SECRET_URL.to_owned())]).collect()
-        });
-        for action in [
-            Action::UpdateCluster {
-                name: "west".into(),
-                expected: cluster.configs.clone(),
-                configs: of_cluster,
-            },
-            Action::AlterLinkConfigs {
-                link: link.id.clone(),
-                expected: link.configs.clone(),
-                configs: of_link,
-            },
-        ] {
-            node.api.consensus.submit(action).await.unwrap();
-        }
-        assert_url_is_hidden(&node).await;
-        node.api.fleet_keys().follow_catalog().await.unwrap();
-        match level {
-            18 => assert_eq!(node.catalog().stored_secrets().count(), 0),
-            _ => assert_url_is_encrypted(&node),
-        }
+async fn a_token_url_that_an_older_version_stored_is_hidden_at_once_and_then_encrypted() {
+    let node = TestNode::start().await;
+    use_token_url(&node, "https://login.invalid/token").await;
+    assert!(node.get(CLUSTERS).await.body.to_string().contains("https://login.invalid/token"));
+    let catalog = node.catalog();
+    let cluster = &catalog.clusters["west"];
+    let link = catalog.link_on("west", "l").unwrap();
+    let [of_cluster, of_link] = [&cluster.configs, &link.configs].map(|configs| {
+        configs.clone().into_iter().chain([(URL_KEY.to_owned(), SECRET_URL.to_owned())]).collect()
+    });
+    for action in [
+        Action::UpdateCluster { name: "west".into(), expected: cluster.configs.clone(), configs: of_cluster },
+        Action::AlterLinkConfigs { link: link.id.clone(), expected: link.configs.clone(), configs: of_link },
+    ] {
+        node.api.consensus.submit(action).await.unwrap();
     }
+    assert_url_is_hidden(&node).await;
+    node.api.fleet_keys().follow_catalog().await.unwrap();
+    assert_url_is_encrypted(&node);
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,62 +229,4 @@ async fn the_leader_finishes_an_interrupted_rotation() {
     keys.follow_catalog().await.unwrap();
     assert!(node.catalog().secret_keys_in_use().into_iter().eq([id.0]));
     assert_eq!(resolved(&node, &stored(&node, "east")), "hunter2");
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_inline_secret_needs_an_upgraded_fleet() {
-    let node = TestNode::start_at_level(17).await;
-    for reply in [register(&node, "east", "hunter2").await, node.post(KEYS, Value::Null).await] {
-        assert!(reply.status == 409 && !reply.body.to_string().contains("hunter2"), "{reply:?}");
-    }
-    assert_eq!(node.catalog().secret_key, None);
-    assert_eq!(register(&node, "east", "env:EAST_PASSWORD").await.status, 201);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_store_that_is_not_pem_needs_an_upgraded_fleet_under_any_name() {
-    let directory = tempfile::tempdir().unwrap();
-    let binary = directory.path().join("cacerts");
-    let pem = directory.path().join("ca");
-    std::fs::write(&binary, [0xfe_u8, 0xed, 0xfe, 0xed]).unwrap();
-    std::fs::write(&pem, "-----BEGIN CERTIFICATE-----").unwrap();
-    let old = TestNode::start_at_level(17).await;
-    let new = TestNode::start().await;
-    for (node, path, status) in [
-        (&old, binary.as_path(), 400),
-        (&old, directory.path(), 400),
-        (&old, pem.as_path(), 200),
-        (&new, binary.as_path(), 200),
-    ] {
-        let configs = json!([
-            {"name": "bootstrap.servers", "value": "east:9092"},
-            {"name": "security.protocol", "value": "SSL"},
-            {"name": "ssl.truststore.location", "value": path},
-        ]);
-        let reply = node.create_unprobed_cluster("east", configs, "&validate_only=true").await;
-        assert_eq!(reply.status, status, "{path:?} {reply:?}");
-    }
-}
-
-#[test]
-fn every_client_key_that_the_release_rejected_needs_an_upgraded_fleet() {
-    let mut catalog = catalog::Catalog::default();
-    let description = NodeDescription { name: "old".into(), address: None, level: 17, version: "0".into() };
-    catalog
-        .apply(catalog::Command { at_ms: 1, action: Action::RecordStart { node: NodeId(1), description } })
-        .unwrap();
-    let accepted_alone =
-        |name: &&str| catalog.may_store(&[((*name).to_owned(), "env:X".to_owned())].into()).is_ok();
-    let mut names: Vec<&str> = CLIENT_KEYS.keys.iter().map(|key| key.name).filter(accepted_alone).collect();
-    names.sort_unstable();
-    let general = [
-        "bootstrap.servers",
-        "client.id",
-        "client.rack",
-        "connections.max.idle.ms",
-        "request.timeout.ms",
-        "security.protocol",
-        "ssl.endpoint.identification.algorithm",
-    ];
-    assert_eq!(names, general);
 }

@@ -336,19 +336,6 @@ async fn a_dry_run_leaves_no_trace_and_events_can_be_selected_by_key() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_an_older_member_only_the_log_has_the_key() {
-    let node = TestNode::start_at_level(17).await;
-    let audited = AuditedNode::new(node);
-    let east = json!({"name": "east", "configs": entries(&[("bootstrap.servers", "east:9092")])});
-    for (key, status) in [("viewer", 403), ("admin", 201)] {
-        assert_eq!(audited.keyed.call(key, &format!("POST {CLUSTERS}"), east.clone()).await.status, status);
-    }
-    let keys: Vec<Value> = audited.log.audit_lines().iter().map(|line| line["key"].clone()).collect();
-    assert_eq!(keys, ["viewer", "admin"]);
-    assert!(audited.events(0).await.is_empty());
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_refusal_is_recorded_and_a_flood_adds_few_commands_and_lines() {
     let audited = AuditedNode::new(TestNode::with_mirror().await);
     let keyed = &audited.keyed;
