@@ -88,15 +88,11 @@ impl Inner {
         if !is_leader || self.is_transferring() || self.has_lost_quorum() {
             return SubmitOutcome::NotProposed(leader.filter(|id| *id != self.identity.node_id));
         }
-        let upgraded = self.applied.borrow().catalog.check_upgraded(&action);
-        match (upgraded, &action) {
-            (Ok(()), _) => {}
-            (Err(notice), Action::OperatorRequest { .. } | Action::AuditedRequest { .. }) => {
-                return SubmitOutcome::Refused(notice);
-            }
-            // A task of the outdated member could take a refusal to mean that it need not record its step. This
-            // outcome makes it wait, as during an election.
-            (Err(_), _) => return SubmitOutcome::NotProposed(None),
+        // A task of an outdated member could take a refusal to mean that it need not record its step. This outcome
+        // makes it wait, as during an election.
+        let is_of_task = !matches!(action, Action::OperatorRequest { .. } | Action::AuditedRequest { .. });
+        if is_of_task && self.applied.borrow().catalog.check_upgraded(&action).is_err() {
+            return SubmitOutcome::NotProposed(None);
         }
         let allowed = self.applied.borrow().catalog.may_propose(&action);
         if let Err(rejection) = allowed.and_then(|()| self.check_removal_keeps_quorum(&action)) {

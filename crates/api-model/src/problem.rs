@@ -124,11 +124,6 @@ impl ProblemKind {
             _ => Some("INTERNAL_ERROR"),
         }
     }
-
-    pub fn from_error_code(code: &str) -> Self {
-        let specific = [Self::NotAuthorized, Self::Misconfigured, Self::TopicExists, Self::GroupInUse];
-        specific.into_iter().find(|kind| kind.error_code() == Some(code)).unwrap_or(Self::Failed)
-    }
 }
 
 impl Serialize for ProblemKind {

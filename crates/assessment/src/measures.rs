@@ -100,7 +100,7 @@ impl LinkMeasures {
     }
 }
 
-/// The measures of the nodes that sent theirs. A silent node and a node of an older version send none.
+/// The measures of the nodes that sent theirs. A silent node sends none.
 pub type FleetMeasures = BTreeMap<NodeId, NodeMeasures>;
 
 /// Returns the lag of one mirror topic. Only the owner of a partition is believed. The lag of

@@ -3,28 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::{acls, group_offsets, restored_offsets};
-use api_model::{ErrorRow, LagRow, Problem, ProblemKind, Subject};
+use api_model::{ErrorRow, LagRow, Problem, ProblemKind};
 use catalog::schemas::{FEW_IDS_LEFT, SchemaReport};
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::{MirrorError, MirrorTopic};
-use data_path::status::group_states::GroupStates;
 use data_path::status::problem::stored;
-use offset_rules::kept;
 
 /// A working ACL sync confirms its record every minute, unless its interval is longer.
 const ACLS_STALE_FROM_MS: i64 = 300_000;
-
-/// Reads the states of groups from the remarks of a released node, which reports them in no other way.
-pub fn group_states(remarks: &BTreeMap<String, BTreeMap<String, String>>) -> GroupStates {
-    let Some(remarks) = remarks.get(group_offsets::TASK) else { return GroupStates::default() };
-    let ahead = remarks.iter().filter(|(_, remark)| remark.starts_with(kept::AHEAD));
-    GroupStates {
-        ahead: ahead.map(|(group, _)| group.clone()).collect(),
-        has_more_ahead: remarks.get("").is_some_and(|remark| remark.ends_with("remarks more")),
-        ..GroupStates::default()
-    }
-}
 
 /// Returns true if a link's error message is about its destination.
 pub fn is_about_destination(message: &str) -> bool {
@@ -36,65 +22,23 @@ pub fn has_error(row: &LagRow, error: MirrorError) -> bool {
     row.error.as_ref().or(row.health_reason.as_ref()).is_some_and(|text| text.starts_with(error.name()))
 }
 
-/// Returns the errors and the remarks of a task as released nodes read them, by the name of their subject. That of the
-/// link is empty. Problems with the same name share one entry with the worst code.
-pub fn task_rows(problems: &[Problem]) -> (BTreeMap<String, ErrorRow>, BTreeMap<String, String>) {
+/// Returns the errors of a task as 0.4.0 reads them, by the name of their subject. That of the link is empty. Errors
+/// with the same name share one entry with the worst code.
+pub fn task_rows(problems: &[Problem]) -> BTreeMap<String, ErrorRow> {
     let mut errors = BTreeMap::new();
-    let mut remarks = BTreeMap::new();
     let mut written = BTreeSet::new();
     let worst_first = BTreeSet::from_iter(problems);
     for problem in worst_first {
         let name = problem.subject.name().map_or("", |name| &**name);
-        if !written.insert((name, problem.is_error(), &problem.detail)) {
-            continue;
-        }
-        let text: &mut String = match problem.kind.error_code() {
-            Some(code) => {
-                let empty = ErrorRow { error_code: code.to_owned(), error_message: String::new() };
-                &mut errors.entry(name.to_owned()).or_insert(empty).error_message
-            }
-            None => remarks.entry(name.to_owned()).or_default(),
-        };
-        text.push_str(if text.is_empty() { "" } else { "; " });
-        text.push_str(&problem.detail);
-    }
-    (errors, remarks)
-}
-
-/// Reads the problems of a released node, by task.
-pub fn task_problems(
-    errors: BTreeMap<String, BTreeMap<String, ErrorRow>>,
-    remarks: BTreeMap<String, BTreeMap<String, String>>,
-) -> BTreeMap<String, Vec<Problem>> {
-    let mut problems: BTreeMap<String, Vec<Problem>> = BTreeMap::new();
-    for (task, errors) in errors {
-        for (name, error) in errors {
-            let kind = ProblemKind::from_error_code(&error.error_code);
-            let problem = Problem::new(kind, subject(&task, &name), error.error_message);
-            problems.entry(task.clone()).or_default().push(problem);
+        let Some(code) = problem.kind.error_code() else { continue };
+        if written.insert((name, &problem.detail)) {
+            let empty = ErrorRow { error_code: code.to_owned(), error_message: String::new() };
+            let text = &mut errors.entry(name.to_owned()).or_insert(empty).error_message;
+            text.push_str(if text.is_empty() { "" } else { "; " });
+            text.push_str(&problem.detail);
         }
     }
-    for (task, remarks) in remarks {
-        for (name, remark) in remarks {
-            let kind = if is_about_share_groups(&remark) {
-                ProblemKind::ShareGroupsNotSynced
-            } else {
-                ProblemKind::Remark
-            };
-            problems.entry(task.clone()).or_default().push(Problem::new(kind, subject(&task, &name), remark));
-        }
-    }
-    problems
-}
-
-fn subject(task: &str, name: &str) -> Subject {
-    match task {
-        _ if name.is_empty() => Subject::Link,
-        group_offsets::TASK | restored_offsets::TASK => Subject::Group(name.into()),
-        acls::TASK => Subject::Acl(name.into()),
-        actors::schemas::TASK => Subject::Schema(name.into()),
-        _ => Subject::Topic(name.into()),
-    }
+    errors
 }
 
 pub fn is_about_share_groups(remark: &str) -> bool {

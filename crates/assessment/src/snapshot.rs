@@ -25,8 +25,7 @@ pub struct StatusRequest {
     pub mirrors: Vec<MirrorKey>,
     /// Requests the authority that signed the node's certificate and the authorities that the node trusts.
     pub trust: bool,
-    /// Requests only the indexes of healthy partitions instead of their rows. An older node ignores this and
-    /// sends every row.
+    /// Requests only the indexes of healthy partitions instead of their rows.
     pub brief: bool,
     /// Requests the relays that are connected to the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -42,8 +41,7 @@ pub struct StatusRequest {
 pub struct StatusResponse {
     pub links: Vec<(LinkId, ObservedLink)>,
     pub mirrors: Vec<(MirrorKey, ObservedMirror)>,
-    /// `None` if trust was not requested, if the node's peer networking has not started, or if its version
-    /// does not report trust.
+    /// `None` if trust was not requested, or if the node's peer networking has not started.
     pub trust: Option<ObservedTrust>,
     /// True if the node's data plane has not started yet.
     pub is_starting: bool,
@@ -79,28 +77,26 @@ pub struct ObservedLink {
     pub error: LinkError,
     pub error_message: Option<String>,
     pub source_available: bool,
-    /// The reason why the destination is unavailable. An older node does not send it.
+    /// The reason why the destination is unavailable.
     #[serde(default)]
     pub destination_error: Option<String>,
     /// The time at which the link entered this state, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub since_ms: i64,
-    /// The problems of each task. An older node sends none. In a snapshot, they are sorted by subject.
+    /// The problems of each task. In a snapshot, they are sorted by subject.
     #[serde(default)]
     pub problems: BTreeMap<String, Vec<Problem>>,
     /// The tasks that have completed a round. Only a snapshot has them.
     #[serde(skip)]
     pub reported_tasks: BTreeSet<String>,
-    /// The errors as released nodes send and read them, by task and subject. A snapshot has only `problems`.
+    /// The errors by task and subject. Its keys say which tasks have completed a round, also to 0.4.0. A snapshot has
+    /// only `problems`.
     #[serde(default)]
     pub tasks: BTreeMap<String, BTreeMap<String, ErrorRow>>,
-    /// The remarks, in the same form as `tasks`.
-    #[serde(default)]
-    pub remarks: BTreeMap<String, BTreeMap<String, String>>,
-    /// The findings of the offset sync. An older node does not send them.
+    /// The findings of the offset sync.
     #[serde(default)]
     pub group_states: Option<GroupStates>,
-    /// The node's recent readings. An older node sends none.
+    /// The node's recent readings.
     #[serde(default, skip_serializing_if = "Ages::is_empty")]
     pub readings: Ages,
 }
@@ -111,22 +107,22 @@ pub struct ObservedMirror {
     pub partitions: Vec<LagRow>,
     /// The healthy partitions whose rows were omitted because the request set `brief`.
     pub healthy: Vec<u32>,
-    /// The lag of each of these partitions, in offsets and in milliseconds. An older node sends none.
+    /// The lag of each of these partitions, in offsets and in milliseconds.
     pub healthy_lags: Vec<(i64, Option<i64>)>,
-    /// The log ends of those mirror partitions. An older node sends none.
+    /// The log ends of those mirror partitions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub healthy_ends: Vec<Option<i64>>,
-    /// The partitions whose lag comes from an open source transaction. An older node sends none.
+    /// The partitions whose lag comes from an open source transaction.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub behind_transactions: BTreeSet<u32>,
-    /// The work of the partitions that have run on this node. An older node sends none.
+    /// The work of the partitions that have run on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyWork>,
     /// The condition that the mirror is waiting for, if any.
     pub waiting_for: Option<String>,
     /// `None` if this node has not checked the topic's configs.
     pub configs_left_out: Option<Vec<LeftOutConfig>>,
-    /// The node's recent readings. An older node sends none.
+    /// The node's recent readings.
     #[serde(default, skip_serializing_if = "Ages::is_empty")]
     pub readings: Ages,
 }
@@ -192,11 +188,9 @@ impl From<LinkView> for ObservedLink {
 }
 
 impl ObservedLink {
-    /// Adds a task to a response, both typed and as released nodes read it.
+    /// Adds a task to a response, both typed and as 0.4.0 reads it.
     pub fn set_task(&mut self, name: &str, problems: Vec<Problem>) {
-        let (errors, remarks) = released_text::task_rows(&problems);
-        self.tasks.insert(name.to_owned(), errors);
-        self.remarks.insert(name.to_owned(), remarks);
+        self.tasks.insert(name.to_owned(), released_text::task_rows(&problems));
         self.problems.insert(name.to_owned(), problems);
     }
 
@@ -220,15 +214,9 @@ impl FleetSnapshot {
     /// fleet.
     pub fn add(&mut self, node: NodeId, name: Option<&str>, response: StatusResponse) {
         for (id, mut link) in response.links {
-            let mut groups =
-                link.group_states.take().unwrap_or_else(|| released_text::group_states(&link.remarks));
-            let errors = std::mem::take(&mut link.tasks);
-            let remarks = std::mem::take(&mut link.remarks);
-            let mut reported_tasks: BTreeSet<String> = errors.keys().cloned().collect();
-            let mut of_node = std::mem::take(&mut link.problems);
-            if of_node.is_empty() {
-                of_node = released_text::task_problems(errors, remarks);
-            }
+            let mut groups = link.group_states.take().unwrap_or_default();
+            let mut reported_tasks: BTreeSet<String> = std::mem::take(&mut link.tasks).into_keys().collect();
+            let of_node = std::mem::take(&mut link.problems);
             self.link_views.entry(id.clone()).or_default().insert(node, link.clone());
             if let Some((message, name)) = link.error_message.as_mut().zip(name) {
                 message.push_str(&format!(" (seen by node {name})"));

@@ -106,10 +106,6 @@ impl AclFilters {
         self.0.is_empty()
     }
 
-    pub fn has_exact_name(&self) -> bool {
-        self.0.iter().any(|filter| filter.name_form == NameForm::Exact)
-    }
-
     pub fn has_name_any(&self) -> bool {
         self.0.iter().any(|filter| filter.name_form == NameForm::AnyWord)
     }

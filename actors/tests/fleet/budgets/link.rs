@@ -295,7 +295,7 @@ pub fn topic(number: usize) -> String {
 /// Returns a link with the settings of `--all`.
 pub fn new_link(id: LinkId, source: &str, destination: &str) -> NewLink {
     let all = Selection { all: true, ..Selection::default() };
-    let selected = settings::selection::for_new_link(&all, &[], catalog::fleet::LEVEL).expect("valid");
+    let selected = settings::selection::for_new_link(&all, &[]).expect("valid");
     NewLink {
         id,
         name: format!("{source}-{destination}").into(),

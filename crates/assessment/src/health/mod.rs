@@ -194,7 +194,7 @@ fn of_partition(
     }
     match reports.rows.get(&(owner, index)) {
         Some(row) => {
-            let mut found = partition::of_row(row, &node_name(catalog, owner));
+            let mut found = partition::of_row(row);
             if let Some(reason) = found.reason.as_mut()
                 && partition::has_slow_fill(row)
             {
@@ -230,8 +230,7 @@ fn unassigned(catalog: &Catalog, snapshot: &FleetSnapshot) -> Assessment {
 fn outage(catalog: &Catalog, node: NodeId, view: &ObservedLink) -> Option<Assessment> {
     let health = match view.state {
         LinkState::Failed => Health::Failed,
-        // An older node sends no `destination_error`. If its link is unavailable although the source
-        // responds, the destination is the cause.
+        // If the link is unavailable although the source responds, the destination is the cause.
         LinkState::Unavailable if view.destination_error.is_some() || view.source_available => {
             Health::DestinationUnavailable
         }

@@ -153,26 +153,7 @@ fn stall(view: &PartitionView) -> String {
     format!("no progress since {since}, with {lag}: {symptom}{fault}")
 }
 
-/// Returns the health in a row that `node` sent. An older node sends none, so state and lag decide.
-pub(super) fn of_row(row: &LagRow, node: &str) -> Assessment {
-    if let Some(health) = &row.health {
-        return Assessment { health: Health::reported(Some(health)), reason: row.health_reason.clone() };
-    }
-    if let Some(error) = &row.error {
-        let health = match row.state {
-            PartitionState::Failed => Health::Failed,
-            PartitionState::Parked => Health::Parked,
-            _ => Health::Stalled,
-        };
-        return health.because(format!("{error}: {}", row.error_message.as_deref().unwrap_or_default()));
-    }
-    match (&row.state, row.lag_ms) {
-        (PartitionState::Running | PartitionState::Filling, Some(lag_ms)) if lag_ms < STALLED_AFTER_MS => OK,
-        (PartitionState::Running | PartitionState::Filling | PartitionState::WaitingForLease, _) => {
-            Health::Undetermined.because(format!(
-                "it may be stalled, and node {node} runs a version that does not report progress"
-            ))
-        }
-        (state, _) => Health::Waiting.because(format!("it is {state} on node {node}")),
-    }
+/// Returns the health in a row that a partition's owner sent.
+pub(super) fn of_row(row: &LagRow) -> Assessment {
+    Assessment { health: Health::reported(row.health.as_ref()), reason: row.health_reason.clone() }
 }

@@ -6,7 +6,7 @@ use actors::sync::{acls, group_offsets, topic_configs};
 use api_model::ProblemKind::{self, *};
 use api_model::{Aspect, AspectState, Aspects, Problem};
 use catalog::risks::RiskKind;
-use catalog::{Feature, MirrorTopic, NodeId};
+use catalog::{MirrorTopic, NodeId};
 use data_path::status::readings::Check;
 use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, OFFSET_SYNC_ENABLE, SCHEMA_SYNC_ENABLE};
 
@@ -55,9 +55,7 @@ pub(super) struct Evidence<'a> {
 
 impl Evidence<'_> {
     /// `loss` is that of the mirrors alone. The search for new topics matters only to the whole link.
-    ///
-    /// Returns `None` while the fleet has an older node, which sends no readings.
-    pub fn aspects(mut self, loss: &Loss, is_whole_link: bool) -> Option<Aspects> {
+    pub fn aspects(mut self, loss: &Loss, is_whole_link: bool) -> Aspects {
         let configs = &self.facts.link.configs;
         let topics = match is_whole_link {
             true => self.topics(),
@@ -72,15 +70,7 @@ impl Evidence<'_> {
             false => off(ACL_SYNC_ENABLE),
         };
         let configs = self.of_checks(&[Check::Configs]);
-        let aspects = Aspects {
-            topics,
-            records: self.records(loss),
-            offsets,
-            access,
-            configs,
-            schemas: self.schemas(),
-        };
-        self.facts.catalog.supports(Feature::Routes).then_some(aspects)
+        Aspects { topics, records: self.records(loss), offsets, access, configs, schemas: self.schemas() }
     }
 
     fn topics(&mut self) -> Aspect {
@@ -164,7 +154,7 @@ impl Evidence<'_> {
 
     /// Returns the reason why a reading is missing.
     fn explain(&mut self, check: Check) -> String {
-        let Facts { catalog, link, snapshot } = self.facts;
+        let Facts { link, snapshot, .. } = self.facts;
         let of_mirror = if check.is_of_mirror() { &OF_MIRROR[..] } else { &[] };
         if let Some(finding) = self.find(&OF_LINK).or_else(|| self.find(of_mirror)) {
             return finding.detail.clone();
@@ -189,12 +179,7 @@ impl Evidence<'_> {
             _ => "a node has not read the source's log ends recently".to_owned(),
         };
         let is_listed = task.is_some() && self.findings.iter().any(|finding| finding.task.as_deref() == task);
-        // A link stays PROTECTED through an upgrade, during which a first round is all that older nodes can show.
-        let has_first_round = || match check {
-            Check::Configs => self.mirrors.iter().all(|mirror| mirror.facts.destination.is_some()),
-            _ => task.is_none_or(|task| observed.reported_tasks.contains(task)),
-        };
-        if !is_listed && (catalog.supports(Feature::Routes) || !has_first_round()) {
+        if !is_listed {
             self.findings
                 .push(Finding::new(if is_about_topics { LossNotChecked } else { NotChecked }, &cause));
         }

@@ -8,7 +8,7 @@ use api_model::states::LinkState;
 use catalog::link_operation::LinkOperation;
 use catalog::risks::{Names, RiskKind};
 use catalog::stop::{Stop, StopKind};
-use catalog::{Catalog, Feature, Link, MirrorStatus};
+use catalog::{Catalog, Link, MirrorStatus};
 use data_path::clusters::registry_topic::has_default_name;
 use data_path::config::auto_create::parallel_mirror;
 use settings::filters::Filters;
@@ -204,15 +204,11 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
     let deleted = catalog.deleted_mirrors.get(&link.id).into_iter().flat_map(|topics| topics.iter());
     let by_choice =
         Finding::new(MirrorDeleted, "the mirror was deleted or reversed, and is not created again");
-    let knows_ids = catalog.supports(Feature::DeletedTopics);
     let is_reversed = |topic: &str| catalog.routes().reversal(link, topic).is_some();
     let needs_mirror = |topic: &str| lacks_mirror(topic) && !catalog.routes().is_mirrored_back(link, topic);
     let (doubtful, chosen): (Vec<_>, Vec<_>) =
         deleted.filter(|topic| needs_mirror(topic)).partition(|topic| {
-            knows_ids
-                && link.deleted_mirror_id(topic).is_none()
-                && !is_reversed(topic)
-                && !has_default_name(topic)
+            link.deleted_mirror_id(topic).is_none() && !is_reversed(topic) && !has_default_name(topic)
         });
     found.push(Finding { topics: chosen.into_iter().collect(), ..by_choice });
     let detail = "the topic has no mirror, and may be newer than the one whose mirror was deleted";

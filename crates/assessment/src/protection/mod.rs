@@ -65,7 +65,7 @@ pub struct Assessment {
     pub findings: Vec<Finding>,
     pub cut: Option<Cut>,
     pub schemas: Option<SchemaSyncRow>,
-    /// `None` during an upgrade, and for the result of a stop, which has recorded each missing reading as a risk.
+    /// `None` for the result of a stop, which has recorded each missing reading as a risk.
     aspects: Option<Aspects>,
     offsets_age_ms: Option<i64>,
     scope: Scope,
@@ -225,7 +225,7 @@ impl Facts<'_> {
         assessed.findings.extend(link::not_checked(self));
         assessed.findings.extend(link::hidden_groups(self.link));
         let evidence = Evidence { facts: self, mirrors: &[mirror], findings: &mut assessed.findings };
-        assessed.aspects = evidence.aspects(&assessed.loss, false);
+        assessed.aspects = Some(evidence.aspects(&assessed.loss, false));
         assessed
     }
 
@@ -356,7 +356,7 @@ impl Facts<'_> {
         let evidence = Evidence { facts: self, mirrors: &running_mirrors, findings: &mut findings };
         let mut aspects = evidence.aspects(&loss, is_whole_link);
         // Ordered offsets wait for the mirrors, so they can be older than the last round.
-        if let Some(read_ms) = aspects.as_mut().and_then(|aspects| aspects.offsets.age_ms.as_mut()) {
+        if let Some(read_ms) = aspects.offsets.age_ms.as_mut() {
             *read_ms = age_ms.unwrap_or(0).max(*read_ms);
         }
         if may_lack_topics || hides_loss(&findings[known..]) {
@@ -371,7 +371,7 @@ impl Facts<'_> {
         let cut = if has_verdict { cut::of_link(self, &findings, lands) } else { None };
         let schemas = self.schema_row(usize::MAX);
         let offsets_age_ms = if running > 0 { age_ms } else { None };
-        Assessment { loss, findings, schemas, cut: None, aspects, offsets_age_ms, scope }
+        Assessment { loss, findings, schemas, cut: None, aspects: Some(aspects), offsets_age_ms, scope }
             .with_cut(cut)
             .with_causes(self.link)
     }

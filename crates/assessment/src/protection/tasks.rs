@@ -164,7 +164,7 @@ pub(super) fn of_mirror(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding> 
     found
 }
 
-/// Returns the selected share groups. A fleet with an older node cannot record them, so only the sync reports them.
+/// Returns the selected share groups. The sync reports them before it has recorded them.
 pub(super) fn share_groups(Facts { link, snapshot, .. }: Facts<'_>) -> Option<Finding> {
     if let Some(risk) = link.risks.get(&RiskKind::ShareGroupsNotSynced) {
         return Some(Finding::recorded(RiskKind::ShareGroupsNotSynced, risk));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use api_model::ProblemKind::UpstreamRisk;
 use catalog::stop::StopKind;
-use catalog::{Feature, Link, LinkId, MirrorTopic};
+use catalog::{Link, LinkId, MirrorTopic};
 use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::{
@@ -16,7 +16,7 @@ impl Facts<'_> {
     /// Adds each upstream link of the running `mirrors` to their assessment.
     pub(super) fn add_upstream(self, assessed: &mut Assessment, mirrors: &[&MirrorTopic]) {
         let routes = self.catalog.routes();
-        if routes.upstream(self.link).next().is_none() || !self.catalog.supports(Feature::Routes) {
+        if routes.upstream(self.link).next().is_none() {
             return;
         }
         let mut by_link: BTreeMap<&LinkId, (&Link, Vec<&MirrorTopic>)> = BTreeMap::new();

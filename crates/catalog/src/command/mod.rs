@@ -6,7 +6,6 @@
 mod action;
 mod arguments;
 mod batch;
-mod client_level;
 mod feature;
 mod level;
 mod outcome;

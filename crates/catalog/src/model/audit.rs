@@ -193,12 +193,12 @@ impl RefusedAttempts {
 impl Catalog {
     /// Returns true if every member keeps an audit trail. Without members, `level` returns this build's own
     /// level, which the fleet has not agreed on.
-    pub fn keeps_audit_trail(&self) -> bool {
+    pub(crate) fn keeps_audit_trail(&self) -> bool {
         !self.nodes.is_empty() && self.supports(Feature::AuditTrail)
     }
 
     /// Wraps `action` as a request that `via_node` received with the named key. The key and the note are left
-    /// out while any member keeps no audit trail.
+    /// out while any member keeps no audit trail, so that such a member can decode the removal of a node.
     pub fn audited_request(
         &self,
         via_node: NodeId,
@@ -208,7 +208,7 @@ impl Catalog {
     ) -> Action {
         match self.keeps_audit_trail() && (key.is_some() || note.is_some()) {
             true => Action::AuditedRequest { via_node, key, note, action: Box::new(action) },
-            false => self.operator_request(via_node, action),
+            false => Action::OperatorRequest { via_node, action: Box::new(action) },
         }
     }
 }

@@ -7,39 +7,14 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Feature;
-use crate::command::{Action, CommandError};
 use crate::model::{Catalog, MirrorKey, NodeId};
 
-/// The command level of this build. `apply` must have the same result on every member, so a command is
-/// proposed only when all members have recorded the level that it needs. Each level adds:
+/// The command level of this build. `apply` must have the same result on every member, so a command is proposed only
+/// when all members have recorded the level that it needs ([`crate::Action::level`]).
 ///
-/// - 1: single-node fleets
-/// - 2: fleets of several nodes
-/// - 3: promotion and failover
-/// - 4: automatic creation of mirrors
-/// - 5: ACL sync
-/// - 6: the event history, with initiators
-/// - 7: filling gaps with markers
-/// - 8: failback
-/// - 9: records of missed deletions
-/// - 10: no new fill identities for a fenced mirror
-/// - 11: link outage reports, bidirectional links, and records of offsets that retention deleted before they
-///   were mirrored
-/// - 12: trimming the prefix of a compact-only mirror
-/// - 13: records of divergence, and tracking of deleted mirrors for as long as a link has auto-create filters
-/// - 14: the source's values of the configs that a mirror overrides
-/// - 15: lag history, and a failback that clears the record of a failover
-/// - 16: group prefixes, adoption, and reversal of a running mirror
-/// - 17: abandoning a stop, and auto-creation of a link's first mirrors by the Raft leader
-/// - 18: stop acknowledgements, the last known end of a source, the count of skipped records without a key,
-///   the group offsets that Lockstep committed, the audit trail, stored secrets, and the client configs of
-///   OAUTHBEARER, hosted services and key stores, cleaner fillers, capabilities, and relays
-/// - 19: recorded risks, operations on a whole link, batches of commands, ordered offsets, consistent cuts, schema
-///   sync, and the other features to which `feature.rs` gives this level
-/// - 20 and 21: the features to which `feature.rs` gives these levels
-///
-/// Version 0.2.0 has level 19, 0.3.0 has level 20, and 0.4.0 has level 21. The next new command needs level 22.
+/// The two builds of version 0.1.0 have the levels 17 and 18. Version 0.2.0 has level 19, 0.3.0 has level 20, and 0.4.0
+/// has level 21. The next new command needs level 22. [`crate::upgrade`] has the oldest level that may run beside this
+/// build, and [`crate::Feature`] has the earlier levels that the replay of an old log depends on.
 pub const LEVEL: u32 = 21;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
@@ -165,36 +140,6 @@ impl Catalog {
     /// Returns the highest command level that every member supports.
     pub fn level(&self) -> u32 {
         self.nodes.values().map(|node| node.level).min().unwrap_or(LEVEL)
-    }
-
-    /// Checks that every member can apply the action. The Raft leader calls this before it proposes a
-    /// command.
-    ///
-    /// # Errors
-    /// Returns [`CommandError::Illegal`] with the name of a member that must be upgraded first.
-    pub fn may_propose(&self, action: &Action) -> Result<(), CommandError> {
-        let is_only_member = |node: &NodeId| self.nodes.keys().all(|member| member == node);
-        match action {
-            // A single-node fleet records its own upgrade with this command.
-            Action::RecordStart { node, .. } if is_only_member(node) => return Ok(()),
-            action if action.level() <= self.level() => return Ok(()),
-            _ => {}
-        }
-        action.configs().into_iter().try_for_each(|configs| self.may_store(configs))?;
-        let old = self.nodes.values().find(|node| node.level < action.level());
-        let name = old.map_or("?", |node| &node.name);
-        Err(CommandError::Illegal(format!(
-            "node '{name}' runs a version of lockstep that does not support this operation: upgrade it first"
-        )))
-    }
-
-    /// Wraps `action` as an operator request received by `via_node`. Returns it unwrapped while any member
-    /// lacks support for the wrapper.
-    pub fn operator_request(&self, via_node: NodeId, action: Action) -> Action {
-        match self.supports(Feature::Events) {
-            true => Action::OperatorRequest { via_node, action: Box::new(action) },
-            false => action,
-        }
     }
 
     /// Returns the member with this name or hexadecimal id.

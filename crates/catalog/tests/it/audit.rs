@@ -24,7 +24,6 @@ fn with_link(level: u32) -> Catalog {
 fn request(catalog: &mut Catalog, note: Option<Change>, action: Action) -> Vec<EventKind> {
     let before = catalog.events.count;
     let action = catalog.audited_request(NODE, Some("ada".into()), note, action);
-    assert_eq!(catalog.may_propose(&action), Ok(()));
     apply(catalog, action).expect("accepted");
     let added: Vec<_> = catalog.audit.changes.iter().filter(|event| event.number > before).collect();
     let ada = Initiator::Key { name: "ada".into(), via_node: Some("n".into()) };
@@ -188,9 +187,6 @@ fn a_fleet_with_an_older_member_records_only_what_that_member_records() {
     let newest = catalog.events.newest.back().expect("an event");
     assert_eq!(newest.initiator, Initiator::Operator { via_node: Some("n".into()) });
     assert!(codec::encode_catalog(&catalog)[0] <= 15);
-    for action in [refusals(None, "/a", 1), Action::RecordChange(Change::SecretKeyRotated)] {
-        assert!(catalog.may_propose(&action).is_err(), "{action:?}");
-    }
 }
 
 #[test]

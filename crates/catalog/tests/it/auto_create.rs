@@ -174,22 +174,6 @@ fn mirrors_are_named_with_the_links_prefix() {
 }
 
 #[test]
-fn configs_that_older_members_do_not_support_cannot_be_enabled() {
-    let on = |key: &str| BTreeMap::from([(key.to_owned(), "TRUE".to_owned())]);
-    let alter = |configs| Action::AlterLinkConfigs { link: link(), expected: BTreeMap::new(), configs };
-    for (key, level) in [(Link::AUTO_CREATE_KEY, 4), (Link::ACL_SYNC_KEY, 5)] {
-        assert_eq!(alter(on(key)).level(), level, "{key}");
-        let refused = catalog_of(level - 1).may_propose(&alter(on(key))).expect_err("too early").to_string();
-        assert_eq!(
-            refused,
-            "node 'n' runs a version of lockstep that does not support this operation: upgrade it first"
-        );
-        assert_eq!(catalog_of(level).may_propose(&alter(on(key))), Ok(()));
-    }
-    assert_eq!(alter(configs(false, &[("client.id", "x")])).level(), 1);
-}
-
-#[test]
 fn a_batch_mirrors_no_source_topic_twice() {
     let mut batched = catalog();
     apply_ok(&mut batched, Action::CreateMirror(mirror("a", "a-copy")));

@@ -267,7 +267,6 @@ fn the_outcomes_of_a_seal_last_until_the_landing_has_ended() {
     let known = Arc::new(catalog::cuts::Outcomes { known_from: 1, ..Default::default() });
     let outcomes = [("a".into(), [(0, known.clone())].into())].into();
     let step = case.step(CutStep::SealWithOutcomes { seal: seal(2), outcomes, obstacle: None });
-    assert_eq!(step.level(), 20);
     case.ok(step.clone());
     case.refuses(step);
     case.ok(land());

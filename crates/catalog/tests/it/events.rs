@@ -327,25 +327,19 @@ fn no_events_are_recorded_until_every_member_supports_them() {
     let upgraded = description("m", fleet::LEVEL);
     apply_ok(&mut catalog, Action::AdmitNode { node: OTHER, description: upgraded.clone(), token: None });
     apply_ok(&mut catalog, Action::RecordStart { node: OTHER, description: upgraded });
-    let create = catalog.operator_request(OTHER, Action::CreateLink(new_link()));
-    assert_eq!(catalog.may_propose(&create), Ok(()), "without who asked");
-    apply_ok(&mut catalog, create);
+    apply_ok(&mut catalog, Action::CreateLink(new_link()));
     apply_ok(&mut catalog, Action::CreateMirror(new_mirror("orders", 2)));
     let asked = Action::OperatorRequest {
         via_node: OTHER,
         action: Box::new(Action::DeleteMirror { mirror: key("orders") }),
     };
-    let refused = catalog.may_propose(&asked).expect_err("'n' couldn't read it");
-    assert!(refused.to_string().contains("node 'n' runs a version"), "{refused}");
     assert_eq!(catalog.events, Default::default());
     assert!(codec::encode_catalog(&catalog)[0] < 6, "and a snapshot is still one that 'n' can read");
 
     // This start is the last command that is applied while a member has the older level.
     apply_ok(&mut catalog, Action::RecordStart { node: NODE, description: description("n", fleet::LEVEL) });
     assert_eq!(catalog.events, Default::default());
-    let delete = catalog.operator_request(OTHER, Action::DeleteMirror { mirror: key("orders") });
-    assert_eq!(catalog.may_propose(&delete), Ok(()));
-    apply_ok(&mut catalog, delete);
+    apply_ok(&mut catalog, asked);
     assert_eq!((catalog.events.count, requester(&newest(&catalog).initiator)), (1, "a person at m".into()));
     let older = Action::RecordStart { node: NODE, description: description("n", 5) };
     assert!(matches!(apply(&mut catalog, older), Err(CommandError::Illegal(_))), "there is no way back");

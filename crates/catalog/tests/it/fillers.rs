@@ -104,18 +104,6 @@ fn a_link_remembers_a_method_that_wrote_records() {
 }
 
 #[test]
-fn the_cleaner_and_a_method_for_one_mirror_need_upgraded_nodes() {
-    let (old, new) = (running(17), running(18));
-    let error = old.may_propose(&set_method(&old, "cleaner")).expect_err("an old node").to_string();
-    assert!(error.starts_with("gap.fill: node 'n'") && error.contains("upgrade"), "{error}");
-    assert_eq!(old.may_propose(&set_method(&old, "record")), Ok(()));
-    assert_eq!(new.may_propose(&set_method(&new, "cleaner")), Ok(()));
-    let mut mirror = new_mirror("u", 1);
-    mirror.configs.insert("gap.fill".into(), "record".into());
-    assert_eq!(Action::CreateMirror(mirror).level(), 18);
-}
-
-#[test]
 fn temporary_values_accumulate_until_the_stop() {
     let mut catalog = running(fleet::LEVEL);
     let record = |assignment_epoch, value: &str| {
@@ -144,7 +132,6 @@ fn a_first_copy_is_pending_until_the_leader_is_clean_and_only_an_operator_repeat
     use FirstCopy::*;
     let mut catalog = running(fleet::LEVEL);
     let choose = set_method(&catalog, "first-copy");
-    assert_eq!(choose.level(), 19);
     let (ruled_out, pending) = (Some(Markers("a reader".into())), "PENDING_SYNCHRONIZE");
     let (pause, resume) =
         (Action::PauseMirror { mirror: key("t") }, Action::ResumeMirror { mirror: key("t") });

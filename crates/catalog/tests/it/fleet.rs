@@ -534,32 +534,12 @@ fn neither_keys_nor_secrets_are_printed() {
 // Levels.
 
 #[test]
-fn a_command_is_proposed_only_when_every_member_knows_its_level() {
-    let mut catalog = three_node_fleet();
-    let level_1 = Action::Assign { moves: Vec::new() };
-    assert_eq!((level_1.level(), set_node_state(ONE, NodeState::Draining).level()), (1, 2));
-    assert_eq!(catalog.may_propose(&set_node_state(ONE, NodeState::Draining)), Ok(()));
-    // Node 2 has not restarted since the other nodes were upgraded.
-    catalog.nodes.get_mut(&TWO).expect("a member").level = 1;
-    assert_eq!(catalog.level(), 1);
-    assert_eq!(catalog.may_propose(&level_1), Ok(()));
-    let refused = catalog.may_propose(&set_node_state(ONE, NodeState::Draining)).expect_err("n2 is old");
-    assert!(
-        refused
-            .to_string()
-            .contains("node 'n2' runs a version of lockstep that does not support this operation")
-    );
-    assert!(catalog.may_propose(&start(TWO, "n2")).is_err(), "node 1 would have to apply it too");
-}
-
-#[test]
 fn a_fleet_of_one_learns_of_its_own_upgrade() {
     let mut catalog = Catalog::default();
     assert_eq!(catalog.may_propose(&start(ONE, "n1")), Ok(()), "an empty one too");
     apply_ok(&mut catalog, Action::StartNode { node: ONE, name: "n1".into() });
     assert_eq!(catalog.level(), 1);
     assert!(catalog.may_propose(&issue("t")).is_err());
-    assert!(catalog.may_propose(&start(TWO, "n2")).is_err());
     assert_eq!(catalog.may_propose(&start(ONE, "n1")), Ok(()));
     apply_ok(&mut catalog, start(ONE, "n1"));
     assert_eq!(catalog.level(), LEVEL);

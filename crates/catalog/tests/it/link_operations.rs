@@ -284,7 +284,6 @@ fn a_failover_of_the_reverse_link_ends_the_failback_and_names_its_topics() {
 fn a_block_timeout_cancels_a_promotion_only_while_no_stop_is_final() {
     let limited = request(OperationRequest::PromoteWithin { block_timeout_ms: 30_000, back: None });
     let expire = step(1, OperationStep::ExpireBlock);
-    assert_eq!([limited.level(), expire.level()], [20, 20]);
     for steps in 0..3 {
         let mut case = Case::new();
         case.ok(limited.clone());
@@ -421,7 +420,6 @@ fn a_wave_leaves_the_rest_running_and_is_never_taken_for_the_whole_link() {
     let mut case = Case::new();
     case.ok(request(CUT_OVER));
     case.refused(wave("a", CUT_OVER));
-    assert!(founded(19, &[]).may_propose(&wave("a", CUT_OVER)).is_err());
 }
 
 #[test]
@@ -480,7 +478,6 @@ fn a_skipped_topic_fails_no_operation_and_stays_on_its_link() {
         assert_eq!(case.link().mirrors["b"].status, MirrorStatus::Stopped);
         assert!(!case.link().running_operation().expect("running").skipped.contains("taken"));
     }
-    assert_eq!(skipping("taken", promote()).level(), 20);
 }
 
 impl Case {

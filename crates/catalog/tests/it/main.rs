@@ -11,7 +11,6 @@ mod failback;
 mod fillers;
 mod fills;
 mod fleet;
-mod kerberos;
 mod lifecycle;
 mod link_operations;
 mod links;

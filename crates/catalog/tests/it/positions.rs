@@ -57,7 +57,6 @@ fn only_the_owner_and_an_operator_save_positions_and_snapshots_keep_them() {
     assert_eq!(apply(&mut catalog, save(vec![update("app", 60, None)])), Ok(Outcome::Done));
     assert_eq!(saved(&catalog, "app"), Some(60));
     assert_eq!(codec::decode_catalog(&codec::encode_catalog(&catalog)).expect("readable"), catalog);
-    assert!(founded(17, &[]).may_propose(&save(Vec::new())).is_err());
 }
 
 #[test]

@@ -80,12 +80,3 @@ fn only_members_have_a_relay_address() {
     apply(&mut catalog, Action::RemoveNode { node: NodeId(2), lost: true }).unwrap();
     assert!(catalog.relays.node_addresses.is_empty());
 }
-
-/// A released node would ignore the key and connect directly.
-#[test]
-fn relays_wait_for_the_upgrade_of_every_node() {
-    let mut catalog = Catalog::default();
-    apply(&mut catalog, admit(1, 17)).unwrap();
-    assert!(catalog.may_propose(&create_relay()).is_err());
-    assert!(catalog.may_store(&relayed()).unwrap_err().to_string().starts_with(RELAY_KEY));
-}

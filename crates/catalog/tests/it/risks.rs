@@ -104,10 +104,8 @@ fn a_stopped_mirror_keeps_the_risks_that_its_stop_recorded() {
 }
 
 #[test]
-fn recording_needs_an_upgraded_fleet_and_an_existing_link() {
+fn recording_needs_an_existing_link() {
     let action = Action::RecordRisks { link: new_link().id, changes: vec![of_link(Some("a"))] };
-    assert!(matches!(founded(18, &[]).may_propose(&action), Err(CommandError::Illegal(_))));
-    assert_eq!(founded(19, &[]).may_propose(&action), Ok(()));
     assert!(matches!(apply(&mut founded(19, &[]), action), Err(CommandError::NotFound { .. })));
 }
 

@@ -1,4 +1,4 @@
-//! Tests the rules that keep stored secrets readable, and the command level of client configs.
+//! Tests the rules that keep stored secrets readable.
 
 use std::collections::BTreeMap;
 
@@ -65,44 +65,5 @@ fn a_former_key_is_retired_with_its_last_secret_and_never_returns() {
     let create = Action::CreateCluster { name: "n".into(), cluster_id: "n".into(), configs: password(10) };
     for late in [update(password(20), password(10)), replace(20, 10), create] {
         assert!(matches!(apply(&mut catalog, late), Err(CommandError::Stale(_))));
-    }
-}
-
-#[test]
-fn an_older_member_gets_only_the_client_configs_that_it_knows() {
-    let (old, new) = (founded(17, &["east"]), founded(18, &["east"]));
-    let released = configs(&[
-        ("security.protocol", "sasl_ssl"),
-        ("sasl.mechanism", "scram-sha-512"),
-        ("sasl.username", "mirror"),
-        ("sasl.password", "file:/run/password"),
-        ("ssl.truststore.location", "/run/ca.pem"),
-        ("ssl.keystore.location", "/run/client.p12"),
-        ("ssl.keystore.type", "pem"),
-    ]);
-    assert_eq!(old.may_propose(&update(BTreeMap::new(), released.clone())), Ok(()));
-    let stored = ciphertext(1);
-    for (key, value) in [
-        ("sasl.password", "hunter2"),
-        ("sasl.password", stored.as_str()),
-        ("sasl.password", "${env:PASSWORD}"),
-        ("sasl.username", "${file:/run/login:user}"),
-        ("sasl.mechanism", "OAUTHBEARER"),
-        ("sasl.oauthbearer.scope", "kafka"),
-        ("sasl.jaas.config", "env:JAAS"),
-        ("ssl.keystore.type", "PKCS12"),
-        ("ssl.truststore.location", "/run/ca.JKS"),
-        ("ssl.truststore.location", "probe"),
-        ("ssl.key.password", "env:PASSWORD"),
-    ] {
-        let mut configs = released.clone();
-        configs.insert(key.into(), value.into());
-        let link = Action::CreateLink(NewLink { configs: configs.clone(), ..new_link() });
-        for action in [update(BTreeMap::new(), configs), link] {
-            let message = old.may_propose(&action).expect_err(key).to_string();
-            assert!(message.starts_with(key) && message.contains("finish the upgrade"), "{message}");
-            assert!(!message.contains("hunter2"));
-            assert_eq!(new.may_propose(&action), Ok(()));
-        }
     }
 }

@@ -52,7 +52,7 @@ fn only_starts_and_removals_pass_beside_an_outdated_member() {
     let catalog = pair(OLDEST_PEER_LEVEL - 1);
     let removal = Action::RemoveNode { node: OTHER, lost: true };
     for action in [upgrade(NODE, "n"), catalog.audited_request(NODE, Some("key".into()), None, removal)] {
-        assert_eq!(catalog.check_upgraded(&action), Ok(()), "{action:?}");
+        assert_eq!(catalog.may_propose(&action), Ok(()), "{action:?}");
     }
     for action in [
         Action::SetNodeState { node: NODE, state: NodeState::Draining },
@@ -60,10 +60,10 @@ fn only_starts_and_removals_pass_beside_an_outdated_member() {
         Action::Batch { actions: vec![upgrade(NODE, "n")] },
     ] {
         assert_eq!(
-            catalog.check_upgraded(&action).err().map(|error| error.to_string()),
+            catalog.may_propose(&action).err().map(|error| error.to_string()),
             catalog.upgrade_notice()
         );
-        assert_eq!(pair(OLDEST_PEER_LEVEL).check_upgraded(&action), Ok(()));
+        assert_eq!(pair(OLDEST_PEER_LEVEL).may_propose(&action), Ok(()));
     }
 }
 

@@ -17,9 +17,6 @@ use crate::client::{LinkName, MirrorAction, Received};
 use crate::output::or_unknown;
 use crate::{protection, times};
 
-/// For more topics than this, the command lists all mirror topics of the link instead of fetching each one.
-const ONE_BY_ONE_MAX: usize = 3;
-
 const MOVE_CLIENTS: &str = "Stop the clients, then change their address, then start them. Without a restart, they can \
      lose or repeat records.";
 
@@ -108,27 +105,25 @@ impl Stop {
         let total = rows.len();
         let accepted = || rows.iter().filter(|row| row.error_code.is_none());
         let topics: Vec<String> = accepted().map(|row| row.mirror_topic_name.clone()).collect();
-        let descriptions = match assessed {
-            Some(mut assessed) => {
-                if matches!(action, MirrorAction::Failover) {
-                    assessed = protection::for_failover(assessed);
-                }
-                let fields = match assessed.level {
-                    ProtectionLevel::Unprotected => Vec::new(),
-                    _ if verbose => protection::fields(Some(&assessed)),
-                    _ if awaits_result && yes && matches!(action, MirrorAction::Failover) => {
-                        protection::exceptions_beside_outage(&assessed)
-                    }
-                    _ if awaits_result && yes => protection::exceptions(&assessed),
-                    _ => protection::brief_fields(&assessed),
-                };
-                if !fields.is_empty() {
-                    print_message(&output::fields(&fields));
-                }
-                accepted().map(|row| (row.mirror_topic_name.clone(), kind.describe(row, verbose))).collect()
+        if let Some(mut assessed) = assessed {
+            if matches!(action, MirrorAction::Failover) {
+                assessed = protection::for_failover(assessed);
             }
-            None => with_lags(client, &link, &topics, kind),
-        };
+            let fields = match assessed.level {
+                ProtectionLevel::Unprotected => Vec::new(),
+                _ if verbose => protection::fields(Some(&assessed)),
+                _ if awaits_result && yes && matches!(action, MirrorAction::Failover) => {
+                    protection::exceptions_beside_outage(&assessed)
+                }
+                _ if awaits_result && yes => protection::exceptions(&assessed),
+                _ => protection::brief_fields(&assessed),
+            };
+            if !fields.is_empty() {
+                print_message(&output::fields(&fields));
+            }
+        }
+        let descriptions: BTreeMap<String, TopicLine> =
+            accepted().map(|row| (row.mirror_topic_name.clone(), kind.describe(row, verbose))).collect();
         if several.dry_run {
             annotated(descriptions.values())
                 .iter()
@@ -260,35 +255,6 @@ pub type StartedStops = BTreeMap<String, Option<String>>;
 pub fn started_stops(rows: Vec<AlterMirrorRow>) -> StartedStops {
     let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
     accepted.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
-}
-
-/// Describes each topic by its lag, because the dry run of an older node has no assessment.
-fn with_lags(
-    client: &Client,
-    link: &LinkName,
-    topics: &[String],
-    kind: &StopTexts,
-) -> BTreeMap<String, TopicLine> {
-    let one_by_one = || {
-        let found = topics.iter().map(|topic| client.mirror(link, topic).map(|row| row.body));
-        found
-            .take_while(|found| !matches!(found, Err(Failure { is_transient: true, .. })))
-            .flatten()
-            .collect()
-    };
-    // Each request waits one second for a node that is down. A thousand requests would take too long during a
-    // regional outage.
-    let rows = match topics.len() > ONE_BY_ONE_MAX {
-        true => client.mirrors(link, None).map(|rows| rows.body).unwrap_or_default(),
-        false => one_by_one(),
-    };
-    let mut rows: BTreeMap<String, MirrorRow> =
-        rows.into_iter().map(|row: MirrorRow| (row.mirror_topic_name.clone(), row)).collect();
-    let with_lag = |topic: &String| match rows.remove(topic) {
-        Some(row) => kind.with_lag(&row),
-        None => TopicLine::new(topic, "lag currently unavailable".to_owned()),
-    };
-    topics.iter().cloned().zip(topics.iter().map(with_lag)).collect()
 }
 
 fn prompt(kind: &StopTexts, link: &LinkRow, descriptions: &BTreeMap<String, TopicLine>) -> String {

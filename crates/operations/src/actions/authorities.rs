@@ -106,8 +106,7 @@ pub fn check_removable(
             None => match snapshot.unresponsive.get(node) {
                 Some(why) => format!("does not respond ({why})"),
                 None => {
-                    "does not report which authority signed its certificate; upgrade the node unless it is \
-                     still starting"
+                    "does not report which authority signed its certificate, because it is still starting"
                         .to_owned()
                 }
             },

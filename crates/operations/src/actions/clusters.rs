@@ -31,7 +31,6 @@ pub fn create(
     Box::pin(async move {
         check_name("name", &body.name)?;
         let mut checked = validate::check_cluster(&body.configs)?;
-        schema_sync::leave_out_until_upgraded(&api.catalog().catalog, &mut checked);
         api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
         let ChangeOptions { validate_only, should_probe } = options;
         let (cluster_id, probed) = if should_probe {
@@ -89,7 +88,6 @@ pub fn update<'a>(
         };
         checked.warnings.extend(left_out);
         applied.catalog.check_relay_of(&cluster.name, &checked.configs)?;
-        schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
         api.check_secrets(&checked.configs, &cluster.configs).await?;
         let ChangeOptions { validate_only, should_probe } = options;
         if is_rebuilt && !should_probe {

@@ -9,9 +9,9 @@ use catalog::{Catalog, Link};
 use futures_util::future::BoxFuture;
 
 use super::clients::{self, ClientFacts};
-use super::link_operation::{self, Decision, find_supported_link, repeat};
+use super::link_operation::{self, Decision, repeat};
 use super::{needs_check, stop_forecast};
-use crate::api::Api;
+use crate::api::{Api, find_link};
 use crate::error::ApiResult;
 use crate::views::link_operation::OperationPlan;
 
@@ -25,7 +25,7 @@ pub fn start<'a>(
     Box::pin(async move {
         let applied = api.catalog();
         let catalog = &applied.catalog;
-        let link = find_supported_link(catalog, cluster, name)?;
+        let link = find_link(catalog, cluster, name)?;
         if link.has_operation(OperationKind::Failover, false) {
             return repeat(api, link, validate_only).await;
         }

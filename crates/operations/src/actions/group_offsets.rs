@@ -11,12 +11,12 @@ use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
 use catalog::risks::RISK_CHANGES_MAX;
-use catalog::{Action, Catalog, Feature, Link};
+use catalog::{Action, Catalog, Link};
 use offset_rules::{moved, revert};
 
 use crate::api::preflight::{CHECK_TIMEOUT, destination_of, either_cluster_of, within};
 use crate::api::{Api, find_link};
-use crate::error::{ApiError, ApiResult};
+use crate::error::ApiResult;
 
 /// Makes a group follow the source again after its own commits at the destination.
 pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResult<ResetResult> {
@@ -51,11 +51,6 @@ pub async fn sync_late(
     let applied = api.catalog();
     let catalog = &applied.catalog;
     let link = find_link(catalog, cluster, link)?;
-    if !catalog.supports(Feature::Waves) {
-        return Err(ApiError::conflict(
-            "a node runs a version of lockstep that cannot sync a late group; finish the upgrade of all nodes first",
-        ));
-    }
     if validate_only {
         return Ok(late::sync(&api.clients, catalog, link, group, true).await?.result);
     }

@@ -9,8 +9,8 @@ use actors::lifecycle::preflight::{PreflightError, deleted_offsets};
 use api_model::{ReplaceCopies, ReplacedCopies, ReplacedCopy};
 use assessment::protection::is_stop_final;
 use assessment::snapshot::FleetSnapshot;
+use catalog::Link;
 use catalog::deleted_topics::DeletionStep;
-use catalog::{Feature, Link};
 use consensus::Applied;
 use data_path::config::auto_create::superseded_copies;
 use futures_util::future::try_join_all;
@@ -96,7 +96,7 @@ pub(super) async fn await_retirements(api: &Api, link: &Link, snapshot: &FleetSn
     mirrors.retain(|mirror| {
         !is_stop_final(mirror) && snapshot.unreadable_sources.contains(&link.key(&mirror.name))
     });
-    if mirrors.is_empty() || !applied.catalog.supports(Feature::DeletedTopics) {
+    if mirrors.is_empty() {
         return false;
     }
     let Ok(source) = api.clients.source(&applied.catalog, link) else { return false };

@@ -48,14 +48,12 @@ pub fn change<'a>(
         let warnings = selection::add_to_changes(link, selection, &mut changes)?;
         let mut checked = alter::link(link, &changes)?;
         checked.warnings.extend([left_out, warnings].concat());
-        crate::api::config_level::check_level(&checked.configs, applied.catalog.level())?;
         // The filters decide which groups receive commits at the source.
         if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
             && links::check_sync_back(&applied.catalog, link.source.as_deref(), &checked.configs)?
         {
             api.caller.require_source(&applied.catalog, link)?;
         }
-        schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
         api.check_secrets(&checked.configs, &link.configs).await?;
         let changes_client_keys = changes
             .iter()

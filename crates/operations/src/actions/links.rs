@@ -69,7 +69,7 @@ pub(crate) fn submit<'a>(
         check_name("link_name", name)?;
         let applied = api.catalog();
         let destination = find_cluster(&applied.catalog, cluster)?;
-        let mut selected = selection::add_to_creation(&applied.catalog, &mut body)?;
+        let mut selected = selection::add_to_creation(&mut body)?;
         let is_half = half || dialect == Dialect::Confluent;
         let (mut checked, source) = if is_half {
             validate::check_half_link(&body.configs)?
@@ -85,7 +85,6 @@ pub(crate) fn submit<'a>(
         if body.cluster_link_id.is_some() {
             checked.warnings.push("cluster_link_id: was ignored, because Lockstep chooses the id".to_owned());
         }
-        crate::api::config_level::check_level(&checked.configs, applied.catalog.level())?;
         let syncs_back = check_sync_back(&applied.catalog, source.as_deref(), &checked.configs)?;
         if let Some(source) = source.as_deref()
             && (creates_both_halves || syncs_back)
@@ -98,7 +97,6 @@ pub(crate) fn submit<'a>(
             api.caller.require_readable(&applied.catalog, source)?;
         }
         check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, is_half)?;
-        schema_sync::leave_out_until_upgraded(&applied.catalog, &mut checked);
         api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
         let LinkSource { cluster_id: source_cluster_id, name: source, probed } = {
             let given = expected_source(&body)?;

@@ -8,11 +8,11 @@ use assessment::protection::schema_dependents;
 use assessment::registries::{addresses, are_separate};
 use catalog::schema_scope::BY_TOPIC;
 use catalog::schemas::{FAILOVER_ID_MARGIN, SchemaPhase, SchemaStep};
-use catalog::{Action, Catalog, Cluster, Feature, Link};
+use catalog::{Action, Catalog, Cluster, Link};
 use kafka::registry::URL_KEY;
 use settings::link_keys::{SCHEMA_CONTEXT, SCHEMA_RELEASE, SCHEMA_SYNC_ENABLE};
 use settings::selection::SelectedConfigs;
-use settings::validate::{self, ValidatedConfigs};
+use settings::validate;
 
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
@@ -21,22 +21,10 @@ use crate::registries::{self, RegistryProbe};
 /// The time for which the deletion of a link waits for the release of the destination's registry.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Removes the registry keys while a member of the fleet could not handle them.
-pub fn leave_out_until_upgraded(catalog: &Catalog, checked: &mut ValidatedConfigs) {
-    if !catalog.supports(Feature::Schemas) {
-        checked
-            .warnings
-            .extend(validate::registry::leave_out(&mut checked.configs, "until all nodes are upgraded"));
-    }
-}
-
 /// Turns the sync on for a new link that selects everything, or says why the source's schemas are left out.
 pub fn select(api: &Api, catalog: &Catalog, link: &mut Link, selected: &mut SelectedConfigs) {
     turn_on(api, catalog, link, selected);
-    if link.syncs_schemas()
-        && catalog.supports(Feature::SchemaScope)
-        && !link.configs.contains_key(SCHEMA_RELEASE.name)
-    {
+    if link.syncs_schemas() && !link.configs.contains_key(SCHEMA_RELEASE.name) {
         add_config(link, selected, SCHEMA_RELEASE.name, BY_TOPIC);
     }
 }

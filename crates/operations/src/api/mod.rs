@@ -2,7 +2,7 @@
 //!
 //! - `preflight` has the checks against brokers that several operations run.
 //! - `audit` proposes changes in the name of the caller.
-//! - `config_level`, `alter` and `paging` validate requests.
+//! - `alter` and `paging` validate requests.
 //! - `secrets` encrypts and hides the secrets in configs.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -10,7 +10,6 @@
 
 pub(crate) mod alter;
 pub mod audit;
-pub(crate) mod config_level;
 pub mod paging;
 pub(crate) mod preflight;
 pub(crate) mod secrets;

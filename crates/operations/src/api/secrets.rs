@@ -4,9 +4,7 @@
 //! only where the secret is stored.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
-use catalog::Feature;
 use http::StatusCode;
 use kafka::ConfigError;
 use kafka::config::access::SecretAccess;
@@ -23,14 +21,6 @@ use crate::secrets::plain::needs_encryption;
 use crate::secrets::{FleetKeys, KeyError};
 
 const CA_KEY: &str = "https.ca.pem";
-/// The keys whose file must be PEM for a member without [`Feature::StoredSecrets`].
-const STORE_KEYS: [&str; 5] = [
-    "ssl.truststore.location",
-    "ssl.truststore.certificates",
-    "ssl.keystore.location",
-    "ssl.keystore.key",
-    "ssl.keystore.certificate.chain",
-];
 
 type Configs = BTreeMap<String, String>;
 
@@ -81,13 +71,11 @@ impl Api {
                 changed.push((key.name, value.clone()));
             }
         }
-        self.catalog().catalog.may_store(configs)?;
         if changed.is_empty() {
             return Ok(());
         }
-        let is_upgraded = self.catalog().catalog.supports(Feature::StoredSecrets);
         let checked = self.secrets.check(move |access| {
-            changed.iter().try_for_each(|(name, value)| check_reference(name, value, access, is_upgraded))
+            changed.iter().try_for_each(|(name, value)| check_reference(name, value, access))
         });
         checked.await.map_err(|error| ApiError::invalid(&error.key, error.message))
     }
@@ -100,10 +88,9 @@ impl Api {
         previous: &Configs,
         validate_only: bool,
     ) -> ApiResult<()> {
-        let level = self.catalog().catalog.level();
         let mut plain = Vec::new();
         for (name, value) in configs.iter_mut() {
-            if !needs_encryption(name, value, level) {
+            if !needs_encryption(name, value) {
                 continue;
             }
             match previous.get(name).filter(|stored| self.secrets.holds(name, stored, value)) {
@@ -139,12 +126,7 @@ fn changes_kerberos_login(configs: &Configs, previous: &Configs) -> bool {
 }
 
 /// Checks the files, variables and endpoints that a value names. Each use checks them again.
-fn check_reference(
-    name: &'static str,
-    value: &str,
-    access: &SecretAccess,
-    is_upgraded: bool,
-) -> Result<(), ConfigError> {
+fn check_reference(name: &'static str, value: &str, access: &SecretAccess) -> Result<(), ConfigError> {
     let invalid = |message: &str| ConfigError::new(name, message);
     let is_url = ["http://", "https://"].iter().any(|scheme| value.to_ascii_lowercase().starts_with(scheme));
     if is_url && name.ends_with(".url") {
@@ -156,24 +138,7 @@ fn check_reference(
     }
     let is_path = value.starts_with('/') && settings::validate::lookup::takes_path(name);
     let parsed = if is_path { SecretValue::from_file(name, value) } else { SecretValue::new(name, value) };
-    let parsed = parsed?;
-    parsed.check(access)?;
-    let needs_pem = !is_upgraded && STORE_KEYS.contains(&name);
-    if needs_pem && parsed.path().is_some_and(|path| is_other_than_pem(path, access)) {
-        return Err(invalid(
-            "is not a PEM file, and a node runs a version of lockstep that supports only those; finish the \
-             upgrade of all nodes first",
-        ));
-    }
-    Ok(())
-}
-
-/// Returns true for a directory or a binary store. A file that this node cannot read may be PEM on the others.
-fn is_other_than_pem(path: &Path, access: &SecretAccess) -> bool {
-    match access.read_file(path) {
-        Ok(bytes) => !bytes.is_empty() && !String::from_utf8_lossy(&bytes).contains("-----BEGIN"),
-        Err(_) => path.is_dir(),
-    }
+    parsed?.check(access)
 }
 
 impl From<KeyError> for ApiError {
@@ -205,9 +170,8 @@ mod tests {
     fn a_token_endpoint_must_not_contain_a_password() {
         let key = "sasl.oauthbearer.token.endpoint.url";
         let access = SecretAccess::default();
-        let error =
-            check_reference(key, "https://id:hunter2@login.invalid/token", &access, true).unwrap_err();
+        let error = check_reference(key, "https://id:hunter2@login.invalid/token", &access).unwrap_err();
         assert!(error.key == key && !error.message.contains("hunter2"), "{error:?}");
-        assert!(check_reference(key, "https://login.invalid/a@b/token", &access, true).is_ok());
+        assert!(check_reference(key, "https://login.invalid/a@b/token", &access).is_ok());
     }
 }

@@ -1,7 +1,6 @@
 //! Has every node connect and log in to every broker of a cluster.
 //!
-//! The request is JSON on the status service. It only names the cluster, so no address or secret travels. An older node
-//! takes it for an empty status request, and its response does not parse as a result.
+//! The request is JSON on the status service. It only names the cluster, so no address or secret travels.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

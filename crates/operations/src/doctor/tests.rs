@@ -4,7 +4,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use actors::sync::group_offsets::TASK;
-use api_model::{DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity};
+use api_model::{
+    DoctorReport, Finding, Problem, ProblemKind, Readiness, RelayProcess, RelayRow, RelayState, Severity,
+};
 use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 use catalog::model::{MirrorPartition, ProducerIdentity};
 use catalog::{Assignment, Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
@@ -359,14 +361,12 @@ fn a_relay_must_reach_every_node_with_more_than_one_process() {
 fn share_groups_are_in_the_forecast_and_a_group_that_has_moved_is_no_error() {
     let remark = "share groups are not synced: 'queue'".to_owned();
     let link = link(1, &SYNCS_APP_GROUPS);
-    let observed = ObservedLink {
-        remarks: [(TASK.into(), [(String::new(), remark.clone())].into())].into(),
-        ..ObservedLink::default()
-    };
+    let mut observed = ObservedLink::default();
+    observed.set_task(TASK, vec![Problem::of_link(ProblemKind::ShareGroupsNotSynced, &remark)]);
     let response = StatusResponse { links: vec![(link.id.clone(), observed)], ..StatusResponse::default() };
     let report = report(&link, |facts| {
         facts.snapshot.add(NodeId(2), None, response);
-        add_group_error(facts, &link, "app-1", "CONSUMER_GROUP_IN_USE_ERROR");
+        add_group_error(facts, &link, "app-1", ProblemKind::GroupInUse);
     });
     assert!(report.failover.unwrap().remarks.contains(&remark));
     let tasks = report.findings.iter().find(|finding| finding.check == "tasks");
@@ -400,10 +400,9 @@ fn a_registry_is_an_error_only_while_the_sync_needs_it() {
 }
 
 /// Adds the status of a node that has an error of the offset sync about one group.
-fn add_group_error(facts: &mut LinkFacts, link: &Link, group: &str, code: &str) {
-    let error = ErrorRow { error_code: code.into(), error_message: "refused".into() };
-    let tasks = [(TASK.into(), [(group.into(), error)].into())].into();
-    let observed = ObservedLink { state: "ACTIVE".into(), tasks, ..ObservedLink::default() };
+fn add_group_error(facts: &mut LinkFacts, link: &Link, group: &str, kind: ProblemKind) {
+    let mut observed = ObservedLink { state: "ACTIVE".into(), ..ObservedLink::default() };
+    observed.set_task(TASK, vec![Problem::of_group(kind, group, "refused")]);
     let response = StatusResponse { links: vec![(link.id.clone(), observed)], ..StatusResponse::default() };
     facts.snapshot.add(OWNER.node, None, response);
     facts.observed = facts.snapshot.link(link);
@@ -415,7 +414,7 @@ fn the_check_of_one_topic_keeps_the_error_of_a_group_that_has_the_name_of_anothe
     let mut facts = LinkFacts::default();
     facts.source.is_reached = true;
     facts.destination.is_reached = true;
-    add_group_error(&mut facts, &link, "t1", "AUTHORIZATION_ERROR");
+    add_group_error(&mut facts, &link, "t1", ProblemKind::NotAuthorized);
     let report = checks::link(&Scope::new(&Catalog::default(), &link, Some("t0")), &facts);
     assert!(report.findings.iter().any(|finding| finding.check == "tasks"), "{report:#?}");
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use catalog::{Feature, NodeId};
+use catalog::NodeId;
 use futures_util::stream::FuturesUnordered;
 use kafka::config::secret::KeyId;
 use peers::Service;
@@ -47,7 +47,7 @@ pub struct HeldKeys {
 }
 
 impl FleetKeys {
-    /// Sends a request to every other member that knows this service, and yields the responses as they arrive.
+    /// Sends a request to every other member, and yields the responses as they arrive.
     pub(super) fn ask_others(
         &self,
         request: &Request,
@@ -55,10 +55,8 @@ impl FleetKeys {
         let applied = self.applied();
         let me = self.consensus.node_id();
         let request = encode(request);
-        let members = applied.catalog.nodes.iter();
-        let members = members.filter(|(id, node)| **id != me && node.level >= Feature::StoredSecrets.level());
         let calls = FuturesUnordered::new();
-        for id in members.map(|(id, _)| *id) {
+        for id in applied.catalog.nodes.keys().copied().filter(|id| *id != me) {
             let call = self.peers.call(id, Service::Secrets, request.clone(), CALL_TIMEOUT);
             calls.push(async move {
                 let response = call.await.map_err(|error| error.to_string()).and_then(|bytes| decode(&bytes));

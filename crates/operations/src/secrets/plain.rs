@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{Action, Feature};
+use catalog::Action;
 use kafka::config::secret::{is_reference, is_stored};
 use settings::secrets::{has_private_key, is_secret_key, is_secret_url};
 
@@ -16,11 +16,9 @@ const ENCRYPTED: &str = "encrypted a token URL or private key that an older vers
 
 type Configs = BTreeMap<String, String>;
 
-/// Returns true if the value is a secret in plain text, which a fleet at this command level stores encrypted.
-pub fn needs_encryption(name: &str, value: &str, level: u32) -> bool {
-    // An older member accepts a private key among certificates, and could not read its ciphertext.
-    let is_bundle = level >= Feature::StoredSecrets.level()
-        && CERTIFICATE_KEYS.contains(&name.trim_start_matches(kafka::registry::KEY_PREFIX))
+/// Returns true if the value is a secret in plain text, which must be stored encrypted.
+pub fn needs_encryption(name: &str, value: &str) -> bool {
+    let is_bundle = CERTIFICATE_KEYS.contains(&name.trim_start_matches(kafka::registry::KEY_PREFIX))
         && has_private_key(value);
     let is_secret = is_secret_key(name) || is_bundle || is_secret_url(name, value);
     is_secret && !value.is_empty() && !is_reference(value) && !is_stored(value)
@@ -31,12 +29,8 @@ impl FleetKeys {
     /// changed in the meantime, and the caller then tries again.
     pub(super) async fn encrypt_plain_secrets(&self) -> Result<(), KeyError> {
         let applied = self.applied();
-        let level = applied.catalog.level();
-        if level < Feature::PlainSecretsReplaced.level() {
-            return Ok(());
-        }
         for cluster in applied.catalog.clusters.values() {
-            if let Some(configs) = self.encrypted(&cluster.configs, level).await? {
+            if let Some(configs) = self.encrypted(&cluster.configs).await? {
                 let name = cluster.name.clone();
                 let expected = cluster.configs.clone();
                 self.consensus.submit(Action::UpdateCluster { name, expected, configs }).await?;
@@ -44,7 +38,7 @@ impl FleetKeys {
             }
         }
         for link in applied.catalog.links.values() {
-            if let Some(configs) = self.encrypted(&link.configs, level).await? {
+            if let Some(configs) = self.encrypted(&link.configs).await? {
                 let expected = link.configs.clone();
                 self.consensus
                     .submit(Action::AlterLinkConfigs { link: link.id.clone(), expected, configs })
@@ -56,9 +50,8 @@ impl FleetKeys {
     }
 
     /// Returns the configs with their plain secrets encrypted, or `None` if they have no such secret.
-    async fn encrypted(&self, configs: &Configs, level: u32) -> Result<Option<Configs>, KeyError> {
-        let plain: Vec<_> =
-            configs.iter().filter(|(name, value)| needs_encryption(name, value, level)).collect();
+    async fn encrypted(&self, configs: &Configs) -> Result<Option<Configs>, KeyError> {
+        let plain: Vec<_> = configs.iter().filter(|(name, value)| needs_encryption(name, value)).collect();
         if plain.is_empty() {
             return Ok(None);
         }

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use api_model::error::InvalidRequest;
 use api_model::{ConfigEntry, Selection};
-use catalog::Feature;
 use serde_json::json;
 
 use crate::acl_filters;
@@ -22,12 +21,14 @@ use crate::tool_topics;
 use crate::validate::lookup::canonical_name;
 
 /// The configs that `all` sets besides those for topics and groups.
-const DISASTER_RECOVERY: [(&str, &str); 5] = [
+const DISASTER_RECOVERY: [(&str, &str); 7] = [
     (ACL_SYNC_ENABLE.name, "true"),
     (ACL_FILTERS.name, acl_filters::EXAMPLE),
     (REPLICATION_FACTOR.name, "source"),
     (FAILOVER_CONSISTENCY.name, catalog::Link::ORDERED),
     (GAP_FILL.name, catalog::fillers::FIRST_COPY),
+    (RECOVERY_RECORD_ENABLE.name, "true"),
+    (PURGE_SYNC_ENABLE.name, "true"),
 ];
 
 /// The configs that a selection sets.
@@ -49,24 +50,18 @@ struct NameLists<'a> {
     overridden: &'a [&'a str],
 }
 
-/// Returns the configs of a new link, except those whose keys are `overridden`. `level` is the fleet's command level.
+/// Returns the configs of a new link, except those whose keys are `overridden`.
 ///
 /// # Errors
 /// Names the list that has an invalid glob.
-pub fn for_new_link(
-    selection: &Selection,
-    overridden: &[&str],
-    level: u32,
-) -> Result<SelectedConfigs, InvalidRequest> {
+pub fn for_new_link(selection: &Selection, overridden: &[&str]) -> Result<SelectedConfigs, InvalidRequest> {
     let mut selected = SelectedConfigs::default();
     for lists in NameLists::of(selection, overridden)? {
         let mut filters = lists.included.clone().unwrap_or_default();
         let mut excluded = lists.excluded.clone().unwrap_or_default();
-        if selection.all && lists.is_of_topics() && level >= Feature::SkippedTopics.level() {
+        if selection.all && lists.is_of_topics() {
             excluded.extend(lists.tool_exclusions());
             selected.set(AUTO_CREATE_DETECT_TOOLS.name, "true", overridden);
-        }
-        if selection.all && lists.is_of_topics() && level >= Feature::Routes.level() {
             selected.set(AUTO_CREATE_CHAINED.name, "true", overridden);
         }
         if filters.is_empty() && (selection.all || !excluded.is_empty()) {
@@ -79,12 +74,6 @@ pub fn for_new_link(
     }
     for (name, value) in DISASTER_RECOVERY.into_iter().filter(|_| selection.all) {
         selected.set(name, value, overridden);
-    }
-    if selection.all && level >= Feature::Ownership.level() {
-        selected.set(RECOVERY_RECORD_ENABLE.name, "true", overridden);
-    }
-    if selection.all && level >= Feature::RepartitionPurges.level() {
-        selected.set(PURGE_SYNC_ENABLE.name, "true", overridden);
     }
     Ok(selected)
 }

@@ -1,6 +1,5 @@
 //! Tests of the translation, judged by the names that the resulting filters match.
 
-use catalog::fleet::LEVEL;
 use serde_json::Value;
 
 use super::*;
@@ -17,7 +16,7 @@ fn applied(mut configs: Configs, selected: &SelectedConfigs) -> Configs {
 }
 
 fn created(json: Value) -> Configs {
-    applied(Configs::new(), &for_new_link(&selection(json), &[], LEVEL).expect("valid"))
+    applied(Configs::new(), &for_new_link(&selection(json), &[]).expect("valid"))
 }
 
 fn updated(current: &Configs, json: Value) -> (Configs, Vec<String>) {
@@ -61,8 +60,8 @@ fn lists_narrow_all_and_an_exclusion_on_a_new_link_selects_the_rest() {
 
 #[test]
 fn a_config_overrides_a_list_with_a_warning() {
-    let selected = for_new_link(&selection(json!({"topics": ["a"]})), &[AUTO_CREATE_FILTERS.name], LEVEL)
-        .expect("valid");
+    let selected =
+        for_new_link(&selection(json!({"topics": ["a"]})), &[AUTO_CREATE_FILTERS.name]).expect("valid");
     assert_eq!((selected.configs.len(), selected.warnings.len()), (1, 1), "{selected:?}");
 }
 
@@ -116,14 +115,6 @@ fn all_excludes_the_topics_of_tools_and_none_that_an_application_could_have() {
     {
         assert!(includes(&link, topic), "{topic}");
     }
-}
-
-#[test]
-fn all_acts_as_released_until_the_fleet_is_upgraded() {
-    let link =
-        applied(Configs::new(), &for_new_link(&selection(json!({"all": true})), &[], 19).expect("valid"));
-    assert!(includes(&link, "_confluent-command"));
-    assert_eq!(link.len(), 9, "{link:?}");
 }
 
 #[test]

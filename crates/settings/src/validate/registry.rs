@@ -15,7 +15,7 @@ type Configs = BTreeMap<String, String>;
 /// Returns the warnings about the registry keys. Without a URL, the other keys are removed.
 pub(super) fn review(configs: &mut Configs) -> Vec<String> {
     match RegistryConfig::from_configs(configs) {
-        Ok(None) => leave_out(configs, &format!("without {URL_KEY}")),
+        Ok(None) => leave_out(configs),
         Ok(Some(config)) if config.exposes_credentials() => {
             vec![line(URL_KEY, "a schema sync would send the credentials unencrypted; use https")]
         }
@@ -26,10 +26,10 @@ pub(super) fn review(configs: &mut Configs) -> Vec<String> {
     }
 }
 
-/// Removes the registry keys. Returns a warning for each, which says that it has no effect under this `condition`.
-pub fn leave_out(configs: &mut Configs, condition: &str) -> Vec<String> {
+/// Removes the registry keys. Returns a warning for each.
+fn leave_out(configs: &mut Configs) -> Vec<String> {
     let removed = REGISTRY_KEYS.keys.iter().filter(|key| configs.remove(key.name).is_some());
-    removed.map(|key| line(key.name, format!("has no effect {condition}, and was ignored"))).collect()
+    removed.map(|key| line(key.name, format!("has no effect without {URL_KEY}, and was ignored"))).collect()
 }
 
 #[cfg(test)]

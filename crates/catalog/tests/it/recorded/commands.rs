@@ -14,9 +14,8 @@ use catalog::*;
 
 /// One encoded command of each kind, in the order of the variants.
 const RECORDED: &str = include_str!("commands.txt");
-/// The command level and the number of kinds of commit e6761b88 and of versions 0.2.0 to 0.4.0. Each wrote that
-/// many lines of [`RECORDED`].
-const RELEASED_KINDS: [(u32, usize); 4] = [(18, 65), (19, 81), (20, 98), (21, 99)];
+/// The number of kinds that the previous release knows. It wrote that many lines of [`RECORDED`].
+const RELEASED_KINDS: usize = 99;
 
 pub fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }
@@ -366,9 +365,7 @@ fn no_kind_is_left_out() {
 #[test]
 fn only_the_released_kinds_have_a_released_level() {
     for (index, action) in one_of_each_kind().iter().enumerate() {
-        for (level, kinds) in RELEASED_KINDS {
-            assert_eq!(action.level() <= level, index < kinds, "level {level}: {action:?}");
-        }
+        assert_eq!(action.level() <= upgrade::OLDEST_PEER_LEVEL, index < RELEASED_KINDS, "{action:?}");
     }
 }
 
@@ -381,6 +378,5 @@ fn the_schema_steps_of_level_20_keep_their_encoding() {
     ] {
         // The first byte is the format's version.
         assert_eq!(codec::encode(&step)[1..], super::parse_hex(recorded));
-        assert_eq!(Action::AdvanceSchemas { link: LinkId("l".into()), term: 2, step }.level(), 20);
     }
 }

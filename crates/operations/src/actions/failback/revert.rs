@@ -10,7 +10,7 @@ use api_model::limits::MESSAGE_NAMES_MAX;
 use api_model::{LinkOperationRow, RevertLink, TopicOutcome, text};
 use catalog::link_operation::{OperationKind, OperationRequest, ReverseLink, TopicFailback};
 use catalog::write_blocks::BlockState;
-use catalog::{Action, Catalog, Link};
+use catalog::{Catalog, Link};
 use futures_util::future::BoxFuture;
 use settings::filters::Filters;
 
@@ -82,9 +82,7 @@ impl<'a> Revert<'a> {
         body: &'a RevertLink,
         validate_only: bool,
     ) -> ApiResult<Option<Self>> {
-        let request = OperationRequest::Revert { topics: [].into(), prepares: body.prepare };
-        catalog.may_propose(&Action::RequestOperation { link: link.id.clone(), request })?;
-        let mut skipped = skipping::parse(catalog, &body.skip_topics)?;
+        let mut skipped = skipping::parse(&body.skip_topics)?;
         let selected = select(link, &body.topics)?.skipping(&skipped)?;
         let mut migrated = link.clone();
         migrated

@@ -13,8 +13,8 @@ use super::consent::Consent;
 use super::facts::{FailbackFacts, FailbackScope, WriteAccess};
 use super::{read, reverse_link, topics};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
-use crate::actions::link_operation::{Decision, describe, find_supported_link, skipping};
-use crate::api::Api;
+use crate::actions::link_operation::{Decision, describe, skipping};
+use crate::api::{Api, find_link};
 use crate::error::ApiResult;
 use crate::views::fills::{self, Preparing};
 use crate::views::link_operation::{OperationPlan, source_name};
@@ -33,9 +33,9 @@ pub fn start<'a>(
     Box::pin(async move {
         let applied = api.catalog();
         let catalog = &applied.catalog;
-        let link = find_supported_link(catalog, cluster, name)?;
+        let link = find_link(catalog, cluster, name)?;
         api.caller.require_source(catalog, link)?;
-        let skipped = skipping::parse(catalog, &body.skip_topics)?;
+        let skipped = skipping::parse(&body.skip_topics)?;
         if link.skipping(&skipped)?.has_operation(OperationKind::Failback, true) {
             return describe(api, cluster, name).await;
         }

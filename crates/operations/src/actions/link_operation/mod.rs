@@ -6,8 +6,6 @@
 pub(super) mod registry_mirrors;
 pub(super) mod skipping;
 
-use std::sync::Arc;
-
 use api_model::LinkOperationRow;
 use api_model::limits::DETAILED_MAX;
 use assessment::protection::{Facts, is_stop_final};
@@ -105,23 +103,6 @@ pub(super) async fn repeat(api: &Api, link: &Link, validate_only: bool) -> ApiRe
         api.submit(Action::RetryUnfinished { link: link.id.clone(), topic: None }, false).await?;
     }
     describe(api, &link.destination, &link.name).await
-}
-
-/// Returns the link if every node of the fleet can run an operation.
-pub(super) fn find_supported_link<'a>(
-    catalog: &'a Catalog,
-    cluster: &str,
-    name: &str,
-) -> ApiResult<&'a Arc<Link>> {
-    let link = find_link(catalog, cluster, name)?;
-    let action = Action::RequestOperation { link: link.id.clone(), request: OperationRequest::FailOver };
-    catalog.may_propose(&action).map_err(|error| {
-        ApiError::conflict(format!(
-            "{error}. Until then, use the commands of 'lockstep mirror', such as \
-             'lockstep mirror failover --pattern \".*\" --link {name}'"
-        ))
-    })?;
-    Ok(link)
 }
 
 /// Returns the plan in a dry run. Otherwise submits the request, unless a topic has refused it.

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use api_model::names::check_topic;
 use catalog::link_operation::OperationRequest;
 use catalog::risks::NAMES_MAX;
-use catalog::{Catalog, Feature};
 
 use crate::error::{ApiError, ApiResult};
 
@@ -14,12 +13,7 @@ const FIELD: &str = "skip_topics";
 /// A risk names more topics than this, so a topic that is not skipped always has a name with which to refuse the plan.
 const SKIPPED_MAX: usize = NAMES_MAX - 1;
 
-pub fn parse(catalog: &Catalog, names: &[String]) -> ApiResult<BTreeSet<Arc<str>>> {
-    if !names.is_empty() && !catalog.supports(Feature::SkippedTopics) {
-        let message = "a node runs a version of lockstep that cannot skip topics; finish the upgrade of all nodes \
-             first, or exclude the topics in the link's filters and delete their stopped mirrors";
-        return Err(ApiError::invalid(FIELD, message));
-    }
+pub fn parse(names: &[String]) -> ApiResult<BTreeSet<Arc<str>>> {
     if names.len() > SKIPPED_MAX {
         let message = format!("has more than {SKIPPED_MAX} names; exclude the topics in the link's filters");
         return Err(ApiError::invalid(FIELD, message));
@@ -30,7 +24,7 @@ pub fn parse(catalog: &Catalog, names: &[String]) -> ApiResult<BTreeSet<Arc<str>
     Ok(names.iter().map(|name| name.as_str().into()).collect())
 }
 
-/// Returns the plain request if nothing is skipped, because an older node knows no other.
+/// Returns the plain request if nothing is skipped.
 pub fn request(request: OperationRequest, topics: BTreeSet<Arc<str>>) -> OperationRequest {
     if topics.is_empty() {
         request

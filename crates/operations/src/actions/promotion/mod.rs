@@ -27,10 +27,10 @@ use self::plan::{BlockFacts, PromotionFacts};
 use self::request::Promotion;
 use crate::actions::failback::{self, reverse_link};
 use crate::actions::link_operation::registry_mirrors::WithoutRegistryMirrors;
-use crate::actions::link_operation::{find_supported_link, repeat, start};
+use crate::actions::link_operation::{repeat, start};
 use crate::actions::needs_check::{self, NeedsCheck, Work};
 use crate::actions::{clients, kept_copies, stop_forecast};
-use crate::api::Api;
+use crate::api::{Api, find_link};
 use crate::error::{ApiError, ApiResult};
 use crate::needs::verdict::Verdict;
 use crate::needs::{Step, Topic};
@@ -51,7 +51,7 @@ pub fn promote<'a>(
         let block_timeout_ms = request::check_fields(&body)?;
         let applied = api.catalog();
         let catalog = &applied.catalog;
-        let link = find_supported_link(catalog, cluster, name)?;
+        let link = find_link(catalog, cluster, name)?;
         if body.cancel {
             return start(api, link, plan::cancellation(link), validate_only).await;
         }

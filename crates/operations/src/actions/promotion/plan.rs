@@ -12,7 +12,7 @@ use assessment::protection::{BEHIND_FROM_MS, Facts, is_schema_pass_delayed, is_s
 use assessment::snapshot::FleetSnapshot;
 use catalog::link_operation::{OperationRequest, ReverseLink, TopicFailback};
 use catalog::stop::StopKind;
-use catalog::{Action, Catalog, Command, Feature, Link};
+use catalog::{Action, Catalog, Command, Link};
 
 use super::request::Promotion;
 use crate::actions::clients::ClientFacts;
@@ -55,9 +55,7 @@ impl<'a> PromotionFacts<'a> {
     /// Returns the topics and the link of the reversal, if the decision depends on its facts.
     pub fn needed_reversal(&self) -> Option<(FailbackScope<'a>, &ReverseLink)> {
         let back = self.back.as_ref().filter(|_| !self.is_refused())?;
-        let closes_source =
-            self.promotion.blocks_writes && self.rest.catalog.supports(Feature::ReadOnlyMirrors);
-        let access = if closes_source { WriteAccess::Closed } else { WriteAccess::Open };
+        let access = if self.promotion.blocks_writes { WriteAccess::Closed } else { WriteAccess::Open };
         Some((FailbackScope { kind: self.promotion.kind(), link: self.promoted, access }, back))
     }
 

@@ -67,9 +67,9 @@ impl Promotion {
     ) -> ApiResult<Option<Self>> {
         let PromoteLink { block_writes: blocks_writes, reverse: reverses, .. } = *body;
         let kind = OperationKind::Promotion { blocks_writes };
-        let skipped = skipping::parse(catalog, &body.skip_topics)?;
+        let skipped = skipping::parse(&body.skip_topics)?;
         let unskipped = link.skipping(&skipped)?;
-        let wave = body.topics.as_ref().map(|globs| Wave::select(catalog, &unskipped, globs)).transpose()?;
+        let wave = body.topics.as_ref().map(|globs| Wave::select(&unskipped, globs)).transpose()?;
         let is_repeated = |kind| match &wave {
             Some(wave) => link.has_wave(kind, reverses, &wave.topics),
             None => unskipped.has_operation(kind, reverses),

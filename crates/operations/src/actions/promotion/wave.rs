@@ -11,7 +11,7 @@ use catalog::link_operation::{CARRIED_GROUPS_MAX, ReverseLink};
 use catalog::positions::GROUP_ID_BYTES_MAX;
 use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
@@ -33,12 +33,7 @@ pub(super) struct Wave {
 
 impl Wave {
     /// A pattern without a match is refused, because a misspelt name would leave a team's topic behind.
-    pub fn select(catalog: &Catalog, link: &Link, globs: &[String]) -> ApiResult<Self> {
-        if !catalog.supports(Feature::Waves) {
-            let message = "a node runs a version of lockstep that cannot promote a wave; finish the upgrade of all \
-                 nodes first";
-            return Err(ApiError::invalid(FIELD, message));
-        }
+    pub fn select(link: &Link, globs: &[String]) -> ApiResult<Self> {
         link.check_allows_waves()?;
         if !(1..=GLOBS_MAX).contains(&globs.len()) {
             return Err(ApiError::invalid(FIELD, format!("must have 1 to {GLOBS_MAX} names or patterns")));
@@ -102,7 +97,7 @@ pub(super) fn carried_groups(
             None => return BTreeSet::new(),
         },
     };
-    let can_carry = catalog.supports(Feature::Routes) && Link::group_prefix(&link.configs).is_empty();
+    let can_carry = Link::group_prefix(&link.configs).is_empty();
     let Some(settings) = OffsetSettings::of(configs).filter(|settings| can_carry && settings.may_carry)
     else {
         return BTreeSet::new();

@@ -46,13 +46,9 @@ impl Api {
     pub(crate) async fn record_change(&self, change: Change) -> ApiResult<()> {
         let key = self.caller.name.clone();
         log_change(key.as_deref(), &EventKind::Change(change.clone()), APPLIED);
-        let applied = self.catalog();
         let action = Action::RecordChange(change);
-        if applied.catalog.keeps_audit_trail() && applied.catalog.level() >= action.level() {
-            let request = applied.catalog.audited_request(self.consensus.node_id(), key, None, action);
-            drop(applied);
-            self.consensus.submit(request).await?;
-        }
+        let request = self.catalog().catalog.audited_request(self.consensus.node_id(), key, None, action);
+        self.consensus.submit(request).await?;
         Ok(())
     }
 }

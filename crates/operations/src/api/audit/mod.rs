@@ -72,13 +72,10 @@ async fn record_batches(api: Api) {
         for group in refusals.iter().filter(|group| group.count > 1) {
             log_refusals(&RefusedAttempts { count: group.count - 1, ..group.clone() });
         }
-        let keeps_audit_trail = api.catalog().catalog.keeps_audit_trail();
-        if keeps_audit_trail {
-            let action = Action::RecordRefusals { node: api.consensus.node_id(), refusals };
-            // A retry could record the batch twice, and the log already has the refusals.
-            if let Err(error) = api.consensus.submit(action).await {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot record refused requests as events");
-            }
+        let action = Action::RecordRefusals { node: api.consensus.node_id(), refusals };
+        // A retry could record the batch twice, and the log already has the refusals.
+        if let Err(error) = api.consensus.submit(action).await {
+            tracing::warn!(target: LOG_TARGET, %error, "cannot record refused requests as events");
         }
         tokio::time::sleep(REFUSAL_INTERVAL).await;
     }

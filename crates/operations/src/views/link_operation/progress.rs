@@ -374,10 +374,7 @@ fn next_steps(
             "Leave the write block on '{source}' in place. A failback or a revert removes it."
         ));
     }
-    let revert = match catalog.supports(catalog::Feature::Reverts) {
-        true => format!(" If production stays on '{source}', run 'lockstep link revert {name}'."),
-        false => String::new(),
-    };
+    let revert = format!(" If production stays on '{source}', run 'lockstep link revert {name}'.");
     match &summary.back_link {
         Some(back) if operation.kind != OperationKind::Failback => steps.push(format!(
             "Link '{back}' now copies '{destination}' to '{source}', and may still be catching up."

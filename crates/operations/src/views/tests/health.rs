@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use api_model::states::Health;
 use assessment::health::{of_link, of_mirror, of_view};
-use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
+use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusResponse};
 use catalog::model::{EarlyDeletion, MirrorPartition};
 use catalog::{Catalog, Failure, Link, MirrorError, MirrorTopic, Node, NodeId, NodeState};
 use data_path::status::flow::ThrottleReason;
 use data_path::status::registry::{PartitionView, THROTTLED};
 use data_path::support::fixture::owned_by;
-use serde_json::{Value, json};
 
 use super::{east_west, orders, running};
 use crate::views;
@@ -103,7 +102,10 @@ impl TestFleet {
         let link = Link { mirrors: [("orders".into(), Arc::new(mirror))].into(), ..east_west() };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };
         for (id, name) in [(1, "a"), (2, "b"), (3, "c")] {
-            fleet.catalog.nodes.insert(NodeId(id), Node::of_level_1(name.into(), 1));
+            fleet.catalog.nodes.insert(
+                NodeId(id),
+                Node { name: name.into(), level: catalog::fleet::LEVEL, ..Node::default() },
+            );
             fleet.set_link_state(id, "ACTIVE", None);
         }
         fleet.set_partition(1, running(0));
@@ -229,6 +231,8 @@ fn only_the_owner_can_report_a_partition_as_healthy() {
     fleet.check(Health::Waiting, "node b has not started it yet");
     fleet.responses.insert(2, StatusResponse { is_starting: true, ..StatusResponse::default() });
     fleet.check(Health::Undetermined, "node b is starting");
+    fleet.catalog.nodes.get_mut(&NodeId(3)).expect("a member").level = 20;
+    fleet.check(Health::Undetermined, "does not run mirrors yet: node 'c' last ran");
     fleet.responses.remove(&2);
     fleet.check(Health::Undetermined, "partition 1: node b does not respond: timed out");
 }
@@ -248,32 +252,6 @@ fn a_paused_link_is_off_whatever_its_clusters_do() {
     fleet.set_link_state(1, "UNAVAILABLE", Some("destination: refused"));
     fleet.link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
     fleet.check(Health::Off, "");
-}
-
-#[test]
-fn health_is_derived_from_state_and_lag_for_an_older_node() {
-    let response = |state: &str, lag_ms: Value, error: Value| {
-        let link =
-            json!({"state": "ACTIVE", "error": "NO_ERROR", "error_message": null, "source_available": true});
-        let row =
-            json!({"partition": 1, "state": state, "lag_ms": lag_ms, "error": error, "error_message": "why"});
-        let key = TestFleet::new().link.key(&"orders".into());
-        let reply = json!({"links": [["id", link]], "mirrors": [[key, {"partitions": [row]}]]});
-        serde_json::from_value::<StatusResponse>(reply).expect("a response")
-    };
-    let mut fleet = TestFleet::new();
-    for (reply, health, expected_text) in [
-        (response("RUNNING", json!(20), Value::Null), Health::Ok, ""),
-        (response("RUNNING", json!(60_000), Value::Null), Health::Undetermined, "node b runs a version"),
-        (response("RUNNING", Value::Null, Value::Null), Health::Undetermined, "node b runs a version"),
-        (response("PARKED", Value::Null, json!("UNKNOWN")), Health::Parked, "UNKNOWN: why"),
-    ] {
-        fleet.responses.insert(2, reply);
-        fleet.check(health, expected_text);
-    }
-    let request: StatusRequest =
-        serde_json::from_value(json!({"links": [], "mirrors": [], "trust": false})).expect("a request");
-    assert!(!request.brief, "an older node needs every row");
 }
 
 #[test]

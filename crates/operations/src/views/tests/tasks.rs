@@ -9,16 +9,16 @@ use catalog::{Catalog, Link, NodeId};
 use super::east_west;
 use crate::views;
 
-fn panicked() -> ErrorRow {
-    ErrorRow { error_code: "INTERNAL_ERROR".into(), error_message: "panicked".into() }
+fn panicked() -> Vec<Problem> {
+    vec![Problem::of_link(ProblemKind::Failed, "panicked")]
 }
 
 #[test]
 fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
     let link = east_west();
-    let errors = || BTreeMap::from([(String::new(), panicked())]);
-    let tasks = ["MetadataRefresh", "TopicConfigsSync"].map(|name| (name.to_owned(), errors())).into();
-    let view = ObservedLink { state: "ACTIVE".into(), tasks, ..ObservedLink::default() };
+    let mut view = ObservedLink { state: "ACTIVE".into(), ..ObservedLink::default() };
+    view.set_task("MetadataRefresh", panicked());
+    view.set_task("TopicConfigsSync", panicked());
     let mut seen = FleetSnapshot::default();
     seen.add(
         NodeId(1),
@@ -39,9 +39,9 @@ fn only_the_manager_can_report_that_a_task_has_no_errors() {
     let mut catalog = Catalog::default();
     catalog.links.insert(link.id.clone(), link.clone().into());
     let listed = |node| {
-        let errors = BTreeMap::from([(String::new(), panicked())]);
-        let tasks = [("AclSync".to_owned(), BTreeMap::new()), ("MetadataRefresh".to_owned(), errors)].into();
-        let view = ObservedLink { tasks, ..ObservedLink::default() };
+        let mut view = ObservedLink::default();
+        view.set_task("AclSync", Vec::new());
+        view.set_task("MetadataRefresh", panicked());
         let mut response =
             StatusResponse { links: vec![(link.id.clone(), view)], ..StatusResponse::default() };
         response.drop_idle_tasks(&catalog, node);
@@ -55,14 +55,14 @@ fn groups(kind: ProblemKind, count: usize) -> Vec<Problem> {
     (0..count).map(|number| Problem::of_group(kind, &format!("g{number}"), "no")).collect()
 }
 
-/// Returns the errors and the remarks that a released node gets for a task with these problems.
-fn released_rows(problems: Vec<Problem>) -> (BTreeMap<String, ErrorRow>, BTreeMap<String, String>) {
+/// Returns the errors that a node of 0.4.0 gets for a task with these problems.
+fn released_rows(problems: Vec<Problem>) -> BTreeMap<String, ErrorRow> {
     assessment::released_text::task_rows(&Problem::limit(problems, 50))
 }
 
 #[test]
 fn many_groups_in_use_are_no_worse_than_a_few() {
-    let errors = |count| released_rows(groups(ProblemKind::GroupInUse, count)).0;
+    let errors = |count| released_rows(groups(ProblemKind::GroupInUse, count));
     assert!(!errors(50).contains_key(""));
     assert!(errors(1_000).values().all(|error| error.error_code == "CONSUMER_GROUP_IN_USE_ERROR"));
     assert_eq!(
@@ -78,12 +78,14 @@ fn the_limit_keeps_the_worst_problems_and_those_of_the_link() {
     problems.push(Problem::of_group(ProblemKind::NotAuthorized, "z", "grant READ"));
     problems.push(Problem::of_link(ProblemKind::Failed, "no coordinator"));
     problems.push(Problem::of_link(ProblemKind::Remark, "share groups"));
-    let (errors, remarks) = released_rows(problems);
+    let kept = Problem::limit(problems.clone(), 50);
+    let remarks = kept.iter().filter(|problem| !problem.is_error() && problem.subject.name().is_none());
+    assert_eq!(Vec::from_iter(remarks.map(|remark| &*remark.detail)), ["share groups", "and 3 remarks more"]);
+    let errors = released_rows(problems);
     assert_eq!(errors.len(), 51);
     assert_eq!(errors["z"].error_code, "AUTHORIZATION_ERROR");
     assert_eq!(errors[""].error_code, "INTERNAL_ERROR");
     assert!(errors[""].error_message.starts_with("no coordinator; and 11 more"));
-    assert_eq!(remarks[""], "share groups; and 3 remarks more");
 }
 
 #[test]
@@ -91,5 +93,5 @@ fn a_topic_and_a_group_of_one_name_both_keep_their_errors() {
     let mut problems = groups(ProblemKind::GroupInUse, 1);
     problems.push(Problem::of_topic(ProblemKind::Failed, &"g0".into(), "deleted"));
     let expected = ErrorRow { error_code: "INTERNAL_ERROR".into(), error_message: "deleted; no".into() };
-    assert_eq!(released_rows(problems).0["g0"], expected);
+    assert_eq!(released_rows(problems)["g0"], expected);
 }

@@ -144,7 +144,7 @@ fn an_authority_is_kept_while_a_node_may_have_a_certificate_signed_by_it() {
     let catalog = catalog(&[old.clone(), new.clone()]);
     let mut snapshot = FleetSnapshot::default();
     snapshot.trust.insert(ONE, trust_signed_by(&new));
-    let message = removal_error(&catalog, &snapshot, &old).expect("node two may run an older version");
+    let message = removal_error(&catalog, &snapshot, &old).expect("node two may be starting");
     assert!(
         message.contains("node 'two' does not report which authority signed its certificate"),
         "{message}"

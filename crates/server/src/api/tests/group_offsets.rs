@@ -1,6 +1,7 @@
 //! Tests the comparison of committed offsets and the reset of a consumer group.
 
 use actors::sync::group_offsets::TASK;
+use api_model::{Problem, ProblemKind};
 use assessment::snapshot::{FleetSnapshot, ObservedLink, StatusResponse};
 use catalog::{LinkId, NodeId};
 use data_path::status::group_states::GroupStates;
@@ -98,22 +99,18 @@ async fn a_group_with_members_at_the_destination_is_not_reset() {
 fn the_remarks_and_group_states_of_all_nodes_are_merged() {
     let id = LinkId("id".into());
     let mut snapshot = FleetSnapshot::default();
-    let current = GroupStates { ahead: ["new".to_owned()].into(), ..GroupStates::default() };
-    let nodes = [
-        (None, [("", "and 3 remarks more"), ("old", "AHEAD of the source")]),
-        (Some(current), [("", "share groups"), ("old", "is not listed")]),
-        (Some(GroupStates::default()), [("", "share groups"), ("text", "AHEAD in a remark alone")]),
-    ];
-    for (node, (group_states, remarks)) in (1..).zip(nodes) {
-        let remarks = remarks.map(|(subject, remark)| (subject.to_owned(), remark.to_owned()));
-        let remarks = [(TASK.to_owned(), remarks.into())].into();
-        let links = vec![(id.clone(), ObservedLink { remarks, group_states, ..ObservedLink::default() })];
+    for (node, group, has_more_ahead) in [(1, "b", true), (2, "a", false)] {
+        let states =
+            GroupStates { ahead: [group.to_owned()].into(), has_more_ahead, ..GroupStates::default() };
+        let mut observed = ObservedLink { group_states: Some(states), ..ObservedLink::default() };
+        let shared = Problem::of_link(ProblemKind::Remark, "share groups");
+        observed.set_task(TASK, vec![shared, Problem::of_group(ProblemKind::Remark, group, "is ahead")]);
+        let links = vec![(id.clone(), observed)];
         snapshot.add(NodeId(node), None, StatusResponse { links, ..StatusResponse::default() });
     }
     let ObservedLink { problems, group_states, .. } = &snapshot.links[&id];
-    let remarks = Vec::from_iter(problems[TASK].iter().map(api_model::Problem::message));
-    assert_eq!(remarks[..2], ["and 3 remarks more", "share groups"]);
-    assert_eq!(remarks[2..4], ["'old': AHEAD of the source", "'old': is not listed"]);
-    let ahead = ["new".to_owned(), "old".to_owned()].into();
+    let remarks = Vec::from_iter(problems[TASK].iter().map(Problem::message));
+    assert_eq!(remarks, ["share groups", "'a': is ahead", "'b': is ahead"]);
+    let ahead = ["a".to_owned(), "b".to_owned()].into();
     assert_eq!(*group_states, Some(GroupStates { ahead, has_more_ahead: true, ..GroupStates::default() }));
 }

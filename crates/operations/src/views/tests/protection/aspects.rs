@@ -79,13 +79,3 @@ fn an_aspect_needs_the_reading_of_each_upstream_link() {
     assert_eq!(in_state(&found, AspectState::Unknown), ["access"]);
     assert_eq!(found.aspects.unwrap().configs.age_ms, Some(900));
 }
-
-#[test]
-fn a_fleet_with_an_older_node_needs_only_a_first_round_and_shows_no_aspects() {
-    let mut case = with_all_syncs();
-    case.catalog.nodes.insert(NODE, Node { level: 20, ..Node::of_level_1("old".into(), 1) });
-    case.readings = json!({});
-    assert_eq!(case.check(Protected, "OK", Some(0)).aspects, None);
-    case.view["tasks"] = json!({});
-    case.check(Unknown, "OK", None);
-}

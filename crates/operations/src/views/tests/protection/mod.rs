@@ -8,7 +8,7 @@ mod schemas;
 
 use std::sync::Arc;
 
-use api_model::Protection;
+use api_model::{Problem, ProblemKind, Protection};
 use assessment::protection::ProtectionLevel::{AtRisk, Partial, Protected, Unknown, Unprotected};
 use assessment::protection::*;
 use assessment::snapshot::{FleetSnapshot, StatusResponse};
@@ -219,12 +219,13 @@ fn a_selected_mirror_of_a_third_cluster_is_named() {
 #[test]
 fn a_task_in_error_lowers_the_health_unless_its_group_has_moved() {
     let mut case = Case::new(&["a"], &AUTO_CREATE);
-    let error = |code| json!({"app": {"error_code": code, "error_message": "no"}});
-    case.view["tasks"]["ConsumerOffsetSync"] = error("CONSUMER_GROUP_IN_USE_ERROR");
+    let error = |kind| json!([Problem::of_group(kind, "app", "no")]);
+    case.view["problems"] = json!({"ConsumerOffsetSync": error(ProblemKind::GroupInUse)});
     case.check(Partial, "OK", Some(0));
-    case.view["tasks"]["ConsumerOffsetSync"] = error("AUTHORIZATION_ERROR");
+    case.view["problems"] = json!({"ConsumerOffsetSync": error(ProblemKind::NotAuthorized)});
     assert_eq!(case.check(AtRisk, "DEGRADED", Some(0)).risks[0].groups, ["app"]);
-    case.view["tasks"] = json!({"AutoCreateMirror": error("AUTHORIZATION_ERROR")});
+    let error = Problem::of_topic(ProblemKind::NotAuthorized, &"app".into(), "no");
+    case.view["problems"] = json!({"AutoCreateMirror": [error]});
     case.check(AtRisk, "DEGRADED", None);
 }
 
@@ -498,21 +499,20 @@ fn the_total_of_a_link_stop_names_what_its_count_leaves_out() {
 #[test]
 fn the_limit_of_the_task_list_hides_no_missing_permission() {
     let mut case = Case::new(&["a"], &[]);
-    let errors = &mut case.view["tasks"]["ConsumerOffsetSync"];
-    for number in 0..100 {
-        errors[format!("g{number}")] =
-            json!({"error_code": "CONSUMER_GROUP_IN_USE_ERROR", "error_message": "no"});
-    }
-    errors["z"] = json!({"error_code": "AUTHORIZATION_ERROR", "error_message": "no"});
+    let in_use = |number| Problem::of_group(ProblemKind::GroupInUse, &format!("g{number}"), "no");
+    let mut errors: Vec<Problem> = (0..100).map(in_use).collect();
+    errors.push(Problem::of_group(ProblemKind::NotAuthorized, "z", "no"));
+    case.view["problems"] = json!({"ConsumerOffsetSync": errors});
     let row = views::task("ConsumerOffsetSync", &case.link, case.snapshot().link(&case.link).as_ref());
     assert_eq!(row.errors[0].error_code, "AUTHORIZATION_ERROR");
     assert!(row.errors[1..].iter().all(|error| error.error_code == "CONSUMER_GROUP_IN_USE_ERROR"));
 }
 
 #[test]
-fn the_share_groups_that_an_older_node_reports_are_a_risk() {
+fn share_groups_are_a_risk_before_they_are_recorded() {
     let mut case = Case::new(&["a"], &[]);
-    case.view["remarks"] = json!({"ConsumerOffsetSync": {"": "share groups are not synced: 'jobs'"}});
+    let remark = Problem::of_link(ProblemKind::ShareGroupsNotSynced, "share groups are not synced: 'jobs'");
+    case.view["problems"] = json!({"ConsumerOffsetSync": [remark]});
     assert_eq!(case.check(Partial, "OK", Some(0)).risks[0].kind, "SHARE_GROUPS_NOT_SYNCED");
 }
 
