@@ -16,7 +16,7 @@ use runtime::clock::WallClock;
 
 /// A node that the commands start again and again: a command applied twice shows as one start
 /// too many.
-pub const STARTED: NodeId = NodeId(9);
+const STARTED: NodeId = NodeId(9);
 
 /// Command number `n` of the sequence. Each third starts a node, the others create a cluster.
 pub fn action(n: u64) -> Action {

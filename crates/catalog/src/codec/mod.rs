@@ -6,7 +6,8 @@
 //!
 //! A catalog snapshot has its own version, because the catalog gains fields while commands only gain
 //! variants. The current format is the derived encoding of [`Catalog`]. The module `released` holds the
-//! frozen layouts of all older formats. A build reads all older formats and rejects newer ones.
+//! frozen layouts of the older formats. A build reads the formats of all releases and rejects newer ones. It writes
+//! only its own format and the one before it.
 //!
 //! # One new format version a release
 //!
@@ -16,7 +17,8 @@
 //!
 //! 1. Record a snapshot from the released commit in `tests/it/recorded`, with every field in use.
 //! 2. Copy the model types that gain fields into `released`, with conversions in both directions. Add the
-//!    format to `released::decode` and `released::encode`, and pin the other new types in `released::shared`.
+//!    format to `released::decode`, let `released::encode` write it instead of its predecessor, and pin the other
+//!    new types in `released::shared`. Keep the writer of format 18, because recovery records have that format.
 //! 3. Raise `released::VERSION`, which also raises [`CATALOG_VERSION`], and set `released::LEVEL`.
 //!
 //! # Adding a field
@@ -25,7 +27,7 @@
 //!    edit. An older snapshot yields the field's default value. For the types of a link's operation, the compiler
 //!    asks for that value in `released::format_17` and `released::format_18`.
 //! 2. Let `apply` set the field only at a command level that is not released yet ([`crate::fleet::LEVEL`]).
-//!    The field then keeps its default value while the fleet has a released node, and [`encode_catalog`]
+//!    The field then keeps its default value while the fleet has a node of the previous release, and [`encode_catalog`]
 //!    keeps writing snapshots that this node reads.
 //! 3. The test `the_current_layout_changes_only_on_purpose` now fails, as a reminder of the rule above. Record
 //!    the new fingerprint there.
@@ -34,6 +36,8 @@
 //! Every other released struct is pinned in `released::shared`, so a new field in it fails the build. Put the
 //! field into one of the types above instead. A released command never gains a field: add a new [`Action`]
 //! variant. A new variant of any enum goes at the end, and must also be used only at an unreleased level.
+//! For that, raise [`crate::fleet::LEVEL`] once a release, add a [`Feature`](crate::Feature) with that level, and
+//! return it from [`Action::level`](crate::Action::level) for every action that can carry the variant.
 //!
 //! [`Action`]: crate::Action
 
@@ -61,6 +65,8 @@ pub enum CodecError {
     Empty,
     #[error("written in format {found}, this build reads up to {reads}: use a newer lockstep")]
     Version { found: u8, reads: u8 },
+    #[error("written in format {0}, which only unreleased builds wrote")]
+    Unreleased(u8),
     #[error("the value is not valid in its format")]
     Malformed(#[source] bincode::error::DecodeError),
     #[error("the value is followed by {0} unexpected bytes")]
@@ -91,8 +97,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// Encodes the catalog. While a member runs a released build, this uses the oldest format that can represent the
-/// contents, so that the member can read it. A fully upgraded fleet uses [`CATALOG_VERSION`].
+/// Encodes the catalog. While a member cannot read [`CATALOG_VERSION`], this uses the format before it, provided that
+/// this format can represent the contents.
 pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
     released::encode(catalog).unwrap_or_else(|| encode_as(CATALOG_VERSION, catalog))
 }
@@ -105,13 +111,13 @@ pub(crate) fn encode_catalog_18(catalog: &Catalog) -> Vec<u8> {
 /// Decodes a catalog of any supported format version.
 ///
 /// # Errors
-/// Returns an error if the version is newer than [`CATALOG_VERSION`], or if the bytes are not a valid
+/// Returns an error if the version is newer than [`CATALOG_VERSION`] or older than any release, or if the bytes are not a valid
 /// catalog.
 pub fn decode_catalog(bytes: &[u8]) -> Result<Catalog, CodecError> {
+    check_catalog_version(bytes)?;
     match version(bytes)? {
         (CATALOG_VERSION, body) => decode_body(body),
-        (older @ 1..=released::VERSION, body) => released::decode(older, body),
-        (found, _) => Err(CodecError::Version { found, reads: CATALOG_VERSION }),
+        (older, body) => released::decode(older, body),
     }
 }
 
@@ -119,26 +125,21 @@ pub fn decode_catalog(bytes: &[u8]) -> Result<Catalog, CodecError> {
 /// have to be available yet.
 ///
 /// # Errors
-/// Returns [`CodecError::Version`] or [`CodecError::Empty`].
+/// Returns [`CodecError::Version`], [`CodecError::Unreleased`] or [`CodecError::Empty`].
 pub fn check_catalog_version(first_bytes: &[u8]) -> Result<(), CodecError> {
     match version(first_bytes)? {
-        (1..=CATALOG_VERSION, _) => Ok(()),
+        (released::OLDEST_VERSION..=CATALOG_VERSION, _) => Ok(()),
+        (found @ 1..released::OLDEST_VERSION, _) => Err(CodecError::Unreleased(found)),
         (found, _) => Err(CodecError::Version { found, reads: CATALOG_VERSION }),
     }
 }
 
-fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
-    let mut bytes = vec![version];
-    write(value, &mut bytes);
-    bytes
-}
-
-/// Appends the encoding of `value` to `bytes`.
-///
 /// # Panics
 /// Panics if serde cannot determine the length of a sequence. No type in this workspace has that problem.
-fn write<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
-    bincode::serde::encode_into_std_write(value, bytes, config()).expect("encoding to memory");
+fn encode_as<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
+    let mut bytes = vec![version];
+    bincode::serde::encode_into_std_write(value, &mut bytes, config()).expect("encoding to memory");
+    bytes
 }
 
 fn version(bytes: &[u8]) -> Result<(u8, &[u8]), CodecError> {

@@ -132,7 +132,6 @@ fn a_mirrors_own_history_has_the_key() {
     let history = &catalog.mirror(&key("orders")).expect("the mirror").history;
     assert!(matches!(&history[0].initiator, Initiator::Key { name, .. } if &**name == "ada"));
     let bytes = codec::encode_catalog(&catalog);
-    assert_eq!(bytes[0], 16, "a build of level 17 must not try to read the key");
     assert_eq!(codec::decode_catalog(&bytes).expect("readable"), catalog);
 }
 
@@ -186,7 +185,6 @@ fn a_fleet_with_an_older_member_records_only_what_that_member_records() {
     request(&mut catalog, None, Action::CreateMirror(new_mirror("orders", 1)));
     let newest = catalog.events.newest.back().expect("an event");
     assert_eq!(newest.initiator, Initiator::Operator { via_node: Some("n".into()) });
-    assert!(codec::encode_catalog(&catalog)[0] <= 15);
 }
 
 #[test]

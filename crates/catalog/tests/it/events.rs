@@ -334,7 +334,6 @@ fn no_events_are_recorded_until_every_member_supports_them() {
         action: Box::new(Action::DeleteMirror { mirror: key("orders") }),
     };
     assert_eq!(catalog.events, Default::default());
-    assert!(codec::encode_catalog(&catalog)[0] < 6, "and a snapshot is still one that 'n' can read");
 
     // This start is the last command that is applied while a member has the older level.
     apply_ok(&mut catalog, Action::RecordStart { node: NODE, description: description("n", fleet::LEVEL) });

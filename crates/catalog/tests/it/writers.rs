@@ -154,7 +154,6 @@ fn a_removed_owner_needs_a_fence_and_so_does_any_lost_node() {
 #[test]
 fn a_mirror_of_the_released_version_is_fenced_after_the_upgrade() {
     let mut catalog = fleet_of(Feature::Writers.level() - 1);
-    assert!(codec::encode_catalog(&catalog)[0] <= 15, "released nodes must read the snapshot");
     for (node, name) in [(NODE, "n"), (OTHER, "other"), (IDLE, "idle")] {
         apply_ok(&mut catalog, Action::RecordStart { node, description: description(name, fleet::LEVEL) });
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::records;
 use crate::acls::AclRecord;
@@ -28,7 +28,7 @@ use crate::secret_keys::SecretKey;
 use crate::stop;
 use crate::writers::Writers;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(in crate::codec) struct Catalog<L = Link> {
     nodes: BTreeMap<NodeId, records::Node>,
     clusters: BTreeMap<Arc<str>, records::Cluster>,
@@ -42,25 +42,6 @@ pub(in crate::codec) struct Catalog<L = Link> {
     secret_key: Option<SecretKey>,
     capabilities: BTreeMap<Arc<str>, Arc<Capabilities>>,
     relays: Arc<Relays>,
-}
-
-impl<L: for<'a> From<&'a model::Link>> From<&model::Catalog> for Catalog<L> {
-    fn from(new: &model::Catalog) -> Self {
-        Self {
-            nodes: new.nodes.iter().map(|(id, node)| (*id, node.into())).collect(),
-            clusters: from_model(&new.clusters),
-            links: from_model(&new.links),
-            fleet: (&new.fleet).into(),
-            deleted_mirrors: new.deleted_mirrors.clone(),
-            acls: new.acls.clone(),
-            events: new.events.clone(),
-            positions: new.positions.clone(),
-            audit: new.audit.clone(),
-            secret_key: new.secret_key,
-            capabilities: new.capabilities.clone(),
-            relays: new.relays.clone(),
-        }
-    }
 }
 
 impl<L: Into<model::Link>> From<Catalog<L>> for model::Catalog {
@@ -83,7 +64,7 @@ impl<L: Into<model::Link>> From<Catalog<L>> for model::Catalog {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(in crate::codec) struct Link<M = MirrorTopic> {
     id: LinkId,
     name: Arc<str>,
@@ -94,22 +75,6 @@ pub(in crate::codec) struct Link<M = MirrorTopic> {
     configs: BTreeMap<String, String>,
     mirrors: BTreeMap<Arc<str>, M>,
     has_used_filler_records: bool,
-}
-
-impl<M: for<'a> From<&'a model::MirrorTopic>> From<&model::Link> for Link<M> {
-    fn from(new: &model::Link) -> Self {
-        Self {
-            id: new.id.clone(),
-            name: new.name.clone(),
-            destination: new.destination.clone(),
-            source: new.source.clone(),
-            source_cluster_id: new.source_cluster_id.clone(),
-            destination_cluster_id: new.destination_cluster_id.clone(),
-            configs: new.configs.clone(),
-            mirrors: from_model(&new.mirrors),
-            has_used_filler_records: new.has_used_filler_records,
-        }
-    }
 }
 
 impl<M: Into<model::MirrorTopic>> From<Link<M>> for model::Link {
@@ -129,7 +94,7 @@ impl<M: Into<model::MirrorTopic>> From<Link<M>> for model::Link {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(in crate::codec) struct MirrorTopic<P = MirrorPartition> {
     name: Arc<str>,
     source_topic: Arc<str>,
@@ -148,30 +113,6 @@ pub(in crate::codec) struct MirrorTopic<P = MirrorPartition> {
     overridden_source_configs: BTreeMap<String, String>,
     writers: Writers,
     replaced_configs: BTreeMap<String, ReplacedConfig>,
-}
-
-impl<P: for<'a> From<&'a model::MirrorPartition>> From<&model::MirrorTopic> for MirrorTopic<P> {
-    fn from(new: &model::MirrorTopic) -> Self {
-        Self {
-            name: new.name.clone(),
-            source_topic: new.source_topic.clone(),
-            source_topic_id: new.source_topic_id,
-            destination_topic_id: new.destination_topic_id,
-            replication_factor: new.replication_factor,
-            configs: BTreeMap::clone(&new.configs),
-            status: new.status,
-            status_since_ms: new.status_since_ms,
-            producer: new.producer,
-            stop: new.stop.as_ref().map(Stop::from),
-            partitions: new.partitions.iter().map(P::from).collect(),
-            history: new.history.clone(),
-            former_source: new.former_source.as_deref().map(FormerSource::from),
-            adopted: new.adopted.clone(),
-            overridden_source_configs: new.overridden_source_configs.clone(),
-            writers: new.writers.clone(),
-            replaced_configs: new.replaced_configs.clone(),
-        }
-    }
 }
 
 impl<P: Into<model::MirrorPartition>> From<MirrorTopic<P>> for model::MirrorTopic {
@@ -199,7 +140,7 @@ impl<P: Into<model::MirrorPartition>> From<MirrorTopic<P>> for model::MirrorTopi
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(in crate::codec) struct MirrorPartition {
     first_fields: records::MirrorPartition,
     fill: Option<Fill>,
@@ -212,24 +153,6 @@ pub(in crate::codec) struct MirrorPartition {
     deleted_early: Option<EarlyDeletion>,
     fillers: Option<Fillers>,
     fillers_revision: u64,
-}
-
-impl From<&model::MirrorPartition> for MirrorPartition {
-    fn from(new: &model::MirrorPartition) -> Self {
-        Self {
-            first_fields: new.into(),
-            fill: new.fill.clone(),
-            missed_deletions: new.missed_deletions,
-            lost: new.lost,
-            divergence: new.divergence,
-            lag_history: new.lag_history.clone(),
-            last_seen: new.last_seen,
-            keyless: new.keyless,
-            deleted_early: new.deleted_early,
-            fillers: new.fillers.clone(),
-            fillers_revision: new.fillers_revision,
-        }
-    }
 }
 
 impl From<MirrorPartition> for model::MirrorPartition {
@@ -250,16 +173,10 @@ impl From<MirrorPartition> for model::MirrorPartition {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Stop {
     first_fields: records::Stop,
     reversal: Option<Arc<Failback>>,
-}
-
-impl From<&stop::Stop> for Stop {
-    fn from(new: &stop::Stop) -> Self {
-        Self { first_fields: new.into(), reversal: new.reversal.clone() }
-    }
 }
 
 impl From<Stop> for stop::Stop {
@@ -268,28 +185,16 @@ impl From<Stop> for stop::Stop {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct FormerSource {
     first_fields: records::FormerSource,
     remarks: Vec<Arc<str>>,
-}
-
-impl From<&failback::FormerSource> for FormerSource {
-    fn from(new: &failback::FormerSource) -> Self {
-        Self { first_fields: new.into(), remarks: new.remarks.clone() }
-    }
 }
 
 impl From<FormerSource> for failback::FormerSource {
     fn from(old: FormerSource) -> Self {
         Self { remarks: old.remarks, ..old.first_fields.into() }
     }
-}
-
-fn from_model<'a, K: Clone + Ord + 'a, New: 'a, Old: From<&'a New>>(
-    map: impl IntoIterator<Item = (&'a K, &'a Arc<New>)>,
-) -> BTreeMap<K, Old> {
-    map.into_iter().map(|(key, new)| (key.clone(), Old::from(new.as_ref()))).collect()
 }
 
 fn into_model<K: Ord, Old: Into<New>, New>(map: BTreeMap<K, Old>) -> BTreeMap<K, Arc<New>> {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use super::format_16;
 use crate::cuts::{LinkCuts, MirrorCut};
@@ -19,21 +19,11 @@ use crate::schemas::SchemaSync;
 use crate::topic_checks::TopicFacts;
 use crate::write_blocks::WriteBlocks;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(in crate::codec) struct Catalog {
     first_fields: format_16::Catalog<Link>,
     restored_offsets: PendingOffsets,
     write_blocks: WriteBlocks,
-}
-
-impl From<&model::Catalog> for Catalog {
-    fn from(new: &model::Catalog) -> Self {
-        Self {
-            first_fields: new.into(),
-            restored_offsets: new.restored_offsets.clone(),
-            write_blocks: new.write_blocks.clone(),
-        }
-    }
 }
 
 impl From<Catalog> for model::Catalog {
@@ -46,25 +36,13 @@ impl From<Catalog> for model::Catalog {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Link {
     first_fields: format_16::Link<MirrorTopic>,
     risks: Risks,
     operations: Operations,
     cuts: LinkCuts,
     schemas: SchemaSync,
-}
-
-impl From<&model::Link> for Link {
-    fn from(new: &model::Link) -> Self {
-        Self {
-            first_fields: new.into(),
-            risks: new.risks.clone(),
-            operations: (&new.operations).into(),
-            cuts: new.cuts.clone(),
-            schemas: new.schemas.clone(),
-        }
-    }
 }
 
 impl From<Link> for model::Link {
@@ -79,25 +57,13 @@ impl From<Link> for model::Link {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct MirrorTopic {
     first_fields: format_16::MirrorTopic<MirrorPartition>,
     risks: Risks,
     facts: Arc<TopicFacts>,
     ordering: MirrorOrdering,
     cut: MirrorCut,
-}
-
-impl From<&model::MirrorTopic> for MirrorTopic {
-    fn from(new: &model::MirrorTopic) -> Self {
-        Self {
-            first_fields: new.into(),
-            risks: new.risks.clone(),
-            facts: new.facts.clone(),
-            ordering: new.ordering,
-            cut: new.cut.clone(),
-        }
-    }
 }
 
 impl From<MirrorTopic> for model::MirrorTopic {
@@ -112,16 +78,10 @@ impl From<MirrorTopic> for model::MirrorTopic {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct MirrorPartition {
     first_fields: format_16::MirrorPartition,
     first_copy: Option<FirstCopy>,
-}
-
-impl From<&model::MirrorPartition> for MirrorPartition {
-    fn from(new: &model::MirrorPartition) -> Self {
-        Self { first_fields: new.into(), first_copy: new.first_copy.clone() }
-    }
 }
 
 impl From<MirrorPartition> for model::MirrorPartition {
@@ -130,21 +90,11 @@ impl From<MirrorPartition> for model::MirrorPartition {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct Operations {
     number: u64,
     latest: Option<LinkOperation>,
     has_ended_auto_create: bool,
-}
-
-impl From<&link_operation::Operations> for Operations {
-    fn from(new: &link_operation::Operations) -> Self {
-        Self {
-            number: new.number,
-            latest: new.latest.as_deref().map(LinkOperation::from),
-            has_ended_auto_create: new.has_ended_auto_create,
-        }
-    }
 }
 
 impl From<Operations> for link_operation::Operations {
@@ -157,7 +107,7 @@ impl From<Operations> for link_operation::Operations {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct LinkOperation {
     kind: OperationKind,
     phase: Phase,
@@ -167,21 +117,6 @@ struct LinkOperation {
     unmirrored: Names,
     may_miss_topics: bool,
     had_ended_auto_create: bool,
-}
-
-impl From<&link_operation::LinkOperation> for LinkOperation {
-    fn from(new: &link_operation::LinkOperation) -> Self {
-        Self {
-            kind: new.kind,
-            phase: new.phase,
-            started_at_ms: new.started_at_ms,
-            back: new.back.clone(),
-            topics: new.topics.iter().map(|(name, topic)| (name.clone(), topic.into())).collect(),
-            unmirrored: new.unmirrored.clone(),
-            may_miss_topics: new.may_miss_topics,
-            had_ended_auto_create: new.had_ended_auto_create,
-        }
-    }
 }
 
 impl From<LinkOperation> for link_operation::LinkOperation {
@@ -202,23 +137,12 @@ impl From<LinkOperation> for link_operation::LinkOperation {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 struct OperationTopic {
     source_topic: Arc<str>,
     failback: Option<TopicFailback>,
     state: TopicState,
     promoted: Option<MirrorTopic>,
-}
-
-impl From<&link_operation::OperationTopic> for OperationTopic {
-    fn from(new: &link_operation::OperationTopic) -> Self {
-        Self {
-            source_topic: new.source_topic.clone(),
-            failback: new.failback.clone(),
-            state: new.state.clone(),
-            promoted: new.promoted.as_deref().map(MirrorTopic::from),
-        }
-    }
 }
 
 impl From<OperationTopic> for link_operation::OperationTopic {

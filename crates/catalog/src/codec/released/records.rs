@@ -1,12 +1,12 @@
 //! Frozen copies of the model types that gain fields, as formats 4 to 15 lay them out.
 //!
-//! A conversion to a copy drops every other field, and a conversion from a copy gives it its default value.
+//! A conversion from a copy gives every other field its default value.
 //! [`super::snapshot`] carries the remaining fields of format 15.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::adoption::ExistingTopicState;
 use crate::failback::{self, FailbackMode};
@@ -16,7 +16,7 @@ use crate::model::{
 };
 use crate::stop::{self, StopKind, StoppedPartition};
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Node {
     pub name: Arc<str>,
     pub starts: u64,
@@ -24,19 +24,6 @@ pub(super) struct Node {
     pub state: NodeState,
     pub level: u32,
     pub version: Arc<str>,
-}
-
-impl From<&fleet::Node> for Node {
-    fn from(new: &fleet::Node) -> Self {
-        Self {
-            name: new.name.clone(),
-            starts: new.starts,
-            address: new.address.clone(),
-            state: new.state,
-            level: new.level,
-            version: new.version.clone(),
-        }
-    }
 }
 
 impl From<Node> for fleet::Node {
@@ -53,7 +40,7 @@ impl From<Node> for fleet::Node {
     }
 }
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Default, Deserialize)]
 pub(super) struct Fleet {
     pub id: Option<FleetId>,
     pub authorities: Vec<Authority>,
@@ -61,19 +48,6 @@ pub(super) struct Fleet {
     pub removed: BTreeMap<NodeId, i64>,
     pub hand_overs: BTreeMap<PartitionKey, NodeId>,
     pub deleted_epoch_max: u64,
-}
-
-impl From<&fleet::Fleet> for Fleet {
-    fn from(new: &fleet::Fleet) -> Self {
-        Self {
-            id: new.id.clone(),
-            authorities: new.authorities.clone(),
-            join_tokens: new.join_tokens.clone(),
-            removed: new.removed.clone(),
-            hand_overs: new.hand_overs.clone(),
-            deleted_epoch_max: new.deleted_epoch_max,
-        }
-    }
 }
 
 impl From<Fleet> for fleet::Fleet {
@@ -90,17 +64,11 @@ impl From<Fleet> for fleet::Fleet {
     }
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Cluster {
     pub name: Arc<str>,
     pub cluster_id: Arc<str>,
     pub configs: BTreeMap<String, String>,
-}
-
-impl From<&model::Cluster> for Cluster {
-    fn from(new: &model::Cluster) -> Self {
-        Self { name: new.name.clone(), cluster_id: new.cluster_id.clone(), configs: new.configs.clone() }
-    }
 }
 
 impl From<Cluster> for model::Cluster {
@@ -109,7 +77,7 @@ impl From<Cluster> for model::Cluster {
     }
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Link {
     pub id: LinkId,
     pub name: Arc<str>,
@@ -119,25 +87,6 @@ pub(super) struct Link {
     pub destination_cluster_id: Arc<str>,
     pub configs: BTreeMap<String, String>,
     pub mirrors: BTreeMap<Arc<str>, MirrorTopic>,
-}
-
-impl From<&model::Link> for Link {
-    fn from(new: &model::Link) -> Self {
-        Self {
-            id: new.id.clone(),
-            name: new.name.clone(),
-            destination: new.destination.clone(),
-            source: new.source.clone(),
-            source_cluster_id: new.source_cluster_id.clone(),
-            destination_cluster_id: new.destination_cluster_id.clone(),
-            configs: new.configs.clone(),
-            mirrors: new
-                .mirrors
-                .iter()
-                .map(|(topic, mirror)| (topic.clone(), mirror.as_ref().into()))
-                .collect(),
-        }
-    }
 }
 
 impl From<Link> for model::Link {
@@ -160,7 +109,7 @@ impl From<Link> for model::Link {
     }
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct MirrorTopic {
     pub name: Arc<str>,
     pub source_topic: Arc<str>,
@@ -173,24 +122,6 @@ pub(super) struct MirrorTopic {
     pub producer: Option<ProducerIdentity>,
     pub stop: Option<Stop>,
     pub partitions: Vec<MirrorPartition>,
-}
-
-impl From<&model::MirrorTopic> for MirrorTopic {
-    fn from(new: &model::MirrorTopic) -> Self {
-        Self {
-            name: new.name.clone(),
-            source_topic: new.source_topic.clone(),
-            source_topic_id: new.source_topic_id,
-            destination_topic_id: new.destination_topic_id,
-            replication_factor: new.replication_factor,
-            configs: BTreeMap::clone(&new.configs),
-            status: new.status,
-            status_since_ms: new.status_since_ms,
-            producer: new.producer,
-            stop: new.stop.as_ref().map(Stop::from),
-            partitions: new.partitions.iter().map(MirrorPartition::from).collect(),
-        }
-    }
 }
 
 impl From<MirrorTopic> for model::MirrorTopic {
@@ -212,17 +143,11 @@ impl From<MirrorTopic> for model::MirrorTopic {
     }
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct MirrorPartition {
     pub assignment: Option<Assignment>,
     pub failure: Option<Failure>,
     pub prefix: Option<Prefix>,
-}
-
-impl From<&model::MirrorPartition> for MirrorPartition {
-    fn from(new: &model::MirrorPartition) -> Self {
-        Self { assignment: new.assignment.clone(), failure: new.failure.clone(), prefix: new.prefix }
-    }
 }
 
 impl From<MirrorPartition> for model::MirrorPartition {
@@ -231,7 +156,7 @@ impl From<MirrorPartition> for model::MirrorPartition {
     }
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct Stop {
     pub kind: StopKind,
     pub requested_at_ms: i64,
@@ -239,19 +164,6 @@ pub(super) struct Stop {
     pub fenced_at_ms: Option<i64>,
     pub ends: Vec<StoppedPartition>,
     pub remarks: Vec<Arc<str>>,
-}
-
-impl From<&stop::Stop> for Stop {
-    fn from(new: &stop::Stop) -> Self {
-        Self {
-            kind: new.kind,
-            requested_at_ms: new.requested_at_ms,
-            before: new.before,
-            fenced_at_ms: new.fenced_at_ms,
-            ends: new.ends.clone(),
-            remarks: new.remarks.clone(),
-        }
-    }
 }
 
 impl From<Stop> for stop::Stop {
@@ -269,17 +181,11 @@ impl From<Stop> for stop::Stop {
     }
 }
 
-#[derive(PartialEq, Serialize, Deserialize)]
+#[derive(Deserialize)]
 pub(super) struct FormerSource {
     pub mode: FailbackMode,
     pub stopped_mirror: MirrorKey,
     pub topic: ExistingTopicState,
-}
-
-impl From<&failback::FormerSource> for FormerSource {
-    fn from(new: &failback::FormerSource) -> Self {
-        Self { mode: new.mode, stopped_mirror: new.stopped_mirror.clone(), topic: new.topic.clone() }
-    }
 }
 
 impl From<FormerSource> for failback::FormerSource {

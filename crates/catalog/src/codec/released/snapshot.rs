@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::records::{Cluster, Fleet, FormerSource, Link, Node};
 use crate::acls::AclRecord;
 use crate::adoption::ExistingTopicState;
-use crate::codec::{CodecError, expect_end, read, write};
+use crate::codec::{CodecError, expect_end, read};
 use crate::events::{Events, History};
 use crate::failback::Failback;
 use crate::fill::Fill;
@@ -17,9 +17,6 @@ use crate::model::{
     Catalog, Divergence, LinkId, LostOffsets, MirrorKey, MirrorPartition, MirrorTopic, MissedDeletions,
     NodeId, WatermarkSample,
 };
-
-/// The oldest format that this build writes.
-const OLDEST_WRITTEN: u8 = 4;
 
 type ByMirror<T> = BTreeMap<MirrorKey, T>;
 type ByPartition<T> = ByMirror<BTreeMap<u32, T>>;
@@ -35,24 +32,6 @@ macro_rules! sections {
         }
 
         impl Snapshot {
-            /// Returns the oldest format that has every section that is not empty.
-            pub(super) fn oldest_version(&self) -> u8 {
-                let mut version = OLDEST_WRITTEN;
-                $(if self.$name != <$type>::default() {
-                    version = $since;
-                })*
-                version
-            }
-
-            /// Encodes the version byte and the sections of that format.
-            pub(in crate::codec) fn encode(&self, version: u8) -> Vec<u8> {
-                let mut bytes = vec![version];
-                $(if version >= $since {
-                    write(&self.$name, &mut bytes);
-                })*
-                bytes
-            }
-
             pub(super) fn decode(version: u8, mut body: &[u8]) -> Result<Self, CodecError> {
                 let mut snapshot = Self::default();
                 $(if version >= $since {
@@ -84,39 +63,6 @@ sections! {
     15 => adopted: ByMirror<Arc<ExistingTopicState>>,
     15 => reversals: ByMirror<Arc<Failback>>,
     15 => former_source_remarks: ByMirror<Vec<Arc<str>>>,
-}
-
-impl From<&Catalog> for Snapshot {
-    fn from(catalog: &Catalog) -> Self {
-        let mut histories = BTreeMap::<_, BTreeMap<_, _>>::new();
-        for (key, history) in by_mirror(catalog, |m| unless_default(&m.history)) {
-            histories.entry(key.link).or_default().insert(key.topic, history);
-        }
-        Self {
-            nodes: catalog.nodes.iter().map(|(id, node)| (*id, node.into())).collect(),
-            clusters: catalog
-                .clusters
-                .iter()
-                .map(|(name, new)| (name.clone(), new.as_ref().into()))
-                .collect(),
-            links: catalog.links.iter().map(|(id, link)| (id.clone(), link.as_ref().into())).collect(),
-            fleet: (&catalog.fleet).into(),
-            deleted_mirrors: catalog.deleted_mirrors.clone(),
-            acls: catalog.acls.clone(),
-            events: catalog.events.clone(),
-            histories,
-            fills: by_partition(catalog, |p| p.fill.clone()),
-            former_sources: by_mirror(catalog, |m| m.former_source.as_deref().map(FormerSource::from)),
-            missed_deletions: by_partition(catalog, |p| p.missed_deletions),
-            lost: by_partition(catalog, |p| p.lost),
-            divergences: by_partition(catalog, |p| p.divergence),
-            overridden_source_configs: by_mirror(catalog, |m| unless_default(&m.overridden_source_configs)),
-            lag_histories: by_partition(catalog, |p| p.lag_history.clone()),
-            adopted: by_mirror(catalog, |m| m.adopted.clone()),
-            reversals: by_mirror(catalog, |m| m.stop.as_ref()?.reversal.clone()),
-            former_source_remarks: by_mirror(catalog, |m| unless_default(&m.former_source.as_ref()?.remarks)),
-        }
-    }
 }
 
 impl From<Snapshot> for Catalog {
@@ -165,28 +111,6 @@ impl From<Snapshot> for Catalog {
         });
         catalog
     }
-}
-
-fn unless_default<T: Clone + Default + PartialEq>(value: &T) -> Option<T> {
-    (*value != T::default()).then(|| value.clone())
-}
-
-/// Collects a field from every mirror topic that has it.
-fn by_mirror<T>(catalog: &Catalog, field: impl Fn(&MirrorTopic) -> Option<T>) -> ByMirror<T> {
-    let mirrors =
-        catalog.links.iter().flat_map(|(id, link)| link.mirrors.iter().map(move |entry| (id, entry)));
-    let values = mirrors.filter_map(|(link, (topic, mirror))| {
-        field(mirror).map(|value| (MirrorKey { link: link.clone(), topic: topic.clone() }, value))
-    });
-    values.collect()
-}
-
-/// Collects a field from every partition that has it.
-fn by_partition<T>(catalog: &Catalog, field: impl Fn(&MirrorPartition) -> Option<T>) -> ByPartition<T> {
-    by_mirror(catalog, |mirror| {
-        let values = (0..).zip(&mirror.partitions).filter_map(|(index, p)| Some((index, field(p)?)));
-        Some(values.collect::<BTreeMap<_, _>>()).filter(|values| !values.is_empty())
-    })
 }
 
 /// Stores the values of a section in the mirror topics that they belong to.

@@ -13,7 +13,7 @@ use crate::events::{
 };
 use crate::failback::{FailbackMode, FormerSource};
 use crate::fill::Fill;
-use crate::fleet::{Fleet, FleetId, Node};
+use crate::fleet::Node;
 use crate::model::{
     Divergence, Link, LinkId, LostOffsets, MirrorError, MirrorKey, MirrorPartition, MirrorStatus,
     MirrorTopic, MissedDeletions, NodeId, ProducerIdentity, TopicId, WatermarkSample,
@@ -21,7 +21,7 @@ use crate::model::{
 use crate::stop::StopKind;
 
 #[test]
-fn acl_records_round_trip_as_version_6() {
+fn acl_records_are_read_from_version_6() {
     let acl = AclBinding {
         resource_type: 2,
         pattern_type: 3,
@@ -39,16 +39,14 @@ fn acl_records_round_trip_as_version_6() {
     };
     let acls = BTreeMap::from([(LinkId("l".into()), Arc::new(record))]);
     let catalog = Catalog { acls, ..Catalog::default() };
-    let bytes = encode_catalog(&catalog);
     let mut written = vec![6, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, 2, 3, 1, b't', 6];
     written.extend(b"User:a\x01*");
     written.extend([4, 3, 2, 1, 1, b's', 1, 6, 14]);
-    assert_eq!(bytes, written, "as the sixth version wrote it");
-    assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
+    assert_eq!(decode_catalog(&written).expect("readable"), catalog);
 }
 
 #[test]
-fn events_round_trip_as_version_7() {
+fn events_are_read_from_version_7() {
     let step = StatusChange {
         from: Some(MirrorStatus::Active),
         to: Some(MirrorStatus::Failed),
@@ -82,54 +80,54 @@ fn events_round_trip_as_version_7() {
     catalog.events = events;
     let link = catalog.links.get_mut(&LinkId("l".into())).map(Arc::make_mut).expect("the link");
     link.mirrors.get_mut("t").map(Arc::make_mut).expect("the mirror").history = [transition].into();
-    let bytes = encode_catalog(&catalog);
     let step = [1, 1, 1, 3, 9, 6, 1, 2, 6, 1, b'w'];
-    let mut written = vec![7, 0, 0, 1, 1, b'l', 1, b'l', 1, b'n', 1, b'w', 0, 1, b'a', 1, b'b', 0, 2];
-    for topic in [b'm', b't'] {
-        written.extend([1, topic, 1, topic, 1, b's']);
-        written.extend([[1; 16], [2; 16]].concat());
-        written.extend([0, 0, 2, 14, 1, 10, 2, 0, 1, 0, 0, 0]);
-    }
-    written.extend([0, 0, 0, 0, 0, 0, 0, 0, 3, 3]);
+    let mut written = bytes_of_two_mirrors(7);
+    written.extend([0, 0, 3, 3]);
     written.extend([1, 10, 0, 0, 0, 1, b'n', 1, b'd', 1]);
     written.extend([2, 10, 1, 1, 1, b'm', 1, 1, b'n', 1, b'd', 1, b't']);
     written.extend(step);
     written.extend([3, 10, 2, 2, 1, b'm', 5, 4]);
     written.extend([1, 1, b'l', 1, 1, b't', 1, 2, 10, 1, 1, 1, b'm']);
     written.extend(step);
-    assert_eq!(bytes, written, "as the seventh version wrote it");
-    assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
+    assert_eq!(decode_catalog(&written).expect("readable"), catalog);
 }
 
-/// Asserts that after `change` the catalog is encoded as `version`, with `suffix` appended to the bytes of
-/// the unchanged catalog, and that it decodes again.
+/// Returns the version byte, followed by the sections of format 4 for the mirrors `m` and `t`.
+fn bytes_of_two_mirrors(version: u8) -> Vec<u8> {
+    let mut written = vec![version, 0, 0, 1, 1, b'l', 1, b'l', 1, b'n', 1, b'w', 0, 1, b'a', 1, b'b', 0, 2];
+    for topic in [b'm', b't'] {
+        written.extend([1, topic, 1, topic, 1, b's']);
+        written.extend([[1; 16], [2; 16]].concat());
+        written.extend([0, 0, 2, 14, 1, 10, 2, 0, 1, 0, 0, 0]);
+    }
+    written.extend([0; 6]);
+    written
+}
+
+/// Asserts that in the format `version`, the sections in `suffix` make this `change` to the mirror `t`.
 #[track_caller]
-fn assert_encoded_with_suffix(version: u8, suffix: &[u8], change: impl FnOnce(&mut MirrorTopic)) {
+fn assert_read_with_suffix(version: u8, suffix: &[u8], change: impl FnOnce(&mut MirrorTopic)) {
     let mut catalog = with_mirrors(&["m", "t"]);
-    let mut written = encode_catalog(&catalog);
     let link = catalog.links.get_mut(&LinkId("l".into())).map(Arc::make_mut).expect("the link");
     change(link.mirrors.get_mut("t").map(Arc::make_mut).expect("the mirror"));
-    let bytes = encode_catalog(&catalog);
-    written[0] = version;
-    written.extend(suffix);
-    assert_eq!(bytes, written);
-    assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
+    let written = [&bytes_of_two_mirrors(version), suffix].concat();
+    assert_eq!(decode_catalog(&written).expect("readable"), catalog);
 }
 
 #[test]
-fn fill_identities_round_trip_as_version_8() {
+fn fill_identities_are_read_from_version_8() {
     // No deleted mirrors, ACLs or events, followed by the entry of the one partition.
     let suffix = [0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 8, 6, 1, 4];
-    assert_encoded_with_suffix(8, &suffix, |mirror| {
+    assert_read_with_suffix(8, &suffix, |mirror| {
         mirror.partitions[0].fill = Some(Fill { producer_id: 4, next_epoch: 3, earlier: vec![2] });
     });
 }
 
 #[test]
-fn a_former_source_round_trips_as_version_9() {
+fn a_former_source_is_read_from_version_9() {
     // No deleted mirrors, ACLs, events or fills, followed by the former source.
     let name = [0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 1, b'k', 1, b's'];
-    assert_encoded_with_suffix(9, &[&name[..], &[3; 16], &[2, 10, 12, 7]].concat(), |mirror| {
+    assert_read_with_suffix(9, &[&name[..], &[3; 16], &[2, 10, 12, 7]].concat(), |mirror| {
         let of = MirrorKey { link: LinkId("k".into()), topic: "s".into() };
         let former = FormerSource {
             mode: FailbackMode::Restore,
@@ -142,48 +140,48 @@ fn a_former_source_round_trips_as_version_9() {
 }
 
 #[test]
-fn missed_deletions_round_trip_as_version_10() {
+fn missed_deletions_are_read_from_version_10() {
     // The empty fields of version 9, followed by the entry of the one partition.
     let suffix = [0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 2, 4, 6, 8];
-    assert_encoded_with_suffix(10, &suffix, |mirror| {
+    assert_read_with_suffix(10, &suffix, |mirror| {
         let missed = MissedDeletions { offset: 1, behind_ms: 2, delete_retention_ms: 3, at_ms: 4 };
         mirror.partitions[0].missed_deletions = Some(missed);
     });
 }
 
 #[test]
-fn lost_offsets_round_trip_as_version_11() {
+fn lost_offsets_are_read_from_version_11() {
     // The empty fields of version 10, followed by the entry of the one partition.
     let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 1, 4, 6];
-    assert_encoded_with_suffix(11, &suffix, |mirror| {
+    assert_read_with_suffix(11, &suffix, |mirror| {
         mirror.partitions[0].lost = Some(LostOffsets { count: 1, last: 2, at_ms: 3 });
     });
 }
 
 #[test]
-fn a_divergence_round_trips_as_version_12() {
+fn a_divergence_is_read_from_version_12() {
     // The empty fields of version 11, followed by the entry of the one partition.
     let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 8, 10];
-    assert_encoded_with_suffix(12, &suffix, |mirror| {
+    assert_read_with_suffix(12, &suffix, |mirror| {
         mirror.partitions[0].divergence =
             Some(Divergence { error: MirrorError::DestinationLogDiverged, offset: 5 });
     });
 }
 
 #[test]
-fn source_configs_round_trip_as_version_13() {
+fn source_configs_are_read_from_version_13() {
     // The empty fields of version 12, followed by the source configs of the one mirror.
     let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 1, b'k', 1, b'v'];
-    assert_encoded_with_suffix(13, &suffix, |mirror| {
+    assert_read_with_suffix(13, &suffix, |mirror| {
         mirror.overridden_source_configs = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
     });
 }
 
 #[test]
-fn lag_history_round_trips_as_version_14() {
+fn lag_history_is_read_from_version_14() {
     // The empty fields of version 13, followed by one sample for the mirror's first partition.
     let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 1, 8, 10];
-    assert_encoded_with_suffix(14, &suffix, |mirror| {
+    assert_read_with_suffix(14, &suffix, |mirror| {
         mirror.partitions[0].lag_history = Some([WatermarkSample { end: 4, at_ms: 5 }].into());
     });
 }
@@ -193,10 +191,10 @@ fn existing_topic() -> ExistingTopicState {
 }
 
 #[test]
-fn an_adopted_topic_round_trips_as_version_15() {
+fn an_adopted_topic_is_read_from_version_15() {
     // The empty fields of version 14, followed by the adopted topic, no reversals and no remarks.
     let suffix = [&[0; 12][..], &[1, 1, b'l', 1, b't'], &[3; 16], &[2, 10, 12, 7, 0, 0]].concat();
-    assert_encoded_with_suffix(15, &suffix, |mirror| mirror.adopted = Some(Arc::new(existing_topic())));
+    assert_read_with_suffix(15, &suffix, |mirror| mirror.adopted = Some(Arc::new(existing_topic())));
 }
 
 /// An older build must fail to decode an operator request. Otherwise it would apply the inner action without
@@ -216,28 +214,21 @@ fn an_operator_request_is_a_new_variant_and_cannot_be_nested() {
     assert_eq!(decode::<Command>(&bytes).expect("decoding still works after the error"), requested);
 }
 
-/// An older build must be able to read the catalog during a rolling upgrade.
 #[test]
-fn a_catalog_without_acls_round_trips_as_version_5() {
+fn a_catalog_without_acls_is_read_from_version_5() {
     let forgotten = BTreeMap::from([(LinkId("l".into()), Arc::new(["orders".into()].into()))]);
     let mut written = vec![5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, 6];
     written.extend(b"orders");
     let read = decode_catalog(&written).expect("readable");
     assert_eq!(read, Catalog { deleted_mirrors: forgotten, ..Catalog::default() });
-    assert_eq!(encode_catalog(&read), written);
 }
 
 #[test]
-fn a_catalog_without_newer_fields_is_encoded_as_version_4() {
+fn a_catalog_without_newer_fields_is_read_from_version_4() {
     let nodes = BTreeMap::from([(NodeId(7), Node::of_level_1("n".into(), 3))]);
     let bytes = [4, 1, 7, 1, b'n', 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    let mut read = decode_catalog(&bytes).expect("readable");
+    let read = decode_catalog(&bytes).expect("readable");
     assert_eq!(read, Catalog { nodes, ..Catalog::default() });
-    assert_eq!(encode_catalog(&read), bytes);
-    read.deleted_mirrors.insert(LinkId("l".into()), Arc::new(["orders".into()].into()));
-    let newer = encode_catalog(&read);
-    assert_eq!((newer[0], &newer[newer.len() - 11..]), (5, &b"\x01\x01l\x01\x06orders"[..]));
-    assert_eq!(decode_catalog(&newer).expect("readable"), read);
 }
 
 fn with_mirrors(topics: &[&str]) -> Catalog {
@@ -268,30 +259,9 @@ fn with_mirrors(topics: &[&str]) -> Catalog {
 }
 
 #[test]
-fn a_catalog_of_the_third_version_is_read() {
-    let mut written = vec![3, 0, 0, 1, 1, b'l', 1, b'l', 1, b'n', 1, b'w', 0, 1, b'a', 1, b'b', 0, 1];
-    written.extend([1, b'm', 1, b'm', 1, b's']);
-    written.extend([[1; 16], [2; 16]].concat());
-    written.extend([0, 0, 2, 14, 1, 10, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    let read = decode_catalog(&written).expect("readable");
-    assert_eq!(read, with_mirrors(&["m"]));
-    assert_eq!(decode_catalog(&encode_catalog(&read)).expect("readable"), read);
-}
-
-#[test]
-fn a_catalog_of_the_second_version_is_read() {
-    let removed = BTreeMap::from([(NodeId(9), 5)]);
-    let fleet = Fleet { id: Some(FleetId("f".into())), removed, ..Fleet::default() };
-    let read = decode_catalog(&[2, 0, 0, 0, 1, 1, b'f', 0, 0, 1, 9, 10, 0]).expect("readable");
-    assert_eq!(read, Catalog { fleet, ..Catalog::default() });
-    assert_eq!(decode_catalog(&encode_catalog(&read)).expect("readable"), read);
-}
-
-#[test]
-fn a_catalog_of_the_first_version_is_read() {
-    let read = decode_catalog(&[1, 1, 7, 1, b'n', 3, 0, 0]).expect("readable");
-    assert_eq!((read.nodes[&NodeId(7)].starts, read.level()), (3, 1));
-    assert_eq!(decode_catalog(&encode_catalog(&read)).expect("readable"), read);
+fn a_version_that_no_release_wrote_is_refused_with_its_number() {
+    let error = decode_catalog(&[3, 0, 0, 0, 0, 0, 0, 0, 0, 0]).expect_err("unreleased");
+    assert_eq!(error.to_string(), "written in format 3, which only unreleased builds wrote");
 }
 
 #[test]

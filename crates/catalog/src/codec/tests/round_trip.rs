@@ -17,26 +17,22 @@ proptest! {
         prop_assert_eq!(&decode_catalog(&encode_as(CATALOG_VERSION, &catalog))?, &catalog);
     }
 
-    /// A node must be able to read the snapshots of a newer leader that has not used any newer field.
+    /// A node of 0.3.0 must be able to read the snapshots of an upgraded leader.
     #[test]
-    fn a_snapshot_keeps_a_released_format_while_a_member_runs_a_release(
+    fn any_older_snapshot_is_rewritten_in_format_18_while_a_member_needs_that(
         seed in any::<u64>(),
         len_max in 0..4_u64,
-        version in 4..=released::VERSION,
+        version in 15..=released::VERSION,
     ) {
-        let mut catalog = decode_catalog(&match version {
-            16 => encode_as(16, &arbitrary::<released::format_16::Catalog>(seed, len_max)),
-            17 => encode_as(17, &arbitrary::<released::format_17::Catalog>(seed, len_max)),
-            18 => encode_as(18, &arbitrary::<released::format_18::Catalog>(seed, len_max)),
-            _ => arbitrary::<Snapshot>(seed, len_max).encode(version),
-        })?;
-        let level = match version {
- 18 => released::LEVEL,
- 17 => released::LEVEL_OF_FORMAT_17,
- _ => released::LEVEL_OF_FORMAT_16 };
-        catalog.nodes.insert(NodeId(0), Node { level, ..Node::default() });
+        let mut catalog: Catalog = match version {
+            16 => arbitrary::<released::format_16::Catalog>(seed, len_max).into(),
+            17 => arbitrary::<released::format_17::Catalog>(seed, len_max).into(),
+            18 => arbitrary::<released::format_18::Catalog>(seed, len_max).into(),
+            _ => arbitrary::<Snapshot>(seed, len_max).into(),
+        };
+        catalog.nodes.insert(NodeId(0), Node { level: released::LEVEL, ..Node::default() });
         let bytes = encode_catalog(&catalog);
-        prop_assert!(bytes[0] <= version, "format {} was rewritten as format {}", version, bytes[0]);
+        prop_assert_eq!(bytes[0], 18);
         prop_assert_eq!(decode_catalog(&bytes)?, catalog);
     }
 }
