@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::command::{Move, NewLink, NewMirror, NodeDescription};
+use catalog::fleet::LEVEL;
 use catalog::link_operation::{OperationRequest, OperationStep, ReverseLink};
 use catalog::{Action, Catalog, Command, Link, LinkId, MirrorKey, NodeId, ProducerIdentity, TopicId};
 use offset_rules::ledger::Ledger;
@@ -23,9 +24,10 @@ pub struct Fleet {
 
 impl Fleet {
     /// Each cluster's id is its name.
-    pub fn new(name: &'static str, level: u32, clusters: &[&str]) -> Self {
+    pub fn new(name: &'static str, clusters: &[&str]) -> Self {
         let mut fleet = Self { name, catalog: Catalog::default(), ledgers: BTreeMap::new(), producers: 0 };
-        let description = NodeDescription { name: name.into(), address: None, level, version: "0".into() };
+        let description =
+            NodeDescription { name: name.into(), address: None, level: LEVEL, version: "0".into() };
         fleet.apply(Action::RecordStart { node: NODE, description });
         for &name in clusters {
             fleet.apply(Action::CreateCluster {

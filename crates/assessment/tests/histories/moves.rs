@@ -13,7 +13,7 @@ use catalog::link_operation::{OperationRequest, OperationStep, ReverseMirror, To
 use catalog::ownership::{LinkOwnership, Takeover};
 use catalog::recovery::{LinkRecord, RecordedMirrors};
 use catalog::stop::StoppedPartition;
-use catalog::{Action, Feature, Link, LinkId, MirrorKey, MirrorTopic};
+use catalog::{Action, Link, LinkId, MirrorKey, MirrorTopic};
 use offset_rules::plan::Positions;
 use offset_rules::revert::{self, RevertFacts};
 
@@ -100,7 +100,7 @@ impl World {
         let mut request =
             OperationRequest::Wave { topics: [home.topic.clone()].into(), request: Box::new(promote) };
         let is_shared = link.mirrors.len() > 1;
-        if is_shared && self.fleet.catalog.supports(Feature::Routes) {
+        if is_shared {
             let groups = [Group::Shared.id().into()].into();
             request = OperationRequest::Carrying { groups, request: Box::new(request) };
         }
@@ -192,7 +192,7 @@ impl World {
         };
         self.settle_acls();
         let record = LinkRecord::of(&self.fleet.catalog, &link, |_, _| true, &mut RecordedMirrors::default());
-        let mut second = Fleet::new("second", self.level, &[&link.destination]);
+        let mut second = Fleet::new("second", &[&link.destination]);
         second.apply(Action::RecoverLink {
             link: LinkName { name: link.name.clone(), destination: link.destination.clone() },
             record: record.encode().expect("a small record"),

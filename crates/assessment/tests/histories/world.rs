@@ -57,7 +57,6 @@ pub enum Phase {
 
 pub struct World {
     pub layout: Layout,
-    pub level: u32,
     pub clusters: BTreeMap<Arc<str>, Cluster>,
     pub fleet: Fleet,
     /// The fleet from which a recovery has taken a link.
@@ -115,8 +114,8 @@ pub fn stream_of(topic: &str) -> Stream {
 }
 
 impl World {
-    pub fn new(layout: Layout, level: u32) -> Self {
-        let mut fleet = Fleet::new("first", level, &CLUSTERS);
+    pub fn new(layout: Layout) -> Self {
+        let mut fleet = Fleet::new("first", &CLUSTERS);
         let mut origins = ["east", "east"];
         if layout == Layout::Hub {
             origins[1] = "north";
@@ -132,7 +131,6 @@ impl World {
         }
         let mut world = Self {
             layout,
-            level,
             clusters: CLUSTERS.map(|name| (name.into(), Cluster::default())).into(),
             fleet,
             former_fleet: None,
