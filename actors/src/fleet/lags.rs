@@ -33,7 +33,6 @@ pub async fn run(port: Arc<dyn CatalogPort>, status_registry: Arc<StatusRegistry
             actions
                 .extend(lags.chunks(LAGS_MAX).map(|lags| Action::RecordLags { node, lags: lags.to_vec() }));
         }
-        actions.retain(|action| action.level() <= applied.catalog.level());
         for action in actions {
             match port.submit(action).await {
                 Ok(_) => {}

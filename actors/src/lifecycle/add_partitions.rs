@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Feature, Link, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Action, Link, MirrorKey, MirrorTopic, NodeId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::partition_leaders;
 use data_path::status::problem::{Problem, ProblemKind};
@@ -113,9 +113,9 @@ pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions
     };
     tracing::trace!(mark = "partitions-added");
     tracing::info!(topic, partitions, "added partitions to the mirror topic to match its source");
-    let action = match !starts.is_empty() && applied.catalog.supports(Feature::EmptyLogs) {
-        true => Action::AddPartitionsAt { mirror, partitions, starts },
-        false => Action::AddPartitions { mirror, partitions },
+    let action = match starts.is_empty() {
+        true => Action::AddPartitions { mirror, partitions },
+        false => Action::AddPartitionsAt { mirror, partitions, starts },
     };
     if let Err(refusal) = catalog.submit_with_retry(action).await {
         tracing::info!(%refusal, "the catalog rejected the added partitions");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ::schemas::{Copier, Error, Survey, mode, preview};
 use catalog::schema_scope::{CONTEXTS_MAX, ContextIds, MAIN_CONTEXT};
 use catalog::schemas::{SchemaPhase, SchemaReport, SchemaStep, SchemaSync};
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use settings::link_keys::SCHEMA_SOURCE_CONTEXT;
 use tokio::time::Instant;
 
@@ -181,9 +181,6 @@ impl SchemaTask {
     }
 
     async fn record_ids(&self, name: &str, copier: &mut Copier, sync: &SchemaSync) -> Result<(), Error> {
-        if !self.catalog.applied().catalog.supports(Feature::SchemaScope) {
-            return Ok(());
-        }
         let ids = match copier.ids() {
             Some(ids) => ids,
             None => ContextIds { found_id_max: copier.destination().highest_id().await?, reserved_id: None },

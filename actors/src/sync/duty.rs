@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Catalog, Feature, Link, NodeId, NodeState};
+use catalog::{Catalog, Link, NodeId, NodeState};
 use data_path::support::catalog_port::CatalogPort;
 
 /// A part of a link's work that one node performs at a time. Each comment names the node of a link without a manager.
@@ -94,9 +94,7 @@ fn first_node(catalog: &Catalog) -> Option<NodeId> {
 }
 
 fn can_auto_create(catalog: &Catalog, raft_leader: NodeId) -> bool {
-    catalog.nodes.get(&raft_leader).is_some_and(|node| {
-        node.state == NodeState::Active && node.level >= Feature::LeaderAutoCreates.level()
-    })
+    catalog.nodes.get(&raft_leader).is_some_and(|node| node.state == NodeState::Active)
 }
 
 #[cfg(test)]
@@ -134,7 +132,7 @@ mod tests {
             (Duty::LinkTasks, Some(2), Some(1)),
             (Duty::TopicAcls("b".into()), Some(3), Some(1)),
             (Duty::TopicAcls("unmirrored".into()), Some(2), Some(1)),
-            (Duty::AutoCreate, Some(2), Some(1)),
+            (Duty::AutoCreate, Some(2), Some(4)),
             (Duty::Operation, Some(4), Some(4)),
             (Duty::Cuts, Some(2), Some(4)),
             (Duty::Schemas, Some(2), Some(4)),
@@ -182,12 +180,6 @@ mod tests {
         let mut catalog = fleet();
         let new = fixture::link(&[]);
         let duty = &Duty::AutoCreate;
-        assert_eq!(
-            node(duty, &catalog, &new),
-            Some(1),
-            "a Raft leader with an older build does not run the task"
-        );
-        catalog.nodes.get_mut(&RAFT_LEADER).expect("a member").level = catalog::fleet::LEVEL;
         assert_eq!(node(duty, &catalog, &new), Some(4));
         assert_eq!(node(duty, &catalog, &assigned_link()), Some(2));
         catalog.nodes.get_mut(&RAFT_LEADER).expect("a member").state = NodeState::Draining;

@@ -84,7 +84,7 @@ async fn record(
     MISSED_DELETIONS.series([]).increment(1);
     let (mirror, assignment_epoch) = (mirror.clone(), assignment.epoch);
     let action = Action::RecordMissedDeletions { mirror, partition, assignment_epoch, missed };
-    // The catalog rejects the action if the partition has a new owner or a node of the fleet is too old.
+    // The catalog rejects the action if the partition has a new owner.
     // The warning above is logged in any case.
     let _ = context.catalog.submit_with_retry(action).await;
 }

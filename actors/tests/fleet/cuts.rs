@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use broker::{ApiKey, Caller, Fault, Marker, Profile};
 use catalog::cuts::{CutStep, Verdict};
-use catalog::fleet::LEVEL;
 use catalog::{Action, Link};
 use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::topic::HELD;
@@ -22,15 +21,13 @@ use crate::clusters::{Clusters, TOPIC, append, mirror};
 use crate::fake_consensus::{FakeCatalogPort, FakeConsensus};
 use crate::world::{TestFleet, node};
 
-const RELEASED_LEVEL: u32 = 19;
-
-async fn start(partitions: u32, level: u32, profile: Profile) -> TestFleet {
+async fn start(partitions: u32, profile: Profile) -> TestFleet {
     let clusters = Clusters::new(partitions, SECOND / 1_000);
     let world = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters };
     world.consensus.clock.get_or_init(|| world.clocks().wall);
     world.east.with(|state| state.keep_coordinator_logs());
     world.west.set_profile(profile);
-    world.admit_nodes(1, level);
+    world.admit_nodes(1);
     for mut command in world.commands() {
         if let Action::CreateLink(link) = &mut command {
             link.configs.insert(Link::CONSISTENCY_KEY.into(), Link::TRANSACTIONAL.into());
@@ -123,7 +120,7 @@ fn mirrored(world: &TestFleet) -> Vec<i64> {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn trims_share_their_requests_and_a_slow_one_ends_no_term() {
     const PARTITIONS: u32 = 30;
-    let world = start(PARTITIONS, LEVEL, Profile::default()).await;
+    let world = start(PARTITIONS, Profile::default()).await;
     wait_for_cut(&world).await;
     let term = link(&world).cuts.term;
     let write_for = async |seconds| {
@@ -160,7 +157,7 @@ async fn trims_share_their_requests_and_a_slow_one_ends_no_term() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn many_partitions_share_their_reads_and_take_turns_with_their_trims() {
     const PARTITIONS: usize = 200;
-    let world = start(PARTITIONS as u32, LEVEL, Profile::default()).await;
+    let world = start(PARTITIONS as u32, Profile::default()).await;
     wait_for_cut(&world).await;
     world.write_once();
     sleep(2 * SECOND).await;
@@ -188,7 +185,7 @@ async fn many_partitions_share_their_reads_and_take_turns_with_their_trims() {
 async fn every_profile_lands_on_a_cut() {
     for name in Profile::NAMES {
         println!("{name}");
-        let world = start(1, LEVEL, Profile::named(name).expect("a profile")).await;
+        let world = start(1, Profile::named(name).expect("a profile")).await;
         wait_for_cut(&world).await;
         for _ in 0..2 {
             world.write_once();
@@ -201,7 +198,7 @@ async fn every_profile_lands_on_a_cut() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn without_trims_old_staged_records_expire_and_are_neither_counted_nor_read_again() {
-    let world = start(1, LEVEL, Profile::default().without(&[ApiKey::DeleteRecords])).await;
+    let world = start(1, Profile::default().without(&[ApiKey::DeleteRecords])).await;
     wait_for_cut(&world).await;
     limit_staging_to_1_mib(&world);
     let staging = link(&world).mirrors[TOPIC].cut.staging_topic.clone().expect("a held mirror");
@@ -228,7 +225,7 @@ async fn without_trims_old_staged_records_expire_and_are_neither_counted_nor_rea
 async fn an_abort_outlasts_every_change_before_its_records_are_mirrored() {
     for change in ["term", "owner", "failover", "consistency"] {
         println!("{change}");
-        let world = start(1, LEVEL, Profile::default()).await;
+        let world = start(1, Profile::default()).await;
         wait_for_cut(&world).await;
         world.write_once();
         sleep(SECOND).await;
@@ -256,7 +253,7 @@ async fn an_abort_outlasts_every_change_before_its_records_are_mirrored() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_cut_waits_for_open_transactions_whose_ranges_do_not_fit_into_a_seal() {
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     wait_for_cut(&world).await;
     let term = link(&world).cuts.term;
     for sequence in 0..33_000 {
@@ -272,27 +269,24 @@ async fn a_cut_waits_for_open_transactions_whose_ranges_do_not_fit_into_a_seal()
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn an_open_transaction_holds_back_only_its_partition_once_all_nodes_are_upgraded() {
-    for (level, other_end) in [(LEVEL, 10), (RELEASED_LEVEL, 0)] {
-        let world = start(2, level, Profile::default()).await;
-        wait_for_cut(&world).await;
-        open_transaction(&world, 7);
-        sleep(SECOND).await;
-        world.write_once();
-        sleep(3 * SECOND).await;
-        assert_eq!([world.mirror_end(0), world.mirror_end(1)], [0, other_end], "level {level}");
-        sleep(15 * SECOND).await;
-        let obstacle = link(&world).cuts.obstacle.clone();
-        assert_eq!(obstacle.is_some(), level == RELEASED_LEVEL, "{obstacle:?}");
-        abort(&world, 7);
-        world.until("the mirror has caught up", 30 * SECOND, || world.is_caught_up()).await;
-        assert_eq!(mirrored(&world), Vec::from_iter(1..11), "level {level}");
-    }
+async fn an_open_transaction_holds_back_only_its_partition() {
+    let world = start(2, Profile::default()).await;
+    wait_for_cut(&world).await;
+    open_transaction(&world, 7);
+    sleep(SECOND).await;
+    world.write_once();
+    sleep(3 * SECOND).await;
+    assert_eq!([world.mirror_end(0), world.mirror_end(1)], [0, 10]);
+    sleep(15 * SECOND).await;
+    assert_eq!(link(&world).cuts.obstacle, None);
+    abort(&world, 7);
+    world.until("the mirror has caught up", 30 * SECOND, || world.is_caught_up()).await;
+    assert_eq!(mirrored(&world), Vec::from_iter(1..11));
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_behind_it() {
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     wait_for_cut(&world).await;
     open_transaction(&world, 7);
     open_transaction(&world, 8);
@@ -306,7 +300,7 @@ async fn a_failover_copies_neither_an_open_transaction_nor_one_that_has_aborted_
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_hanging_transaction_does_not_fill_the_staging_topics() {
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     limit_staging_to_1_mib(&world);
     wait_for_cut(&world).await;
     let term = link(&world).cuts.term;
@@ -324,7 +318,7 @@ async fn a_hanging_transaction_does_not_fill_the_staging_topics() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn an_idle_partition_lands_after_its_last_chunk_has_expired() {
     for has_later_chunk in [false, true] {
-        let world = start(1, LEVEL, Profile::default().without(&[ApiKey::DeleteRecords])).await;
+        let world = start(1, Profile::default().without(&[ApiKey::DeleteRecords])).await;
         wait_for_cut(&world).await;
         world.write_once();
         world.wait_until_exact(10 * SECOND).await;
@@ -342,7 +336,7 @@ async fn an_idle_partition_lands_after_its_last_chunk_has_expired() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_mirror_joins_the_cut_although_long_transactions_always_overlap() {
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     world.write_once();
     open_transaction(&world, 1);
     for producer_id in 2..9 {
@@ -356,7 +350,7 @@ async fn a_mirror_joins_the_cut_although_long_transactions_always_overlap() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_revert_copies_a_topic_again_only_if_the_cut_has_left_a_gap() {
     use catalog::failback::FailbackMode::{Restore, Reverse};
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     for mode in [Reverse, Restore] {
         wait_for_cut(&world).await;
         if mode == Restore {
@@ -382,7 +376,7 @@ async fn a_revert_copies_a_topic_again_only_if_the_cut_has_left_a_gap() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_revert_counts_the_records_behind_a_transaction_that_is_open_at_the_source() {
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     wait_for_cut(&world).await;
     world.write_once();
     sleep(5 * SECOND).await;
@@ -400,7 +394,7 @@ async fn a_revert_counts_the_records_behind_a_transaction_that_is_open_at_the_so
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_revert_deletes_no_topic_that_has_an_open_transaction() {
-    let world = start(1, LEVEL, Profile::default()).await;
+    let world = start(1, Profile::default()).await;
     wait_for_cut(&world).await;
     world.write_once();
     sleep(5 * SECOND).await;

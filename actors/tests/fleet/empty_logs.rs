@@ -4,7 +4,6 @@ use actors::lifecycle::preflight::{MirrorPlan, MirrorPlanner, MirrorRequest};
 use broker::{Caller, Cluster, Fault, TopicConfigs};
 use catalog::command::{NewLink, NewMirror};
 use catalog::failback::{Failback, FailbackMode};
-use catalog::fleet::LEVEL;
 use catalog::{Action, LinkId, MirrorError, MirrorKey, MirrorStatus, MirrorTopic, Prefix};
 use kafka::record::filler::filler_batch;
 use kafka_protocol::messages::ProduceRequest;
@@ -43,12 +42,12 @@ fn trim(cluster: &Cluster, offset: i64) {
 }
 
 /// Starts a link without a mirror. Each source partition has ten records from its start on.
-async fn start(level: u32, policy: &str, starts: &[i64]) -> TestFleet {
+async fn start(policy: &str, starts: &[i64]) -> TestFleet {
     let clusters = Clusters::new(starts.len() as u32, SECOND / 1_000);
     let world = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters };
     create_topic(&world.east, policy, starts);
     (0..world.partitions).for_each(|partition| write(&world.east, partition));
-    world.admit_nodes(1, level);
+    world.admit_nodes(1);
     for mut command in world.commands().into_iter().take(3) {
         if let Action::CreateLink(link) = &mut command {
             link.configs.insert("gap.fill.markers.max".into(), "100".into());
@@ -102,7 +101,7 @@ async fn wait_for_failure(world: &TestFleet) -> catalog::Failure {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_log_that_is_prepared_at_the_first_record_is_active_at_once() {
     for policy in ["delete", "compact", "compact,delete"] {
-        let world = start(LEVEL, policy, &[HIGH, 0, 50]).await;
+        let world = start(policy, &[HIGH, 0, 50]).await;
         prepare(&world.west, &[HIGH, 0, 50]);
         create(&world, false).await.expect("a plan");
         wait_for_copy(&world, 10).await;
@@ -120,7 +119,7 @@ async fn only_the_rest_is_filled_as_a_prefix() {
         ("compact", true, 500, HIGH),
         ("compact", false, 50, HIGH - 50),
     ] {
-        let world = start(LEVEL, policy, &[HIGH, HIGH]).await;
+        let world = start(policy, &[HIGH, HIGH]).await;
         create_topic(&world.west, "delete", &[HIGH - rest, HIGH]);
         let plan = create(&world, adopt).await.expect("a plan");
         assert_eq!(Vec::from_iter(plan.offsets_to_fill()), [rest, 0]);
@@ -131,7 +130,7 @@ async fn only_the_rest_is_filled_as_a_prefix() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_log_may_start_inside_a_batch_or_after_a_marker() {
-    let world = start(LEVEL, "delete", &[HIGH, HIGH]).await;
+    let world = start("delete", &[HIGH, HIGH]).await;
     world.write_marker(0);
     write(&world.east, 0);
     trim(&world.east, HIGH + 10);
@@ -149,7 +148,7 @@ async fn a_log_may_start_inside_a_batch_or_after_a_marker() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_log_that_starts_too_late_is_refused() {
     for (late, reason) in [(1, "after the first record"), (11, "after its source's log end")] {
-        let world = start(LEVEL, "delete", &[HIGH]).await;
+        let world = start("delete", &[HIGH]).await;
         prepare(&world.west, &[HIGH + late]);
         create(&world, false).await.expect("no plan can see a directory");
         let failure = wait_for_failure(&world).await;
@@ -164,7 +163,7 @@ async fn a_log_that_starts_too_late_is_refused() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn an_adoption_fills_a_prefix_in_its_empty_partitions() {
-    let world = start(LEVEL, "delete", &[HIGH, HIGH]).await;
+    let world = start("delete", &[HIGH, HIGH]).await;
     create_topic(&world.west, "delete", &[HIGH - 500, HIGH]);
     write(&world.west, 1);
     assert!(create(&world, false).await.expect_err("a refusal").contains("is not empty (partition 1"));
@@ -174,17 +173,8 @@ async fn an_adoption_fills_a_prefix_in_its_empty_partitions() {
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_fleet_with_an_older_node_needs_an_adoption() {
-    let world = start(19, "delete", &[HIGH]).await;
-    create_topic(&world.west, "delete", &[HIGH]);
-    assert!(create(&world, false).await.expect_err("a refusal").contains("upgrade every node"));
-    assert!(create(&world, true).await.expect("a plan").adoption().is_some());
-    wait_for_copy(&world, 30).await;
-}
-
-#[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn the_emptied_topic_of_an_earlier_mirror_needs_an_adoption() {
-    let world = start(LEVEL, "delete", &[0]).await;
+    let world = start("delete", &[0]).await;
     world.write_once();
     create(&world, false).await.expect("a plan");
     wait_for_copy(&world, 10).await;
@@ -205,7 +195,7 @@ async fn an_added_partition_is_used_unless_it_starts_too_late() {
     for (prepared, expected) in
         [(HIGH - 500, Some(Prefix { log_start: HIGH, settled: false })), (HIGH + 1, None)]
     {
-        let world = start(LEVEL, "delete", &[0]).await;
+        let world = start("delete", &[0]).await;
         create(&world, false).await.expect("a plan");
         wait_for_copy(&world, 10).await;
         prepare(&world.east, &[0, HIGH]);
@@ -220,7 +210,7 @@ async fn an_added_partition_is_used_unless_it_starts_too_late() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn an_auto_created_mirror_in_an_empty_topic_joins_the_cut() {
-    let world = start(LEVEL, "delete", &[HIGH]).await;
+    let world = start("delete", &[HIGH]).await;
     world.east.with(|state| state.keep_coordinator_logs());
     create_topic(&world.west, "delete", &[HIGH]);
     let expected = world.consensus.catalog().links[&mirror().link].configs.clone();
@@ -252,7 +242,7 @@ async fn an_auto_created_mirror_in_an_empty_topic_joins_the_cut() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_failback_fills_only_the_rest_as_a_prefix() {
     for mode in [FailbackMode::Reverse, FailbackMode::Restore] {
-        let world = start(LEVEL, "delete", &[HIGH]).await;
+        let world = start("delete", &[HIGH]).await;
         prepare(&world.west, &[HIGH]);
         let plan = create(&world, false).await.expect("a plan");
         wait_for_copy(&world, 10).await;
@@ -299,7 +289,7 @@ async fn a_failback_fills_only_the_rest_as_a_prefix() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn each_broker_fills_its_shortest_prefix_first() {
     const SHORT: i64 = 3_000_000;
-    let world = start(LEVEL, "delete", &[HIGH, HIGH, SHORT]).await;
+    let world = start("delete", &[HIGH, HIGH, SHORT]).await;
     world
         .east
         .with(|state| state.configure_topic(TOPIC, "max.message.bytes", "1000000"))

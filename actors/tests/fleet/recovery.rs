@@ -65,7 +65,7 @@ async fn recovered() -> TestFleet {
     };
     let register_west = old.commands().remove(1);
     let new = TestFleet { consensus: FakeConsensus::new([node(1)].into_iter()), clusters: old.clusters };
-    new.admit_nodes(1, catalog::fleet::LEVEL);
+    new.admit_nodes(1);
     new.consensus.apply(register_west).expect("registered");
     new.run_node(1, new.dial()).await;
     new.consensus.apply(recovery).expect("recovered");

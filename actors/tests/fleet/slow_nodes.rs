@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::{Caller, Fault};
-use catalog::fleet::LEVEL;
 use catalog::{Action, NodeId};
 use kafka::client::{Dial, DialFuture};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
@@ -51,9 +50,9 @@ struct LimitedFleet {
 
 impl LimitedFleet {
     /// Each node owns four partitions.
-    async fn start(nodes: u32, level: u32) -> Self {
+    async fn start(nodes: u32) -> Self {
         let fleet = Self {
-            world: TestFleet::without_engines(nodes.into(), Clusters::new(4 * nodes, Duration::ZERO), level),
+            world: TestFleet::without_engines(nodes.into(), Clusters::new(4 * nodes, Duration::ZERO)),
             nodes: (0..nodes).map(|_| Bandwidth::default()).collect(),
             first_source: Bandwidth::default(),
             first_destination: Bandwidth::default(),
@@ -71,7 +70,7 @@ impl LimitedFleet {
     }
 
     async fn under_even_load(nodes: u32) -> Self {
-        let fleet = Self::start(nodes, LEVEL).await;
+        let fleet = Self::start(nodes).await;
         (0..fleet.world.partitions).for_each(|partition| fleet.produce(partition, RATE));
         sleep(20 * SECOND).await;
         fleet
@@ -179,7 +178,7 @@ async fn a_probe_finds_a_slow_node_whose_brokers_no_other_node_uses() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_slow_node_hands_its_part_of_a_backlog_over() {
-    let fleet = LimitedFleet::start(3, LEVEL).await;
+    let fleet = LimitedFleet::start(3).await;
     for (bandwidth, rate) in fleet.nodes.iter().zip([5 * RATE, 5 * RATE, RATE / 4]) {
         bandwidth.set(Some(rate));
     }
@@ -190,7 +189,7 @@ async fn a_slow_node_hands_its_part_of_a_backlog_over() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_saturated_node_shares_with_an_idle_one() {
-    let fleet = LimitedFleet::start(4, LEVEL).await;
+    let fleet = LimitedFleet::start(4).await;
     fleet.nodes.iter().for_each(|bandwidth| bandwidth.set(Some(4 * RATE)));
     sleep(20 * SECOND).await;
     [0, 4, 1, 2].into_iter().for_each(|partition| fleet.produce(partition, 3 * RATE));
@@ -205,7 +204,7 @@ async fn a_saturated_node_shares_with_an_idle_one() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_fleet_that_is_too_small_does_not_pass_its_surplus_around() {
-    let fleet = LimitedFleet::start(3, LEVEL).await;
+    let fleet = LimitedFleet::start(3).await;
     fleet.nodes.iter().for_each(|bandwidth| bandwidth.set(Some(4 * RATE)));
     (0..4).for_each(|partition| fleet.produce(partition, 3 * RATE));
     fleet.assert_no_remedy(0).await;
@@ -255,7 +254,7 @@ async fn nothing_moves_for_a_quota() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn nothing_moves_for_the_cap_of_the_link() {
-    let fleet = LimitedFleet::start(3, LEVEL).await;
+    let fleet = LimitedFleet::start(3).await;
     let configs = [("throughput.max.bytes.per.second".to_owned(), (6 * RATE).to_string())].into();
     fleet
         .world
@@ -268,23 +267,15 @@ async fn nothing_moves_for_the_cap_of_the_link() {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn nothing_moves_for_a_partition_that_is_too_fast_for_any_node() {
-    let fleet = LimitedFleet::start(3, LEVEL).await;
+    let fleet = LimitedFleet::start(3).await;
     fleet.nodes.iter().for_each(|bandwidth| bandwidth.set(Some(4 * RATE)));
     (0..12).for_each(|partition| fleet.produce(partition, if partition == 0 { 8 * RATE } else { RATE / 4 }));
     fleet.assert_no_remedy(0).await;
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn nodes_of_a_released_level_are_not_judged() {
-    let fleet = LimitedFleet::start(2, 20).await;
-    (0..8).for_each(|partition| fleet.produce(partition, RATE));
-    fleet.nodes[1].set(Some(RATE));
-    fleet.assert_no_remedy(0).await;
-}
-
-#[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_node_that_is_alone_with_a_backlog_shares_it() {
-    let fleet = LimitedFleet::start(2, LEVEL).await;
+    let fleet = LimitedFleet::start(2).await;
     fleet.nodes[1].set(Some(RATE / 2));
     (0..2_400).for_each(|batch| write(&fleet.world, batch % 8, RATE / BATCHES_PER_SECOND));
     fleet.until("most of the backlog has moved", 120 * SECOND, || fleet.owned(2) <= 1).await;

@@ -33,11 +33,11 @@ pub fn node(id: u64) -> NodeId {
     NodeId(id)
 }
 
-fn description(id: u64, level: u32) -> NodeDescription {
+fn description(id: u64) -> NodeDescription {
     NodeDescription {
         name: format!("n{id}").into(),
         address: Some(format!("n{id}:9000").into()),
-        level,
+        level: LEVEL,
         version: "test".into(),
     }
 }
@@ -50,7 +50,7 @@ impl TestFleet {
 
     /// Starts a fleet with a one-way network delay to both clusters.
     pub async fn start_with_delay(nodes: u64, partitions: u32, delay: Duration) -> Self {
-        let world = Self::without_engines(nodes, Clusters::new(partitions, delay), LEVEL);
+        let world = Self::without_engines(nodes, Clusters::new(partitions, delay));
         for id in 1..=nodes {
             world.run_node(id, world.dial()).await;
         }
@@ -58,10 +58,10 @@ impl TestFleet {
     }
 
     /// Returns the fleet of [`Self::start`] before any node runs.
-    pub fn without_engines(nodes: u64, clusters: Clusters, level: u32) -> Self {
+    pub fn without_engines(nodes: u64, clusters: Clusters) -> Self {
         let partitions = clusters.partitions;
         let world = Self { consensus: FakeConsensus::new((1..=nodes).map(node)), clusters };
-        world.admit_nodes(nodes, level);
+        world.admit_nodes(nodes);
         for command in world.commands() {
             world.consensus.apply(command).expect("accepted");
         }
@@ -80,10 +80,10 @@ impl TestFleet {
         world
     }
 
-    pub fn admit_nodes(&self, nodes: u64, level: u32) {
+    pub fn admit_nodes(&self, nodes: u64) {
         for id in 1..=nodes {
             let node = node(id);
-            let description = description(id, level);
+            let description = description(id);
             let admit = Action::AdmitNode { node, description: description.clone(), token: None };
             self.consensus.apply(admit).expect("admitted");
             self.consensus.apply(Action::RecordStart { node, description }).expect("started");

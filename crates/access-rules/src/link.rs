@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api_model::limits::EXAMPLES_MAX;
 use catalog::routes::Role;
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, DescribedAcls, Permission, ResourceType};
 use kafka::authorizer::Authorizer;
 
@@ -31,13 +31,11 @@ pub struct AclLists {
 /// Returns the reason why the link must neither create nor delete an ACL.
 pub fn suspension(catalog: &Catalog, link: &Link) -> Option<String> {
     let Role::Orphaned(taken) = catalog.routes().role(link) else { return None };
-    catalog.supports(Feature::Routes).then(|| {
-        format!(
-            "no ACL is synced, because another fleet has recovered the opposite link '{}', and this fleet cannot tell \
+    Some(format!(
+        "no ACL is synced, because another fleet has recovered the opposite link '{}', and this fleet cannot tell \
              which ACLs that link copies; recover this link in the other fleet too, or delete it if it has no mirror",
-            taken.name
-        )
-    })
+        taken.name
+    ))
 }
 
 /// Returns the plan for the whole link, before it is divided among the nodes.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use catalog::acls::AclState;
 use catalog::routes::Role;
 use catalog::stop::StopKind;
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::Acl;
 
 use crate::grants::{first_matching, grants_write, grants_write_by_pattern, is_literal_for, matching};
@@ -37,17 +37,14 @@ pub struct DestinationMirrors {
     pub has_staging: bool,
     /// True if a link keeps a recovery record at the destination.
     pub has_records: bool,
-    /// True once every node follows the rules of ADR 32.
-    pub follows_routes: bool,
     /// True if this link is on standby, and so creates no ACL.
     pub is_standby: bool,
 }
 
 impl DestinationMirrors {
     pub fn of(catalog: &Catalog, link: &Link) -> Self {
-        let follows_routes = catalog.supports(Feature::Routes);
-        let is_standby = follows_routes && matches!(catalog.routes().role(link), Role::Standby);
-        let mut all = Self { follows_routes, is_standby, ..Self::default() };
+        let is_standby = matches!(catalog.routes().role(link), Role::Standby);
+        let mut all = Self { is_standby, ..Self::default() };
         let links = || catalog.routes().arriving_at(&link.destination_cluster_id);
         all.has_staging = link.is_transactional()
             || links().any(|link| link.is_transactional() || !link.cuts.staging_topics.is_empty());
@@ -201,8 +198,7 @@ mod tests {
         }
         let catalog =
             Catalog { links: [(link.id.clone(), Arc::new(link.clone()))].into(), ..Catalog::default() };
-        let expected = DestinationMirrors { follows_routes: true, ..mirrors(&["adopted"], &[]) };
-        assert_eq!(DestinationMirrors::of(&catalog, &link), expected);
+        assert_eq!(DestinationMirrors::of(&catalog, &link), mirrors(&["adopted"], &[]));
     }
 
     fn allow(what: &str) -> Acl {

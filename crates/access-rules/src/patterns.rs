@@ -7,7 +7,7 @@ use std::sync::Arc;
 use catalog::acls::AclState;
 use catalog::cuts::STAGING_PREFIX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
 use kafka::authorizer::{Authorizer, Resource, host};
@@ -162,10 +162,7 @@ pub fn unwritten(catalog: &Catalog, link: &Link, ready: &Topics) -> BTreeSet<Acl
             && settings.selects(acl)
             && !settings.own_principals.contains(&*acl.principal)
     });
-    if patterns.is_empty()
-        || settings.write_on_mirrors != WriteOnMirrors::AtStop
-        || !catalog.supports(Feature::AclPatterns)
-    {
+    if patterns.is_empty() || settings.write_on_mirrors != WriteOnMirrors::AtStop {
         return BTreeSet::new();
     }
     let closed = closed_mirrors(catalog, link, ready);

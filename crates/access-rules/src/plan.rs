@@ -184,7 +184,7 @@ impl AclPlanInput<'_> {
     }
 
     pub fn is_barred(&self, acl: &Acl) -> bool {
-        self.mirrors.follows_routes && self.settings.gives_power(acl)
+        self.settings.gives_power(acl)
     }
 
     /// Returns true if the ACL must be withheld from the one mirror that it names, whatever the source has.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::acls::AclState;
-use catalog::{Catalog, Feature, Link, MirrorStatus};
+use catalog::{Catalog, Link, MirrorStatus};
 use kafka::api::acls::{Acl, PatternType, Permission, ResourceType};
 use kafka::authorizer::{host, overlap};
 
@@ -26,9 +26,6 @@ pub struct OriginAcls<'a> {
 /// `listed` are the ACLs that the link's source has.
 pub fn origin_acls<'a>(catalog: &Catalog, link: &Link, listed: &'a BTreeSet<Acl>) -> OriginAcls<'a> {
     let mut origin = OriginAcls { acls: Cow::Borrowed(listed), expanded: Vec::new() };
-    if !catalog.supports(Feature::Routes) {
-        return origin;
-    }
     for upstream in catalog.routes().upstream(link).filter(|other| AclSettings::of(&other.configs).is_some())
     {
         let topics = SourceTopics::of(link, upstream);

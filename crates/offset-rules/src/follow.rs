@@ -1,7 +1,7 @@
 //! Plans the commits with which one group follows the source, from its positions and their authors.
 
 use catalog::positions::SavedPosition;
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 use tokio::time::Instant;
@@ -77,7 +77,6 @@ impl Follower<'_> {
         let mirror = self.link.mirrors.get(&at.topic);
         let Some(former) = mirror.and_then(|mirror| mirror.former_source.as_ref()) else { return false };
         former.topic.ends.get(at.partition as usize).is_some_and(|end| found.offset <= *end)
-            && self.catalog.supports(Feature::SavedPositions)
             && self.record(group, at).is_none()
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api_model::LateOutcome;
 use catalog::positions::SavedPosition;
-use catalog::{Catalog, Feature, Link, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
@@ -16,8 +16,7 @@ use crate::plan::{self, Author, Targets};
 /// link's own direction.
 pub fn promoted_mirrors(catalog: &Catalog, link: &Link) -> Vec<Arc<MirrorTopic>> {
     let mut mirrors: Vec<_> = link.mirrors.values().filter(|mirror| mirror.is_promoted()).cloned().collect();
-    let opposite = catalog.routes().opposite(link).filter(|_| catalog.supports(Feature::Routes));
-    for reversed in opposite.flat_map(|back| back.mirrors.values()) {
+    for reversed in catalog.routes().opposite(link).flat_map(|back| back.mirrors.values()) {
         let has_left_link =
             reversed.former_source.as_ref().is_some_and(|former| former.stopped_mirror.link == link.id);
         if has_left_link && reversed.producer.is_some() && reversed.stop.is_none() {

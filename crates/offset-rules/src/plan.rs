@@ -89,8 +89,6 @@ pub struct Rules {
     pub policy: OffsetSyncPolicy,
     /// Positions that are in sync are committed again, so that they do not expire.
     pub renews: bool,
-    /// A legacy mark stays while its offset is right, because a node of an earlier version may still need it.
-    pub keeps_marks: bool,
 }
 
 /// A destination position that differs from the source's and is not overwritten.
@@ -181,7 +179,7 @@ pub fn plan(
         let author = author(mirror, found);
         let is_same_offset = found.offset == target.offset;
         let commits = if is_same_offset && is_marked(found) {
-            !rules.keeps_marks
+            true
         } else if is_same_offset && found.metadata == target.metadata {
             // A position of unknown origin may be Lockstep's, and would expire without a renewal.
             if rules.renews && author == Author::Unknown {

@@ -1,12 +1,12 @@
 //! Decides how `link sync-offsets --reset` makes a group follow the source again (ADR 9).
 
+use catalog::Link;
 use catalog::positions::PositionUpdate;
-use catalog::{Catalog, Feature, Link};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
-use crate::ledger::{fingerprint, recorded_author};
-use crate::plan::{Author, NO_OFFSET, is_marked};
+use crate::ledger::fingerprint;
+use crate::plan::{NO_OFFSET, is_marked};
 
 pub struct ResetPlan {
     /// The commit fails if the group has members. The offsets that stay do not move, but lose their leader epochs.
@@ -16,18 +16,10 @@ pub struct ResetPlan {
 }
 
 /// `absent` are the partitions in which the group certainly has no position at the source.
-pub fn plan(
-    catalog: &Catalog,
-    link: &Link,
-    group: &str,
-    mut found: GroupOffsets,
-    absent: Vec<TopicPartition>,
-) -> ResetPlan {
+pub fn plan(link: &Link, group: &str, mut found: GroupOffsets, absent: Vec<TopicPartition>) -> ResetPlan {
     let mut commits = GroupOffsets::new();
     for at in absent {
-        let Some(position) = found.remove(&at) else { continue };
-        let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
-        if catalog.supports(Feature::Routes) || recorded_author(&position, record) != Author::Other {
+        if found.remove(&at).is_some() {
             commits.insert(at, GroupOffset::new(NO_OFFSET, ""));
         }
     }

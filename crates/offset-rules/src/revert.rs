@@ -8,7 +8,7 @@ use std::sync::Arc;
 use catalog::restored_offsets::RestoredOffsets;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop_offsets::{StopOffset, TopicOffsets};
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
 use settings::link_keys::OFFSET_SYNC_ENABLE;
@@ -21,9 +21,9 @@ const RECORD_WITHIN_MS: i64 = 10_000;
 const RISK: RiskKind = RiskKind::GroupOffsetNotReverted;
 
 /// Returns the mirrors whose offsets are to be recorded now. A topic that is being reversed will not be reverted.
-pub fn awaiting_record<'a>(catalog: &Catalog, link: &'a Link, now_ms: i64) -> Vec<&'a Arc<MirrorTopic>> {
+pub fn awaiting_record(link: &Link, now_ms: i64) -> Vec<&Arc<MirrorTopic>> {
     let is_reversing = link.running_operation().is_some_and(|running| running.back.is_some());
-    if is_reversing || !OFFSET_SYNC_ENABLE.is_enabled(&link.configs) || !catalog.supports(Feature::Routes) {
+    if is_reversing || !OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
         return Vec::new();
     }
     let is_due = |mirror: &&Arc<MirrorTopic>| {
@@ -152,18 +152,14 @@ impl RevertPlan {
     }
 
     /// Returns a risk for each mirror in which a drill's commits may remain.
-    pub fn risks(&self, catalog: &Catalog, link: &Link) -> Vec<RiskChange> {
+    pub fn risks(&self, link: &Link) -> Vec<RiskChange> {
         let detail = "the revert has kept these offsets, because their stop has no record. If a test has committed them, the \
                       groups skip records after a failover";
         let risk = |(topic, groups): (&Arc<str>, &BTreeSet<String>)| {
             let observed = ObservedRisk { groups: groups.iter().collect(), ..ObservedRisk::new(detail) };
             Some(RiskChange::of_mirror(link.mirrors.get(topic)?, RISK, Some(observed)))
         };
-        if catalog.supports(Feature::Routes) {
-            self.unrecorded.iter().filter_map(risk).collect()
-        } else {
-            Vec::new()
-        }
+        self.unrecorded.iter().filter_map(risk).collect()
     }
 }
 

@@ -152,7 +152,7 @@ impl ShareGroup<'_> {
             }
         }
         let current = as_committed(self.at_destination);
-        let rules = Rules { policy, renews: false, keeps_marks: false };
+        let rules = Rules { policy, renews: false };
         plan.starts = follower.plan(ledger, self.id, &targets, rules, &current).limited(limits, &current);
         plan.lacks_start =
             targets.keys().any(|at| !current.contains_key(at) && !plan.starts.commits.contains_key(at));

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::cuts::CutStep;
-use catalog::{Feature, Link, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use data_path::clusters::log::topic_partition;
 use data_path::staging::leaders::{Ends, Leaders};
 use data_path::staging::writer::Writer;
@@ -62,8 +62,6 @@ fn held_partitions(link: &Link) -> HeldPartitions {
 struct Term<'a> {
     context: &'a Context,
     number: u64,
-    /// True if all nodes read the outcomes of transactions that were staged while open.
-    seals_outcomes: bool,
     held: HeldPartitions,
     groups: Filters,
     source: Leaders,
@@ -84,13 +82,9 @@ pub async fn run(context: &Context) -> Result<(), String> {
     context.submit(before.cuts.term, CutStep::Begin).await?;
     context.wait_for(|link| link.cuts.term >= number).await;
     let (link, held) = (context.link(), before.held_mirrors().count());
-    let knows_outcomes = || context.catalog.applied().catalog.supports(Feature::OpenTransactions);
-    let seals_outcomes = knows_outcomes();
-    let has_changed = |link: &Link| {
-        link.cuts.term != number || link.held_mirrors().count() != held || knows_outcomes() != seals_outcomes
-    };
+    let has_changed = |link: &Link| link.cuts.term != number || link.held_mirrors().count() != held;
     let work = async {
-        let term = start::start(context, &link, source, seals_outcomes).await?;
+        let term = start::start(context, &link, source).await?;
         tokio::try_join!(biased; term.rounds(), term.trims()).map(drop)
     };
     tokio::select! {

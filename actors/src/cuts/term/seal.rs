@@ -85,9 +85,6 @@ impl Term<'_> {
         previous.topics.extend(seal.changed.clone());
         previous.outcomes.extend(outcomes.clone());
         previous.at = Some(Instant::now());
-        if !self.seals_outcomes {
-            return Ok(Some(CutStep::Seal(seal)));
-        }
         let is_old =
             self.context.pipeline.clusters().now_ms() - as_of_ms >= OBSTACLE_AFTER.as_millis() as i64;
         let obstacle = if is_old { self.context.link().cuts.transaction_wait().cloned() } else { None };

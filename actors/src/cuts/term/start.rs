@@ -80,7 +80,6 @@ pub(super) async fn start<'a>(
     context: &'a Context,
     link: &Link,
     source: Leaders,
-    seals_outcomes: bool,
 ) -> Result<Term<'a>, String> {
     let (number, held) = (link.cuts.term, held_partitions(link));
     if link.held_mirrors().any(|mirror| mirror.cut.sealed.is_none()) {
@@ -145,18 +144,7 @@ pub(super) async fn start<'a>(
         }
     }
     let planner = Mutex::new(planner);
-    Ok(Term {
-        context,
-        number,
-        seals_outcomes,
-        held,
-        groups,
-        source,
-        writer,
-        planner,
-        terms,
-        connections: Mutex::default(),
-    })
+    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections: Mutex::default() })
 }
 
 /// Such a mirror must catch up outside the cut, because the check for missed tombstones needs the source.

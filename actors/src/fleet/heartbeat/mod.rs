@@ -31,8 +31,7 @@ pub struct Heartbeat {
     pub applied: u64,
     /// The number of mirror partitions that run on the node.
     pub running: u32,
-    /// The demand in bytes per second of each partition for which it has changed significantly. Nodes up to
-    /// version 0.3.0 send the copied rate instead.
+    /// The demand in bytes per second of each partition for which it has changed significantly.
     pub rates: Vec<(PartitionKey, u64)>,
 }
 

@@ -12,8 +12,6 @@ use catalog::{Catalog, NodeId, NodeState};
 use super::report::{LoadReport, Shortfall, Standing};
 use super::verdict::{self, Verdict};
 
-/// Nodes send load reports from this command level on. Such a node is idle if it sends none.
-const REPORTS_FROM_LEVEL: u32 = 21;
 /// A report counts until two more are overdue.
 const REPORT_VALID: Duration = Duration::from_secs(7);
 /// A verdict must last for this long. A shared cause has then shown in the reports of all nodes.
@@ -103,14 +101,12 @@ impl LoadTracker {
             .iter()
             .filter(|(id, node)| node.state == NodeState::Active && is_live(**id))
             .collect();
+        // A node that sends no report is idle.
         let idle = LoadReport::default();
         let reports: BTreeMap<NodeId, &LoadReport> = receivers
             .iter()
-            .filter(|(_, node)| node.level >= REPORTS_FROM_LEVEL)
             .map(|(id, _)| (**id, self.reports.get(*id).map_or(&idle, |(_, report)| report)))
             .collect();
-        // An older node would not report the outcome of a probe.
-        let can_probe = reports.len() == receivers.len();
         for (node, tracked) in &mut self.nodes {
             let Some(own) = reports.get(node) else {
                 tracked.observe(now, Verdict::KeepsUp);
@@ -125,7 +121,7 @@ impl LoadTracker {
                 others: others().map(|(_, report)| *report).collect(),
                 receivers: receivers.len(),
                 takers: others()
-                    .filter(|(id, _)| can_probe && !before.contains_key(*id))
+                    .filter(|(id, _)| !before.contains_key(*id))
                     .map(|(_, report)| *report)
                     .collect(),
             });

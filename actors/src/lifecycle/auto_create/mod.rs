@@ -23,7 +23,7 @@ mod unmirrored;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, CommandError, Feature, Link};
+use catalog::{Action, Catalog, CommandError, Link};
 use consensus::Applied;
 use consensus::SubmitError;
 use data_path::clusters::capabilities::prepare_destination;
@@ -128,9 +128,7 @@ async fn record_risk(
     reserved: Option<&[String]>,
 ) {
     let mut changes = vec![unmirrored::risk(attempts, later)];
-    if context.catalog.applied().catalog.supports(Feature::SkippedTopics) {
-        changes.extend(reserved.map(unmirrored::reserved_risk));
-    }
+    changes.extend(reserved.map(unmirrored::reserved_risk));
     // The task reports the same topics, and the next round records them again.
     if let Err(error) = context.catalog.record_risks(&context.link, changes).await {
         tracing::debug!(%error, "{TASK}: the topics without a mirror are not recorded yet");

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use catalog::{Action, Feature, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
+use catalog::{Action, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
 use data_path::clusters::log::reader::{CommittedRecord, CommittedRecordReader};
 use data_path::clusters::log::topic_partition;
 use data_path::config::topic;
@@ -87,8 +87,7 @@ impl AdoptionCheck<'_> {
     async fn run(&self, readings: &Readings) -> Result<(), SetupError> {
         let LinkContext { clusters, catalog, .. } = self.context;
         let mirror = self.mirror;
-        let may_lack_keyless = topic::is_compacted(&mirror.configs)
-            && catalog.applied().catalog.supports(Feature::KeylessRecords);
+        let may_lack_keyless = topic::is_compacted(&mirror.configs);
         let Readings { topic, logs, source, source_logs, .. } = readings;
         let (mut comparisons, mut all) = (Vec::new(), Vec::new());
         for ((&index, destination_side), reached) in logs.iter().zip(&self.progress.reached) {

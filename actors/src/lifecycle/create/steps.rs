@@ -210,7 +210,7 @@ async fn reset_groups(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let destination = context.clusters.group_destination();
     let groups = DestinationGroups::read(context.clusters.group_source(), destination, &link, &topics).await;
     let groups = groups.map_err(SetUpWait::GroupReset)?;
-    let risks = groups.plan.risks(&context.catalog.applied().catalog, &link);
+    let risks = groups.plan.risks(&link);
     let recorded = context.catalog.record_risks(&context.link, risks).await;
     recorded.map_err(|error| SetUpWait::GroupReset(error.to_string()))?;
     let remaining = groups.commit(destination, &gate).await.map_err(SetUpWait::GroupReset)?;

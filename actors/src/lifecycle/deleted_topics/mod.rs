@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::deleted_topics::DeletionStep;
-use catalog::{Action, Catalog, Feature, Link};
+use catalog::{Action, Catalog, Link};
 use consensus::Applied;
 use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::link_clusters::LinkTopics;
@@ -68,10 +68,7 @@ impl LinkTask for DeletedTopics {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        if !context.has_duty(Duty::DeletedTopics, catalog, link)
-            || link.is_paused()
-            || !catalog.supports(Feature::DeletedTopics)
-        {
+        if !context.has_duty(Duty::DeletedTopics, catalog, link) || link.is_paused() {
             *self = Self::default();
             return Schedule::Off;
         }

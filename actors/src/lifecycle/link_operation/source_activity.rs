@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api_model::limits::MESSAGE_NAMES_MAX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::high_watermarks::{self, TopicEnds};
 use data_path::clusters::partition_leaders;
@@ -74,8 +74,7 @@ impl LinkTask for SourceWatch {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let has_work = catalog.supports(Feature::LinkOperations)
-            && (link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some());
+        let has_work = link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some();
         if has_work && context.has_duty(Duty::AutoCreate, catalog, link) {
             return if self.growth.is_some() { Schedule::After(INTERVAL) } else { Schedule::Now };
         }

@@ -55,8 +55,8 @@ impl<'a> Destination<'a> {
         let capabilities = read.map_err(|error| unreachable(&format!("cluster '{name}'"), &error))?;
         if capabilities.needs_trial() && !capabilities.offers_apache_kafka_requests() {
             return Err(PreflightError::MissingCapability(format!(
-                "cluster '{name}' lacks requests of Apache Kafka and has not been tried. Upgrade any node of an older \
-                 version, and run 'lockstep doctor --cluster {name} --trial'."
+                "cluster '{name}' lacks requests of Apache Kafka and has not been tried. Run 'lockstep doctor \
+                 --cluster {name} --trial'."
             )));
         }
         let destination = Self { name, capabilities };

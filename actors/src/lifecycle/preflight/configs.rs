@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use catalog::Feature;
 use data_path::clusters::topic_configs::{alter, search};
 use data_path::config::topic::left_out::{self, Effect, LeftOut, Reason, Reasons};
-use data_path::config::topic::{self, Changes, POLICY, Values, overrides, retention};
+use data_path::config::topic::{self, Changes, POLICY, Values, retention};
 use kafka::{Client, ErrorCode};
 use settings::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
@@ -98,20 +97,6 @@ pub(super) async fn check_reversal(
     Err(refusal(cluster, &blocking, message))
 }
 
-/// Refuses overrides while the fleet has a node that would reset them.
-pub(super) fn check_level(configs: &Values, level: u32) -> Result<(), PreflightError> {
-    match overrides::keys(configs).next() {
-        Some(key) if level < Feature::ConfigOverrides.level() => {
-            let message = format!(
-                "'{key}' cannot be set for one mirror until all nodes are upgraded. Upgrade them, or leave the key out \
-                 of the link's {TOPIC_CONFIG_SYNC_INCLUDE} first."
-            );
-            Err(PreflightError::Invalid { field: "configs".into(), message })
-        }
-        _ => Ok(()),
-    }
-}
-
 /// Adds the next step to the refusal of a policy that caps a retention limit and also requires the limit to be set.
 pub(super) fn with_next_step(code: ErrorCode, message: String, request: &MirrorRequest) -> String {
     let is_capped = |key: &&str| search::mentions_key(&message, key) && !request.configs.contains_key(*key);
@@ -177,14 +162,5 @@ mod tests {
             [],
             "nothing was predicted"
         );
-    }
-
-    #[test]
-    fn overrides_wait_until_all_nodes_are_upgraded() {
-        let mut configs = values(&[("retention.ms", "7")]);
-        assert!(check_level(&configs, 17).is_ok());
-        overrides::add(&mut configs, "retention.ms");
-        assert!(check_level(&configs, 17).is_err_and(|error| error.to_string().contains("upgraded")));
-        assert!(check_level(&configs, 18).is_ok());
     }
 }

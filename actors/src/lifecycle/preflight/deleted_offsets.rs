@@ -93,7 +93,7 @@ fn timed_out() -> Problem {
     Problem::of_link(ProblemKind::Failed, detail)
 }
 
-/// Plans the offsets of a restore. `can_save` is false in a fleet with an older node.
+/// Plans the offsets of a restore.
 ///
 /// # Errors
 /// Fails if the groups could not be read and a later attempt may succeed, unless `must_read` is false.
@@ -101,7 +101,7 @@ pub(super) fn plan(
     groups: &Result<GroupsByTopic, Problem>,
     (cluster, topic): (&str, &str),
     ranges: &[ResumeRange],
-    (can_save, must_read): (bool, bool),
+    must_read: bool,
 ) -> Result<OffsetsPlan, PreflightError> {
     let named = format!("topic '{topic}'");
     let groups = match groups {
@@ -119,14 +119,9 @@ pub(super) fn plan(
             return Ok(OffsetsPlan { warning: Some(unread(cluster, &named, error)), kept: [].into() });
         }
     };
-    let (mut kept, mut lost) =
-        offsets_to_keep(groups.readers.get(topic).unwrap_or(&Groups::new()), topic, ranges);
-    let mut cause = "The topic has too many offsets to save them all";
-    if !can_save {
-        lost.extend(std::mem::take(&mut kept).into_keys());
-        cause = "Lockstep can save them only when every node is upgraded";
-    }
-    let warning = loss(cluster, &named, &lost).map(|loss| format!("{loss}. {cause}"));
+    let (kept, lost) = offsets_to_keep(groups.readers.get(topic).unwrap_or(&Groups::new()), topic, ranges);
+    let warning = loss(cluster, &named, &lost)
+        .map(|loss| format!("{loss}. The topic has too many offsets to save them all"));
     Ok(OffsetsPlan { kept, warning: with_denied(warning, cluster, &named, &groups.denied) })
 }
 
@@ -214,29 +209,19 @@ mod tests {
 
     #[test]
     fn offsets_that_cannot_be_saved_are_named_or_refuse_the_restore() {
-        let of = |groups, flags| {
-            plan(groups, ("east", "orders"), &[ResumeRange { start: 0, divergence: 9 }], flags)
+        let of = |groups, must_read| {
+            plan(groups, ("east", "orders"), &[ResumeRange { start: 0, divergence: 9 }], must_read)
         };
         let offsets = [(topic_partition(&"orders".into(), 0), GroupOffset::new(7, ""))].into();
         let (read, failed) = (Ok(GroupsByTopic::new([("app".to_owned(), offsets)].into())), Err(timed_out()));
         let denied = Ok(GroupsByTopic::new([("hidden".to_owned(), [].into())].into()));
         let refused = Err(Problem::of_link(ProblemKind::NotAuthorized, "grant it"));
         for (groups, text) in [(&denied, "group 'hidden'"), (&refused, "grant it")] {
-            assert!(of(groups, (true, true)).expect("planned").warning.expect("named").contains(text));
+            assert!(of(groups, true).expect("planned").warning.expect("named").contains(text));
         }
-        let saved = of(&read, (true, true)).expect("planned");
+        let saved = of(&read, true).expect("planned");
         assert_eq!((saved.kept.len(), saved.warning), (1, None));
-        let with_old_node = of(&read, (false, true)).expect("planned");
-        assert!(
-            with_old_node.kept.is_empty() && with_old_node.warning.expect("lost").contains("group 'app'")
-        );
-        of(&failed, (true, true)).expect_err("a failed read must not lose offsets");
-        assert!(
-            of(&failed, (true, false))
-                .expect("accepted")
-                .warning
-                .expect("lost")
-                .contains("could not be read")
-        );
+        of(&failed, true).expect_err("a failed read must not lose offsets");
+        assert!(of(&failed, false).expect("accepted").warning.expect("lost").contains("could not be read"));
     }
 }

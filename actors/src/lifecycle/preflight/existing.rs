@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{Feature, TopicId};
+use catalog::TopicId;
 use data_path::clusters::partition_leaders;
 use data_path::config::topic::retention;
 use kafka::TopicMetadata;
@@ -53,7 +53,7 @@ pub(super) async fn inspect(
     request: &MirrorRequest,
     plan: &MirrorPlan,
 ) -> Result<ExistingTopic, PreflightError> {
-    let NewMirrors { source, destination, catalog, .. } = *mirrors;
+    let NewMirrors { source, destination, .. } = *mirrors;
     let topic = plan.mirror_topic.as_str();
     let exists = |message: String| PreflightError::TopicExists {
         topic: topic.to_owned(),
@@ -70,9 +70,8 @@ pub(super) async fn inspect(
     let written = logs.iter().find(|(_, log)| !empty_logs::is_empty(log));
     let partition_count = found.partitions.len();
     let source_partition_count = plan.partitions as usize;
-    let needs_upgrade = !starts.is_empty() && !catalog.supports(Feature::EmptyLogs);
     let may_adopt = request.adopt && partition_count <= source_partition_count;
-    let mut needs_adoption = written.is_some() || needs_upgrade;
+    let mut needs_adoption = written.is_some();
     if may_adopt && !needs_adoption && !starts.is_empty() {
         // Only an adoption adds partitions, and gets a producer id that the topic cannot know.
         let producers = empty_logs::remembered_producers(destination, topic, found, &starts).await;
@@ -91,11 +90,6 @@ pub(super) async fn inspect(
         )));
     } else if let Some((index, LogEnds { end_offset, .. })) = written {
         return Err(refuse(format!("it is not empty (partition {index} ends at offset {end_offset})")));
-    } else if needs_upgrade {
-        return Err(exists(
-            "it is empty but starts above offset 0; upgrade every node, or use 'mirror create --adopt'"
-                .into(),
-        ));
     } else {
         wanted_from.extend(plan.source_logs.iter().map(|log| log.first_offset));
         ExistingTopic::Empty { ends: logs.values().map(|log| log.end_offset).collect() }

@@ -156,8 +156,7 @@ impl NewMirrors<'_> {
             &mut found,
         );
         let mut wanted = topic_configs(&found, request, synced)?;
-        configs::check_level(&wanted, self.catalog.level())?;
-        gap_fill::check(&mut wanted, self.catalog.level())?;
+        gap_fill::check(&mut wanted)?;
         let start = start_offset_spec(self.link, request)?;
         if start != StartOffsetSpec::Earliest {
             wanted.insert(START_OFFSET.name.to_owned(), start.to_string());

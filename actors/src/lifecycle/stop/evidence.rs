@@ -7,7 +7,7 @@ use std::time::Duration;
 use catalog::risks::{Names, ObservedRisk, RiskChange, RiskKind};
 use catalog::routes::Hop;
 use catalog::stop::total_lost;
-use catalog::{Catalog, Feature, Link, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 use consensus::Applied;
 use data_path::status::problem::Problem;
 use data_path::status::readings::Check;
@@ -73,11 +73,9 @@ pub(super) fn risks(context: &LinkContext, topic: &Stopping) -> Vec<RiskChange> 
         let subjects = Vec::from_iter(checks.into_iter().map(|(_, subject)| subject)).join(" or ");
         add(RiskKind::NotChecked, ObservedRisk::new(format!("the stop had no recent check of {subjects}")));
     }
-    if applied.catalog.supports(Feature::Routes) {
-        let hops = applied.catalog.routes().to_origin(link, &mirror.source_topic);
-        if let Some(detail) = hops.iter().find_map(|hop| upstream_gap(link, hop)) {
-            add(RiskKind::UpstreamRisk, ObservedRisk::new(detail));
-        }
+    let hops = applied.catalog.routes().to_origin(link, &mirror.source_topic);
+    if let Some(detail) = hops.iter().find_map(|hop| upstream_gap(link, hop)) {
+        add(RiskKind::UpstreamRisk, ObservedRisk::new(detail));
     }
     risks
 }
@@ -103,9 +101,7 @@ impl LinkTask for UpstreamWatch {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let is_due = catalog.supports(Feature::Routes)
-            && catalog.routes().is_upstream(link)
-            && context.has_duty(Duty::LinkTasks, catalog, link);
+        let is_due = catalog.routes().is_upstream(link) && context.has_duty(Duty::LinkTasks, catalog, link);
         if is_due {
             Schedule::Every(WATCH_INTERVAL * context.clusters.size().factor())
         } else {

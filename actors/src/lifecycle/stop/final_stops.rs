@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Feature, Link, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::unconstrained;
@@ -68,7 +68,6 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
 impl FinalStops<'_> {
     /// Follows the catalog. A stop starts again from its first step if it has a new assignment.
     fn observe(&mut self, catalog: &Catalog, link: &Link, now: Instant) {
-        let tracks_writers = catalog.supports(Feature::Writers);
         let size = self.context.clusters.size();
         let mut earlier = std::mem::take(&mut self.idle);
         for mirror in link.mirrors.values().filter(|mirror| mirror.is_fenced()) {
@@ -84,7 +83,7 @@ impl FinalStops<'_> {
                 self.show(mirror, &Wait::Step(Step::Acknowledgements.phrase()));
                 Stopping::new(mirror.clone(), size, now)
             });
-            topic.observe(mirror, tracks_writers, now);
+            topic.observe(mirror, now);
             self.idle.insert(mirror.name.clone(), topic);
         }
     }

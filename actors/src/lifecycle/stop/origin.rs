@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use catalog::routes::Hop;
 use catalog::stop::StoppedPartition;
-use catalog::{Catalog, Feature, LinkId};
+use catalog::{Catalog, LinkId};
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings};
 use data_path::config::client::client_configs_even_if_taken;
 use data_path::support::concurrency::together;
@@ -47,8 +47,7 @@ impl Origin {
 pub(super) async fn read(set: &StopSet<'_>, limit: Duration) -> BTreeMap<Arc<str>, Origin> {
     let applied = set.context.catalog.applied();
     let catalog = &applied.catalog;
-    let Some(link) = catalog.links.get(&set.context.link).filter(|_| catalog.supports(Feature::Routes))
-    else {
+    let Some(link) = catalog.links.get(&set.context.link) else {
         return BTreeMap::new();
     };
     let mut by_link: BTreeMap<&LinkId, Vec<(&Arc<str>, Hop<'_>)>> = BTreeMap::new();

@@ -7,7 +7,7 @@ use catalog::positions::UPDATES_MAX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::unfinished::Unfinished;
 use catalog::writers::FenceDecision;
-use catalog::{Action, Feature, MirrorTopic};
+use catalog::{Action, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind};
 
 use super::reports::StopReports;
@@ -51,7 +51,7 @@ pub(super) async fn stops(
 fn last_positions(context: &LinkContext, topics: &[Stopping]) -> Vec<Action> {
     let promoted: BTreeSet<&str> =
         topics.iter().filter(|topic| is_promotion(&topic.mirror)).map(|topic| &*topic.mirror.name).collect();
-    if promoted.is_empty() || !context.catalog.applied().catalog.supports(Feature::Waves) {
+    if promoted.is_empty() {
         return Vec::new();
     }
     let unsaved = context.locks.commit_ledger().unsaved_at_stop(&promoted, tokio::time::Instant::now());
@@ -80,9 +80,6 @@ pub(super) async fn store_unfinished(
         None => !steps.is_empty(),
     });
     let mut unstored: BTreeSet<Arc<str>> = owed.iter().map(|(mirror, _)| mirror.name.clone()).collect();
-    if !applied.catalog.supports(Feature::UnfinishedStops) {
-        return unstored;
-    }
     let mut names = Vec::new();
     let mut actions = Vec::new();
     for (mirror, steps) in owed {
@@ -105,8 +102,7 @@ pub(super) async fn store_unfinished(
     unstored
 }
 
-/// The catalog is full or has an older member. The stop then retries pending offsets itself, and keeps each refusal as
-/// a remark.
+/// The catalog is full. The stop then retries pending offsets itself, and keeps each refusal as a remark.
 fn go_on_without_record(topic: &mut Stopping) -> Wait {
     if unfinished(topic).has_pending() {
         topic.step = Step::Offsets;

@@ -107,11 +107,11 @@ impl Stopping {
     }
 
     /// Takes the catalog's current entry, and completes the steps that only wait for the catalog.
-    pub fn observe(&mut self, mirror: &Arc<MirrorTopic>, tracks_writers: bool, now: Instant) {
+    pub fn observe(&mut self, mirror: &Arc<MirrorTopic>, now: Instant) {
         self.mirror = mirror.clone();
         if self.step == Step::Acknowledgements {
             // The acknowledgements of a failover bring the last known lag, even when the fence is decided already.
-            let wants_lag = tracks_writers && !is_promotion(mirror);
+            let wants_lag = !is_promotion(mirror);
             let needs_more =
                 (wants_lag || mirror.writers.is_undecided()) && !mirror.unacknowledged().is_empty();
             if !needs_more || now >= self.due_at {

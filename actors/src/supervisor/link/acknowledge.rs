@@ -9,7 +9,7 @@ use std::sync::Arc;
 use catalog::command::LAGS_MAX;
 use catalog::stop::StopKind;
 use catalog::writers::{ACKNOWLEDGEMENTS_MAX, StopAcknowledgement};
-use catalog::{Action, Feature, MirrorTopic, NodeId, ProducerIdentity};
+use catalog::{Action, MirrorTopic, NodeId, ProducerIdentity};
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -36,7 +36,7 @@ impl LinkSupervisorState {
         for mirror in self.worklist.pending().filter(|mirror| mirror.unacknowledged().contains(node)) {
             let (topic, Some(producer)) = (&mirror.name, mirror.producer) else { continue };
             let runs = self.partitions.range(keys_of(topic)).next().is_some();
-            if runs || !catalog.applied().catalog.supports(Feature::Writers) {
+            if runs {
                 continue;
             }
             submitted.insert(topic.clone(), producer);

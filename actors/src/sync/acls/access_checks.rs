@@ -5,7 +5,6 @@ use access_rules::findings::AccessFindings;
 use access_rules::plan::AclPlan;
 use access_rules::record::{self, RecordedAcls};
 use access_rules::settings::AclSettings;
-use catalog::Feature;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Error;
@@ -62,16 +61,12 @@ impl AclSync {
             not_copied.extend(findings.grants_message());
         }
         found.extend(findings.unchecked.iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
-        if !applied.catalog.supports(Feature::AccessChecks) {
-            found.extend(not_copied.into_iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
-            return;
-        }
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
-        let mut changes = vec![RiskChange::of_link(RiskKind::AccessNotCopied, risk)];
-        if applied.catalog.supports(Feature::OutdatedAcls) {
-            let risk = findings.outdated.as_ref().map(ObservedRisk::new);
-            changes.push(RiskChange::of_link(RiskKind::OutdatedAcls, risk));
-        }
+        let outdated = findings.outdated.as_ref().map(ObservedRisk::new);
+        let changes = vec![
+            RiskChange::of_link(RiskKind::AccessNotCopied, risk),
+            RiskChange::of_link(RiskKind::OutdatedAcls, outdated),
+        ];
         if let Err(error) = self.context.catalog.record_risks(&self.context.link, changes).await {
             found.push(Problem::of_link(
                 ProblemKind::Failed,

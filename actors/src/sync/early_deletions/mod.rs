@@ -13,7 +13,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, EarlyDeletion, Feature, Link, MirrorTopic};
+use catalog::{Action, Catalog, EarlyDeletion, Link, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::link_clusters::LinkMetadata;
 use data_path::clusters::log::topic_partition;
@@ -233,9 +233,7 @@ async fn record(
     topic: &MirrorTopic,
     changes: Vec<(u32, Option<Range<i64>>)>,
 ) {
-    let can_record =
-        !changes.is_empty() && context.catalog.applied().catalog.supports(Feature::EarlyDeletions);
-    let Some(producer) = topic.producer.filter(|_| can_record) else { return };
+    let Some(producer) = topic.producer.filter(|_| !changes.is_empty()) else { return };
     let deletion = |offsets: Range<i64>| EarlyDeletion { from: offsets.start, to: offsets.end };
     let partitions = changes.into_iter().map(|(index, offsets)| (index, offsets.map(deletion))).collect();
     let action = Action::RecordEarlyDeletions { mirror: link.key(&topic.name), producer, partitions };

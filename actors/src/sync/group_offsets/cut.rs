@@ -104,7 +104,7 @@ pub async fn commit_sealed(
             }
         }
     }
-    let rules = Rules { policy: settings.policy, renews: false, keeps_marks: false };
+    let rules = Rules { policy: settings.policy, renews: false };
     let mut jobs = Vec::new();
     for (group, targets) in targets {
         jobs.push(GroupJob { group, work: GroupWork::Follow(targets, rules, Limits::new()) });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api_model::limits::LISTED_MAX;
 use catalog::positions::UPDATES_MAX;
-use catalog::{Action, Catalog, Feature, Link};
+use catalog::{Action, Catalog, Link};
 use consensus::Applied;
 use data_path::status::problem::Problem;
 use settings::link_keys::OFFSET_SYNC_ENABLE;
@@ -46,7 +46,7 @@ impl LinkTask for Maintenance {
     const NAME: &'static str = "OffsetSyncMaintenance";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
         if OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
             self.saves_until = Some(Instant::now() + LAST_SAVES_TIME);
         }
@@ -54,7 +54,7 @@ impl LinkTask for Maintenance {
             return Schedule::After(CHECK_EVERY);
         }
         let mirrors = legacy_marks::mirrors(link, context.node);
-        if mirrors.is_empty() || !catalog.supports(Feature::SavedPositions) {
+        if mirrors.is_empty() {
             return Schedule::Off;
         }
         Schedule::After(self.sweeps.pause(&mirrors).max(CHECK_EVERY))
@@ -78,9 +78,7 @@ impl LinkTask for Maintenance {
             save(context).await;
             self.saved_at = Some(Instant::now());
         }
-        if applied.catalog.supports(Feature::SavedPositions) {
-            self.sweep(context, &mut marks).await;
-        }
+        self.sweep(context, &mut marks).await;
         Vec::new()
     }
 }
@@ -119,9 +117,6 @@ impl Maintenance {
 
 /// Positions that are not saved now are part of the next save.
 pub async fn save(context: &LinkContext) {
-    if !context.catalog.applied().catalog.supports(Feature::SavedPositions) {
-        return;
-    }
     let due = context.locks.commit_ledger().updates(Instant::now());
     for updates in due.chunks(UPDATES_MAX) {
         let action = Action::SavePositions { link: context.link.clone(), updates: updates.to_vec() };

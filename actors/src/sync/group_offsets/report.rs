@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api_model::limits::LISTED_MAX;
 use catalog::positions::SavedPosition;
 use catalog::risks::RiskKind;
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::preflight_error::PreflightError;
 use data_path::status::group_states::GroupStates;
@@ -155,11 +155,7 @@ pub fn compare<'a>(
         }
         let (current, errors) =
             read::named_groups((Side::Destination, &destination), &wanted, &mut BTreeMap::new()).await;
-        let rules = Rules {
-            policy: settings.policy,
-            renews: false,
-            keeps_marks: !catalog.supports(Feature::SavedPositions),
-        };
+        let rules = Rules { policy: settings.policy, renews: false };
         let mut differences = Differences::default();
         for (group, current) in &current {
             let record =
@@ -441,8 +437,7 @@ mod tests {
             [(at(0), offset(40, "")), (at(1), offset(90, "")), (at(2), offset(61, LEGACY_MARK))].into();
         let rows = |policy, ahead: &str| {
             let owners = GroupStates { ahead: [ahead.to_owned()].into(), ..GroupStates::default() };
-            let (rules, mut found) =
-                (Rules { policy, renews: false, keeps_marks: false }, Differences::default());
+            let (rules, mut found) = (Rules { policy, renews: false }, Differences::default());
             let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms: 0 };
             comparison.add("app", &targets, &current, |_| None, &mut found);
             assert_eq!(found.in_sync, [InSyncOffset { group: "app".into(), mirror: at(0), offset: 40 }]);
@@ -458,7 +453,7 @@ mod tests {
     #[test]
     fn in_sync_positions_beyond_the_limit_are_only_counted() {
         let (link, owners) = (fixture::link(&[("orders", vec![])]), GroupStates::default());
-        let rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false, keeps_marks: false };
+        let rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false };
         let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms: 0 };
         let offsets: Targets = (0..6_000).map(|partition| (at(partition), GroupOffset::new(7, ""))).collect();
         let mut found = Differences::default();
@@ -471,7 +466,7 @@ mod tests {
     #[test]
     fn a_position_that_the_source_lacks_differs_only_if_lockstep_synced_it_recently() {
         let (link, owners) = (fixture::link(&[("orders", vec![])]), GroupStates::default());
-        let rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false, keeps_marks: false };
+        let rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false };
         let now_ms = 7 * 24 * 3_600_000;
         let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms };
         let (current, mut found) = ([(at(0), GroupOffset::new(900, ""))].into(), Differences::default());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api_model::ResetResult;
 use catalog::positions::PositionUpdate;
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
@@ -14,7 +14,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
 use kafka::client::{Client, coordinator};
 use kafka::{Connection, Error, ErrorCode};
-use offset_rules::plan::{self, Targets, original};
+use offset_rules::plan::original;
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 
 use super::commit::IN_USE;
@@ -26,9 +26,6 @@ use crate::sync::problems;
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
 /// count as Lockstep's own, and the owners of the mirrors rewind them. A position that the source does not have is
 /// removed.
-///
-/// The catalog cannot hold positions before all nodes are upgraded. Until then this function commits the
-/// source's positions itself and returns none.
 ///
 /// # Errors
 /// Returns an error if the group has members at the destination, the link does not sync the group, or a
@@ -59,22 +56,8 @@ pub fn reset<'a>(
         let mut mirrors = mirrors(link);
         mirrors.retain(|mirror| !mirror.is_fenced());
         let failed = |error| destination_error(link, group, &error);
-        if !catalog.supports(Feature::SavedPositions) {
-            // No gate guards this commit, so it leaves out mirrors that are about to stop.
-            mirrors
-                .retain(|mirror| link.is_mirroring(mirror) && mirror.status != MirrorStatus::PendingStopped);
-            let mut targets = targets(&source, &destination, &mirrors, source_group)
-                .await
-                .map_err(|message| unreachable(link, message))?;
-            let requested = Some(targets.keys().collect());
-            let (connection, current) = fetch(&destination, group, requested).await.map_err(failed)?;
-            // The owners move the positions that are missing or behind.
-            targets.retain(|at, target| current.get(at).is_some_and(|found| found.offset >= target.offset));
-            groups::commit(&connection, group, &targets, None).await.map_err(failed)?;
-            return Ok((Vec::new(), ResetResult { found_offsets: current.len(), removed_offsets: 0 }));
-        }
         let clients = (&source, &destination);
-        if let Some(done) = share_groups::commands::reset(clients, catalog, link, &mirrors, group).await? {
+        if let Some(done) = share_groups::commands::reset(clients, link, &mirrors, group).await? {
             return Ok(done);
         }
         let partitions = |mirror: &Arc<MirrorTopic>| {
@@ -87,7 +70,7 @@ pub fn reset<'a>(
         let absent = absent_at_source((&source, &destination), link, &mirrors, source_group, &there).await;
         let absent = absent.map_err(|message| unreachable(link, message))?;
         let result = ResetResult { found_offsets: there.len(), removed_offsets: absent.len() };
-        let reset = offset_rules::reset::plan(catalog, link, group, there, absent);
+        let reset = offset_rules::reset::plan(link, group, there, absent);
         groups::commit(&connection, group, &reset.commits, None).await.map_err(failed)?;
         Ok((reset.updates, result))
     })
@@ -116,25 +99,6 @@ async fn absent_at_source(
         !changed.contains_key(&at.topic) && original(link, at).is_some_and(|at| !at_source.contains_key(&at))
     };
     Ok(positions.keys().filter(is_absent).cloned().collect())
-}
-
-/// Returns the group's positions at the source, clamped to the mirrors.
-async fn targets(
-    source: &Client,
-    destination: &Client,
-    mirrors: &[Arc<MirrorTopic>],
-    group: &str,
-) -> Result<Targets, String> {
-    let at_source = fetch(source, group, None).await;
-    let (_, at_source) = at_source.map_err(|error| format!("group '{group}' at the source: {error}"))?;
-    let (_, metadata, mirrors, _) =
-        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.detail)?;
-    let wanted = at_source.keys().collect();
-    let (ends, errors) = read::log_ends(destination, &metadata, &mirrors, &wanted).await;
-    match problems::first(errors) {
-        Some(error) => Err(error.detail),
-        None => Ok(plan::targets(&at_source, &ends)),
-    }
 }
 
 /// Returns a connection to the group's coordinator, and the group's positions in `partitions` (`None`: in all).

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{Feature, MirrorTopic};
+use catalog::MirrorTopic;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::Metadata;
 use kafka::api::fetch::TopicPartition;
@@ -29,13 +29,12 @@ pub struct RoundOutcome {
     pub blocker: Option<String>,
 }
 
-/// Syncs every selected group once. For `keeps_marks`, see [`Rules::keeps_marks`].
+/// Syncs every selected group once.
 pub async fn round(
     context: &OffsetSyncContext,
     mirrors: &[Arc<MirrorTopic>],
     settings: &OffsetSettings,
     cache: &mut GroupCache,
-    keeps_marks: bool,
 ) -> RoundOutcome {
     let mut found = Findings::default();
     let mut topic_errors = Vec::new();
@@ -50,13 +49,13 @@ pub async fn round(
     } else if mirrors.is_empty() {
         *cache = GroupCache::default();
     } else {
-        let round = Round { context, mirrors, settings, keeps_marks, started_at: Instant::now() };
+        let round = Round { context, mirrors, settings, started_at: Instant::now() };
         if let Err(error) = round.run(cache, &mut found, &mut topic_errors).await {
             found.problems.push(error);
             cache.invalidate();
         }
         found.states.skipping.clone_from(&cache.skipping);
-        blocker = promotion_blocker(&found, context.applied.catalog.supports(Feature::UnfinishedStops));
+        blocker = promotion_blocker(&found);
     }
     found.problems.extend(topic_errors);
     found.add_moves(context, mirrors, settings.policy == OffsetSyncPolicy::Source);
@@ -65,24 +64,17 @@ pub async fn round(
     RoundOutcome { found, blocker: blocker.or(held) }
 }
 
-/// Returns the first error that must delay a promotion. A group with members at the destination has already migrated.
-///
-/// A promotion reads the source itself. If it can store what the destination does not take, it waits only for a sync
-/// that cannot work at all.
-fn promotion_blocker(found: &Findings, can_store: bool) -> Option<String> {
-    let blocks = |error: &Problem| match can_store {
-        true => error.kind == ProblemKind::Misconfigured,
-        false => error.kind != ProblemKind::GroupInUse,
-    };
+/// Returns the first error that must delay a promotion. A promotion reads the source itself and stores what the
+/// destination does not take, so it waits only for a sync that cannot work at all.
+fn promotion_blocker(found: &Findings) -> Option<String> {
     let errors = problems::by_subject(found.errors().cloned().collect());
-    errors.into_values().find(blocks).map(|error| error.message())
+    errors.into_values().find(|error| error.kind == ProblemKind::Misconfigured).map(|error| error.message())
 }
 
 struct Round<'a> {
     context: &'a OffsetSyncContext,
     mirrors: &'a [Arc<MirrorTopic>],
     settings: &'a OffsetSettings,
-    keeps_marks: bool,
     started_at: Instant,
 }
 
@@ -258,11 +250,7 @@ impl Round<'_> {
             let cached = cache.groups.entry(group.clone()).or_default();
             if cached.needs_check(&targets, now) {
                 cached.in_sync = None;
-                let rules = Rules {
-                    policy: self.settings.policy,
-                    renews: cached.needs_renewal(now),
-                    keeps_marks: self.keeps_marks,
-                };
+                let rules = Rules { policy: self.settings.policy, renews: cached.needs_renewal(now) };
                 groups.insert(group.clone(), (targets, rules));
             }
         }
@@ -355,15 +343,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_unsynced_group_blocks_a_promotion() {
+    fn only_a_sync_that_cannot_work_blocks_a_promotion() {
         let mut found = Findings::default();
         found.add_remark("ahead", "is ahead".into());
         found.problems.push(Problem::of_group(ProblemKind::GroupInUse, "moved", "has members"));
-        assert_eq!(promotion_blocker(&found, false), None);
         found.problems.push(Problem::of_group(ProblemKind::NotAuthorized, "readers", "grant READ"));
-        assert_eq!(promotion_blocker(&found, false).as_deref(), Some("'readers': grant READ"));
-        assert_eq!(promotion_blocker(&found, true), None);
+        assert_eq!(promotion_blocker(&found), None);
         found.problems.push(Problem::of_link(ProblemKind::Misconfigured, "no ListGroups"));
-        assert_eq!(promotion_blocker(&found, true).as_deref(), Some("no ListGroups"));
+        assert_eq!(promotion_blocker(&found).as_deref(), Some("no ListGroups"));
     }
 }

@@ -29,12 +29,12 @@ impl LinkTask for StopRecord {
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let is_due = context.has_duty(Duty::LinkTasks, catalog, link)
-            && !revert::awaiting_record(catalog, link, context.clusters.now_ms()).is_empty();
+            && !revert::awaiting_record(link, context.clusters.now_ms()).is_empty();
         if is_due { Schedule::Every(INTERVAL) } else { Schedule::Off }
     }
 
-    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
-        let due = revert::awaiting_record(&applied.catalog, link, context.clusters.now_ms());
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+        let due = revert::awaiting_record(link, context.clusters.now_ms());
         let topics = due.iter().map(|mirror| mirror.name.clone()).collect();
         let found = match read(context.clusters.group_destination(), link, &topics).await {
             Ok(found) => found,
@@ -45,7 +45,7 @@ impl LinkTask for StopRecord {
         };
         let applied = context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&context.link) else { return Vec::new() };
-        let mut in_time = revert::awaiting_record(&applied.catalog, link, context.clusters.now_ms());
+        let mut in_time = revert::awaiting_record(link, context.clusters.now_ms());
         in_time.retain(|mirror| topics.contains(&mirror.name));
         for topics in in_commands(revert::records(&in_time, &found)) {
             let action = Action::RecordStopOffsets { link: link.id.clone(), topics };

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::config::link_size::LinkSize;
 use data_path::status::group_states::GroupStates;
@@ -15,7 +15,7 @@ use settings::link_keys::OFFSET_SYNC_MS;
 use tokio::time::Instant;
 
 use super::back::BackSync;
-use super::cache::{GroupCache, RENEW_INTERVAL};
+use super::cache::GroupCache;
 use super::findings::{self, Findings};
 use super::maintenance::{self, Maintenance, SharedMarks};
 use super::opposite::OppositeWatch;
@@ -51,7 +51,7 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 /// Runs the sync and its companions until the future is dropped.
 pub(crate) async fn run(context: LinkContext) {
     let marks = SharedMarks::default();
-    let sync = OffsetSync { marks: marks.clone(), started_at: Instant::now(), state: None };
+    let sync = OffsetSync { marks: marks.clone(), state: None };
     tokio::join!(
         Box::pin(runner::run(context.clone(), sync)),
         Box::pin(runner::run(context.clone(), Maintenance::new(marks))),
@@ -62,14 +62,12 @@ pub(crate) async fn run(context: LinkContext) {
 
 struct OffsetSync {
     marks: SharedMarks,
-    started_at: Instant,
     /// `None` until the first round after the sync was turned on.
     state: Option<State>,
 }
 
 struct State {
     settings: OffsetSettings,
-    keeps_marks: bool,
     /// The duration of the last round.
     took: Duration,
     /// The number of the link's mirrors that were set up when the last round began.
@@ -80,13 +78,6 @@ struct State {
     cache: GroupCache,
     back: BackSync,
     opposite: OppositeWatch,
-}
-
-impl OffsetSync {
-    /// A marked position cannot be renewed without replacing its mark, and it must not expire.
-    fn keeps_marks(&self, catalog: &Catalog) -> bool {
-        !catalog.supports(Feature::SavedPositions) && self.started_at.elapsed() < RENEW_INTERVAL
-    }
 }
 
 impl LinkTask for OffsetSync {
@@ -102,9 +93,8 @@ impl LinkTask for OffsetSync {
                 context.has_duty(Duty::LinkTasks, catalog, link) && !findings::clear_risks(link).is_empty();
             return if has_risks { Schedule::CleanUp(CLEAN_UP_INTERVAL) } else { Schedule::Off };
         };
-        let keeps_marks = self.keeps_marks(catalog);
         match &mut self.state {
-            Some(state) if state.has_rules(&settings, keeps_marks) => {
+            Some(state) if state.settings == settings => {
                 let mut period = round_period(effective_interval(settings.interval, link), state.took);
                 // A new mirror is not protected until a round has read its groups.
                 let synced =
@@ -140,8 +130,7 @@ impl LinkTask for OffsetSync {
             record_risks(link_context, findings::clear_risks(link)).await;
         }
         let Some(settings) = settings else { return Vec::new() };
-        let keeps_marks = self.keeps_marks(&context.applied.catalog);
-        let state = State::following(self.state.take(), settings, keeps_marks);
+        let state = State::following(self.state.take(), settings);
         let state = self.state.insert(state);
         let ready = link.mirrors.values().filter(|mirror| mirror.producer.is_some()).count();
         state.period_min = set_up_period(state.ready_mirrors.replace(ready), ready);
@@ -152,7 +141,7 @@ impl LinkTask for OffsetSync {
 
         let reading = state.cache.oldest_read(begun).map(|at| Reading::new(at, state.settings.interval));
         let Findings { mut problems, states, risks, .. } = found;
-        marks.has_round_replaced = !keeps_marks;
+        marks.has_round_replaced = true;
         problems::add_first_remarks(&mut problems, marks.remaining.values().cloned());
         context.locks.group_sync_error().send_replace(blocker);
         link_context.registry.set_group_states(&link.id, states);
@@ -169,14 +158,10 @@ impl LinkTask for OffsetSync {
 }
 
 impl State {
-    fn has_rules(&self, settings: &OffsetSettings, keeps_marks: bool) -> bool {
-        self.settings == *settings && self.keeps_marks == keeps_marks
-    }
-
-    /// Returns the state for the next round. After a change of the rules, that round reads everything.
-    fn following(earlier: Option<Self>, settings: OffsetSettings, keeps_marks: bool) -> Self {
+    /// Returns the state for the next round. After a change of the settings, that round reads everything.
+    fn following(earlier: Option<Self>, settings: OffsetSettings) -> Self {
         let mut cache = match earlier {
-            Some(state) if state.has_rules(&settings, keeps_marks) => return state,
+            Some(state) if state.settings == settings => return state,
             Some(state) => state.cache,
             None => GroupCache::default(),
         };
@@ -184,7 +169,6 @@ impl State {
         cache.invalidate();
         Self {
             settings,
-            keeps_marks,
             took: Duration::ZERO,
             ready_mirrors: None,
             period_min: Duration::ZERO,
@@ -208,8 +192,7 @@ impl State {
         let mirrors: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
         context.locks.commit_ledger().open(&mirrors);
         let sent_back = self.back.run(context, (link, settings), &mirrors).await;
-        let RoundOutcome { mut found, blocker } =
-            round(context, &mirrors, settings, &mut self.cache, self.keeps_marks).await;
+        let RoundOutcome { mut found, blocker } = round(context, &mirrors, settings, &mut self.cache).await;
         if sent_back.is_complete() && found.errors().all(spares_other_topics) {
             let failed = problems::by_topic(&found.problems);
             for mirror in mirrors.iter().filter(|mirror| !failed.contains_key(&mirror.name)) {

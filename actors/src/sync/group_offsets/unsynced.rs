@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::risks::{RiskChange, RiskKind};
-use catalog::{Catalog, Feature, Link};
+use catalog::{Catalog, Link};
 use consensus::Applied;
 use data_path::status::problem::Problem;
 use kafka::Client;
@@ -48,10 +48,7 @@ impl LinkTask for UnsyncedWatch {
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let has_work = OffsetSettings::of(&link.configs).is_some()
             || link.risks.contains_key(&RiskKind::GroupWithoutOffset);
-        let is_due = has_work
-            && catalog.supports(Feature::OffsetsOutsideLink)
-            && context.has_duty(Duty::LinkTasks, catalog, link)
-            && is_running(link);
+        let is_due = has_work && context.has_duty(Duty::LinkTasks, catalog, link) && is_running(link);
         if is_due {
             Schedule::After(PAUSE + PAUSE_PER_GROUP * self.listed_groups as u32)
         } else {

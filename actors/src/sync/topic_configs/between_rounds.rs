@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Feature, Link, MirrorTopic};
+use catalog::{Catalog, Link, MirrorTopic};
 use consensus::Applied;
 use data_path::config::link::LinkSettings;
 use data_path::status::problem::Problem;
@@ -77,7 +77,7 @@ impl LinkTask for ConfigChecks<'_> {
         Duration::ZERO
     }
 
-    async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
+    async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         let is_due = Instant::now() >= self.due;
         let is_sync_late = self.last_sync.lock().elapsed() >= 2 * default_interval(link);
         let mut mirrors = Vec::new();
@@ -88,10 +88,8 @@ impl LinkTask for ConfigChecks<'_> {
                 mirrors.push(mirror);
             }
         }
-        if applied.catalog.supports(Feature::Risks) {
-            for chunk in mirrors.chunks(TOPICS_PER_REQUEST) {
-                self.sync.check(link, chunk).await;
-            }
+        for chunk in mirrors.chunks(TOPICS_PER_REQUEST) {
+            self.sync.check(link, chunk).await;
         }
         if is_due {
             self.due = Instant::now() + default_interval(link);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::risks::RiskKind;
 use catalog::topic_checks::TopicCheck;
-use catalog::{Action, Catalog, Feature, Link, LinkId, MirrorTopic};
+use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
@@ -87,8 +87,7 @@ impl TopicChecker<'_> {
             tokio::time::timeout(LOG_STARTS_LIMIT, self.intact_starts(topics)).await.unwrap_or_default();
         let (mut checks, mut unrecorded) = (Vec::new(), BTreeSet::new());
         let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(self.link).filter(|_| applied.catalog.supports(Feature::Risks));
-        let Some(link) = link else { return unrecorded };
+        let Some(link) = applied.catalog.links.get(self.link) else { return unrecorded };
         for read in topics {
             let version = |mirror: &MirrorTopic| (mirror.producer, mirror.facts.revision, mirror.is_fenced());
             let name = &read.mirror.name;

@@ -28,10 +28,7 @@ impl ConfigSyncRound<'_> {
         };
         let mirror = MirrorKey { link: link.clone(), topic: mirror.name.clone() };
         let action = Action::RecordOverriddenConfigs { mirror, assignment_epoch, at_source };
-        if action.level() <= applied.catalog.level() {
-            // The catalog rejects the action if the mirror has a new owner. That owner records the values
-            // instead.
-            let _ = catalog.submit(action).await;
-        }
+        // The catalog rejects the action if the mirror has a new manager, which records the values instead.
+        let _ = catalog.submit(action).await;
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Catalog, Feature, Link, MirrorStatus};
+use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Applied;
 use data_path::config::auto_create::filters_of;
 use data_path::status::problem::Problem;
@@ -130,9 +130,6 @@ impl List {
         match probed.hidden.is_empty() {
             true => context.registry.readings.set(&link.id, self.check(), Reading::new(began, pause)),
             false => context.registry.readings.withdraw(&link.id, self.check()),
-        }
-        if !context.catalog.applied().catalog.supports(Feature::Routes) {
-            return describe(&probed.hidden).map_or(Ok(pause), Err);
         }
         let risks = vec![self.risk(&probed.hidden)];
         context.catalog.record_risks(&link.id, risks).await.map_err(|error| error.to_string())?;

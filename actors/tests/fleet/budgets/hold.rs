@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use actors::lifecycle::link_operation::TASK;
 use broker::{Caller, Fault};
-use catalog::fleet::LEVEL;
 use catalog::link_operation::OperationRequest;
 use kafka_protocol::messages::OffsetFetchRequest;
 use tokio::time::sleep;
@@ -14,8 +13,6 @@ use crate::SECOND;
 use crate::world::node;
 
 const CUT_OVER: OperationRequest = OperationRequest::Promote { blocks_writes: true, back: None };
-/// At level 19, the mirrors of a link are stopped by different nodes.
-const LEVELS: [u32; 2] = [19, LEVEL];
 
 fn fenced(world: &LinkFleet) -> usize {
     world.link().mirrors.values().filter(|mirror| mirror.is_fenced()).count()
@@ -30,33 +27,29 @@ fn remarks(world: &LinkFleet) -> Vec<String> {
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_cut_over_is_final_right_after_the_quiet_time() {
-    for level in LEVELS {
-        let world = LinkFleet::protected(Shape { delay_max: Duration::ZERO, level, ..Shape::of(6) }).await;
-        world.request(CUT_OVER);
-        sleep(SECOND / 10).await;
-        assert!(!allows_writes(&world.east, &topic(0)));
-        sleep(99 * SECOND / 10).await;
-        assert_eq!(fenced(&world), 0);
-        sleep(3 * SECOND / 10).await;
-        assert_eq!(fenced(&world), 6, "level {level}: {:?}", world.first_wait());
-    }
+    let world = LinkFleet::protected(Shape { delay_max: Duration::ZERO, ..Shape::of(6) }).await;
+    world.request(CUT_OVER);
+    sleep(SECOND / 10).await;
+    assert!(!allows_writes(&world.east, &topic(0)));
+    sleep(99 * SECOND / 10).await;
+    assert_eq!(fenced(&world), 0);
+    sleep(3 * SECOND / 10).await;
+    assert_eq!(fenced(&world), 6, "{:?}", world.first_wait());
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn one_busy_topic_holds_all_and_is_named() {
-    for level in LEVELS {
-        let world = LinkFleet::protected(Shape { level, ..Shape::of(6) }).await;
-        world.request(CUT_OVER);
-        for _ in 0..3 {
-            world.append(&world.east, &topic(4));
-            sleep(9 * SECOND).await;
-        }
-        assert_eq!(fenced(&world), 0);
-        assert_eq!(remarks(&world), ["10 s without a write to topic 'topic-4' at the source"]);
-        world.wait_until_ended().await;
-        world.assert_cut_over();
-        assert_eq!(remarks(&world), [""; 0]);
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    world.request(CUT_OVER);
+    for _ in 0..3 {
+        world.append(&world.east, &topic(4));
+        sleep(9 * SECOND).await;
     }
+    assert_eq!(fenced(&world), 0);
+    assert_eq!(remarks(&world), ["10 s without a write to topic 'topic-4' at the source"]);
+    world.wait_until_ended().await;
+    world.assert_cut_over();
+    assert_eq!(remarks(&world), [""; 0]);
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

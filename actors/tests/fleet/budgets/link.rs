@@ -49,15 +49,13 @@ pub struct Shape {
     pub topics: usize,
     pub delay_max: Duration,
     pub seed: u64,
-    /// The command level of the nodes.
-    pub level: u32,
 }
 
 impl Shape {
     /// Returns the shape for which the budgets hold.
     pub fn of(topics: usize) -> Self {
         let delay_max = Duration::from_millis(200);
-        Self { nodes: 3, brokers: 1, topics, delay_max, seed: 1, level: catalog::fleet::LEVEL }
+        Self { nodes: 3, brokers: 1, topics, delay_max, seed: 1 }
     }
 }
 
@@ -90,7 +88,7 @@ impl LinkFleet {
             west_wire: Wire::new(!shape.seed, shape.delay_max),
         };
         world.fill_clusters();
-        world.admit_nodes(shape.nodes, shape.level);
+        world.admit_nodes(shape.nodes);
         for name in ["east", "west"] {
             let configs = BTreeMap::from([("bootstrap.servers".to_owned(), format!("{name}:9091"))]);
             let create = Action::CreateCluster { name: name.into(), cluster_id: name.into(), configs };

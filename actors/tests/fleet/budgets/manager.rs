@@ -1,8 +1,6 @@
 //! Replaces the manager of a link, and counts what an idle link costs.
 
 use broker::ApiKey;
-use catalog::command::NodeDescription;
-use catalog::fleet::LEVEL;
 use catalog::link_operation::OperationRequest;
 use catalog::{Action, MirrorStatus, NodeId, NodeState};
 use tokio::time::{Instant, sleep};
@@ -78,35 +76,6 @@ async fn a_promotion_outlives_its_manager_and_a_stopped_link_keeps_one() {
     let leaving = world.manager();
     assert!(world.consensus.engine(leaving).leave(5 * SECOND).await);
     assert_ne!(world.manager(), leaving);
-}
-
-#[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_promotion_continues_when_the_fleet_gets_managers() {
-    for is_final in [false, true] {
-        let world = LinkFleet::protected(Shape { level: 19, ..Shape::of(6) }).await;
-        world.request(PROMOTE);
-        sleep(5 * SECOND).await;
-        if is_final {
-            world
-                .wait_until("a fence", || world.link().mirrors.values().any(|mirror| mirror.is_fenced()))
-                .await;
-        }
-        assert_eq!(world.link().manager.named(), None);
-        for (node, known) in world.consensus.catalog().nodes {
-            assert!(world.consensus.engine(node).stop(5 * SECOND).await);
-            let description = NodeDescription {
-                name: known.name,
-                address: known.address,
-                level: LEVEL,
-                version: known.version,
-            };
-            world.consensus.apply(Action::RecordStart { node, description }).expect("accepted");
-            world.run_node(node.0, world.counted_dial()).await;
-        }
-        world.wait_until("a manager", || world.link().manager.node().is_some()).await;
-        world.wait_until_ended().await;
-        world.assert_cut_over();
-    }
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

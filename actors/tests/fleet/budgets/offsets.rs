@@ -218,19 +218,6 @@ async fn a_group_that_has_migrated_is_owed_nothing() {
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_lost_coordinator_holds_the_fence_while_the_catalog_cannot_store_offsets() {
-    let world = LinkFleet::protected(Shape { level: 19, ..Shape::of(6) }).await;
-    let code = reject_commits(&world, COORDINATOR_NOT_AVAILABLE);
-    world.commit_all(&world.east, LAST_COMMIT);
-    promote(&world);
-    sleep(60 * SECOND).await;
-    assert!(!world.link().mirrors[&*topic(0)].is_fenced());
-    code.store(0, Relaxed);
-    until_stopped(&world).await;
-    world.assert_cut_over();
-}
-
-#[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn an_ordered_promotion_copies_the_commits_that_follow_its_fence() {
     let world = LinkFleet::protected(Shape::of(6)).await;
     configure(&world, catalog::Link::CONSISTENCY_KEY, catalog::Link::ORDERED);

@@ -165,7 +165,7 @@ async fn a_failback_stays_within_its_budget() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_failback_plans_again_only_if_the_plans_of_its_request_are_lost() {
     for are_lost in [false, true] {
-        let world = failed_over(Shape { level: 19, delay_max: Duration::ZERO, ..Shape::of(10) }).await;
+        let world = failed_over(Shape { delay_max: Duration::ZERO, ..Shape::of(10) }).await;
         let plans = request_failback(&world).await;
         let (sender, validations) = std::sync::mpsc::channel();
         world.east.interceptors().add(move |_: &Caller, request: &m::IncrementalAlterConfigsRequest| {

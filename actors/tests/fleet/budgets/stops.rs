@@ -87,12 +87,11 @@ async fn a_failover_outlasts_a_stall_at_any_step() {
     }
 }
 
-async fn promote_with_stall(api: ApiKey, level: u32) {
+async fn promote_with_stall(api: ApiKey) {
     println!("the destination stalls from {api:?} on");
-    let world = LinkFleet::protected(Shape { level, ..Shape::of(6) }).await;
+    let world = LinkFleet::protected(Shape::of(6)).await;
     world.set_held_config();
     world.request(CUT_OVER);
-    // During an upgrade each node fences its own topics, and the first may finish before the last begins.
     world
         .until("the first fence", STALL, || world.link().mirrors.values().any(|mirror| mirror.is_fenced()))
         .await;
@@ -106,14 +105,7 @@ async fn promote_with_stall(api: ApiKey, level: u32) {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_promotion_outlasts_a_stall_at_any_step() {
     for api in STEPS.into_iter().chain([ApiKey::OffsetFetch, ApiKey::OffsetCommit]) {
-        promote_with_stall(api, catalog::fleet::LEVEL).await;
-    }
-}
-
-#[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_promotion_outlasts_a_stall_during_an_upgrade() {
-    for api in [ApiKey::OffsetCommit, ApiKey::CreateAcls] {
-        promote_with_stall(api, 19).await;
+        promote_with_stall(api).await;
     }
 }
 

@@ -232,7 +232,7 @@ impl World {
         let known = KnownAcls { is_listed: true, acls: destination.acls.clone(), ..KnownAcls::default() };
         self.fleet.create_acls(&link, destination, input.topic(mirror).allows(&known, &BTreeSet::new()));
 
-        let topics = revert::records(&revert::awaiting_record(&catalog, &link, NOW_MS), &destination.groups);
+        let topics = revert::records(&revert::awaiting_record(&link, NOW_MS), &destination.groups);
         if !topics.is_empty() {
             self.fleet.apply(Action::RecordStopOffsets { link: id.clone(), topics });
         }

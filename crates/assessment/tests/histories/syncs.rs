@@ -197,7 +197,7 @@ impl World {
         let at = partition(&mirror.name);
         let target = plan::target(&at_source, 0, destination.log(&mirror.name).len() as i64);
         let current = destination.position(group, &mirror.name).map(|found| (at.clone(), found));
-        let rules = Rules { policy: settings.policy, renews: false, keeps_marks: false };
+        let rules = Rules { policy: settings.policy, renews: false };
         let Fleet { catalog, ledgers, .. } = &mut self.fleet;
         let ledger = ledgers.get_mut(&link.id).expect("opened");
         let follower = Follower { catalog, link, is_final, now: self.now };

@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{Catalog, Feature, Link, LinkId, MirrorTopic};
+use catalog::{Catalog, Link, LinkId, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 use settings::link_keys::GAP_FILL_MARKERS_MAX;
 
@@ -31,7 +31,7 @@ pub const CONFIGS: [(&str, &str); 3] =
 pub fn should_use(catalog: &Catalog, link: &LinkId, mut first_offsets: impl Iterator<Item = i64>) -> bool {
     let Some(link) = catalog.links.get(link) else { return false };
     let markers_max = markers_max(&link.configs);
-    catalog.supports(Feature::TemporaryCleanupPolicy) && first_offsets.any(|first| first > markers_max)
+    first_offsets.any(|first| first > markers_max)
 }
 
 /// Returns a copy of the mirror with the temporary configs, for creating its topic.
@@ -108,8 +108,8 @@ pub fn show_original_configs(
 
 #[cfg(test)]
 mod tests {
+    use catalog::Prefix;
     use catalog::model::MirrorPartition;
-    use catalog::{Node, NodeId, Prefix};
 
     use super::*;
     use crate::support::fixture;
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_temporary_policy_needs_a_long_prefix_and_an_upgraded_fleet() {
+    fn the_temporary_policy_needs_a_long_prefix() {
         let mut catalog = Catalog::default();
         let mut link = fixture::link(&[]);
         let id = link.id.clone();
@@ -145,8 +145,6 @@ mod tests {
         link.configs.insert(GAP_FILL_MARKERS_MAX.name.into(), "5".into());
         catalog.links.insert(id.clone(), link.into());
         assert_eq!([5, 6].map(|most| is_worth_it(&catalog, most)), [false, true]);
-        catalog.nodes.insert(NodeId(1), Node::of_level_1("n".into(), 1));
-        assert!(!is_worth_it(&catalog, 6), "an older build is a member");
     }
 
     #[test]

@@ -2,9 +2,7 @@
 //! first gap has appeared.
 
 use catalog::writers::{FenceDecision, FenceReason};
-use catalog::{
-    Action, Capability, Catalog, Feature, Fill, FillIdentity, Link, MirrorError, MirrorKey, MirrorTopic,
-};
+use catalog::{Action, Capability, Catalog, Fill, FillIdentity, Link, MirrorError, MirrorKey, MirrorTopic};
 use kafka::api::producers;
 use kafka::api::versions::{self, ApiKey};
 
@@ -89,7 +87,7 @@ pub fn early_fill(
     let link = catalog.links.get(&mirror.link);
     let may_have_sent_fillers = link.is_none_or(|link| may_have_late_fillers(link, context));
     match (resume_point.queue_start.fill_method, &context.fill) {
-        _ if may_have_sent_fillers || !catalog.supports(Feature::EarlyFills) => EarlyFill::Never,
+        _ if may_have_sent_fillers => EarlyFill::Never,
         _ if catalog.mirror(mirror).is_none_or(|mirror| may_have_had_older_owner(mirror)) => {
             EarlyFill::WithoutFence
         }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use catalog::{Action, Feature, KeylessRecords, MirrorError};
+use catalog::{Action, KeylessRecords, MirrorError};
 use kafka::api::fetch::{self, FetchPosition, TopicPartition};
 use kafka::api::topics;
 use kafka::record::batch::RawBatch;
@@ -70,7 +70,7 @@ pub(super) async fn skip_below(
     let source = topics::topic_configs(clusters.source(), &context.source.topic).await;
     let source = source.map_err(|error| on_error(&error, "source"))?;
     let source_is_compacted = source.get("cleanup.policy").is_some_and(|p| p.value.contains("compact"));
-    let blocker = skip_blocker(source_is_compacted, context.gap_fill, catalog.applied().catalog.level());
+    let blocker = skip_blocker(source_is_compacted, context.gap_fill);
     if is_counted && blocker.is_none() {
         return Ok(known.counted_to);
     }
@@ -109,7 +109,7 @@ pub(super) async fn skip_below(
 }
 
 /// Returns why records without a key must not be left out, with the next step.
-fn skip_blocker(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Option<&'static str> {
+fn skip_blocker(source_is_compacted: bool, gap_fill: GapFill) -> Option<&'static str> {
     if !source_is_compacted {
         Some(
             "The source topic is not compacted and keeps these records. Mirroring continues when the mirror topic has \
@@ -117,8 +117,6 @@ fn skip_blocker(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Opt
         )
     } else if gap_fill == GapFill::Fail {
         Some("Leaving them out makes gaps, and the link has gap.fill=fail. Set gap.fill=auto to continue.")
-    } else if level < Feature::KeylessRecords.level() {
-        Some("Lockstep leaves them out once all nodes are upgraded. Upgrade the remaining nodes to continue.")
     } else {
         None
     }
@@ -201,12 +199,11 @@ mod tests {
 
     #[test]
     fn records_are_left_out_only_if_the_source_will_drop_them_too_and_they_can_be_counted() {
-        assert_eq!(skip_blocker(true, GapFill::Control, 18), None);
-        assert_eq!(skip_blocker(true, GapFill::Record, 18), None);
+        assert_eq!(skip_blocker(true, GapFill::Control), None);
+        assert_eq!(skip_blocker(true, GapFill::Record), None);
         for (found, next_step) in [
-            (skip_blocker(false, GapFill::Control, 18), "cleanup.policy"),
-            (skip_blocker(true, GapFill::Fail, 18), "gap.fill=auto"),
-            (skip_blocker(true, GapFill::Control, 17), "Upgrade"),
+            (skip_blocker(false, GapFill::Control), "cleanup.policy"),
+            (skip_blocker(true, GapFill::Fail), "gap.fill=auto"),
         ] {
             assert!(found.is_some_and(|message| message.contains(next_step)), "{found:?}");
         }

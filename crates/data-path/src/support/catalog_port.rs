@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use catalog::risks::{RISK_CHANGES_MAX, RiskChange};
 use catalog::voters::{MembershipChange, RaftMembers};
-use catalog::{
-    Action, Capabilities, CommandError, Feature, Fill, LinkId, MirrorKey, MirrorTopic, NodeId, Outcome,
-};
+use catalog::{Action, Capabilities, CommandError, Fill, LinkId, MirrorKey, MirrorTopic, NodeId, Outcome};
 use consensus::{Applied, Consensus, MemberError, Status, SubmitError};
 use tokio::sync::watch;
 
@@ -145,7 +143,7 @@ impl dyn CatalogPort + '_ {
         unmirrored: impl Iterator<Item = (u32, Range<i64>)>,
     ) -> Option<Action> {
         // The application has processed the purged records of a repartition topic, and a failover can lose its results.
-        if mirror.is_repartition_topic() || !self.applied().catalog.supports(Feature::SourceStarts) {
+        if mirror.is_repartition_topic() {
             return None;
         }
         let mut starts = Vec::new();
@@ -158,12 +156,9 @@ impl dyn CatalogPort + '_ {
         (!starts.is_empty()).then_some(Action::RecordSourceStarts { mirror: key, producer, starts })
     }
 
-    /// Returns the commands for those changes that the catalog lacks and can store.
+    /// Returns the commands for those changes that the catalog lacks.
     pub fn risk_commands(&self, link: &LinkId, mut changes: Vec<RiskChange>) -> Vec<Action> {
         let applied = self.applied();
-        if !applied.catalog.supports(Feature::Risks) {
-            return Vec::new();
-        }
         let known = applied.catalog.links.get(link);
         changes.retain(|change| known.is_some_and(|link| change.changes(link)));
         let chunks = changes.chunks(RISK_CHANGES_MAX);
@@ -171,8 +166,6 @@ impl dyn CatalogPort + '_ {
     }
 
     /// Records the changes that the catalog does not have yet, so a task can pass all its observations in each round.
-    ///
-    /// A fleet with an older node records nothing. The assessment of its links says so.
     ///
     /// # Errors
     /// Fails if the catalog is unavailable or the link was deleted.

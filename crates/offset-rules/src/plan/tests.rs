@@ -1,7 +1,7 @@
 use super::Author::{Lockstep, Other, Unknown};
 use super::*;
 
-const NO_REWIND: Rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false, keeps_marks: false };
+const NO_REWIND: Rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false };
 const SOURCE_WINS: Rules = Rules { policy: OffsetSyncPolicy::Source, ..NO_REWIND };
 const RENEWS: Rules = Rules { renews: true, ..NO_REWIND };
 
@@ -103,10 +103,8 @@ fn a_renewal_does_not_claim_a_position_of_unknown_origin() {
 #[test]
 fn the_legacy_mark_is_replaced_and_never_written() {
     let marked = |offset| Some((offset, LEGACY_MARK, Lockstep));
-    let mixed_fleet = Rules { keeps_marks: true, ..RENEWS };
     assert_eq!(committed(&planned((40, "m"), marked(40), NO_REWIND)), Some((40, "m")));
-    assert_eq!(committed(&planned((40, "m"), marked(40), mixed_fleet)), None);
-    assert_eq!(committed(&planned((30, "m"), marked(40), mixed_fleet)), Some((30, "m")));
+    assert_eq!(committed(&planned((30, "m"), marked(40), NO_REWIND)), Some((30, "m")));
     assert_eq!(committed(&planned((40, LEGACY_MARK), None, NO_REWIND)), Some((40, "")));
     let at_destination = offsets(&[("a", 0, 5, LEGACY_MARK), ("a", 1, 6, "theirs")]);
     assert_eq!(replace_marks(&at_destination).commits, offsets(&[("a", 0, 5, "")]));

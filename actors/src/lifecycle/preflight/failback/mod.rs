@@ -18,7 +18,7 @@ use std::ops::Range;
 
 use api_model::DivergentPartition;
 use catalog::failback::{Failback, FailbackMode};
-use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Capabilities, Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
 use data_path::status::problem::Problem;
@@ -70,8 +70,6 @@ pub struct FailbackClients {
     pub(crate) source: Client,
     pub(crate) destination: Client,
     pub(super) destination_capabilities: Capabilities,
-    pub(super) can_save_offsets: bool,
-    pub(super) fleet_level: u32,
     pub(super) keeps_registry_topics: bool,
     /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
     groups: OnceCell<Result<GroupsByTopic, Problem>>,
@@ -85,13 +83,10 @@ impl FailbackClients {
     pub fn new(clients: &LinkClients, catalog: &Catalog, back: &Link) -> Result<Self, ConfigError> {
         let (source, destination) = clients.both(catalog, back)?;
         let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
-        let can_save_offsets = catalog.supports(Feature::RestoredOffsets);
         Ok(Self {
             source,
             destination,
             destination_capabilities,
-            can_save_offsets,
-            fleet_level: catalog.level(),
             keeps_registry_topics: catalog.keeps_registry_topics(back),
             groups: OnceCell::new(),
         })

@@ -116,7 +116,6 @@ impl FailbackSet<'_> {
         let rule = drafts.read_once(replicas::read_rule(back, destination, &restored)).await?;
         drafts.decide(|topic| {
             topic.plan_configs()?;
-            configs::check_level(&topic.configs, clients.fleet_level)?;
             topic.factor =
                 topic.old.topic.partitions.values().next().map(|partition| partition.replicas.len() as i16);
             if !topic.is_restore() {
@@ -261,7 +260,7 @@ impl FailbackSet<'_> {
             groups,
             (&self.old_cluster(), &topic.route.stopped.source_topic),
             &topic.resume_ranges(),
-            (self.clients.can_save_offsets, self.compare_logs),
+            self.compare_logs,
         )?;
         Ok(())
     }

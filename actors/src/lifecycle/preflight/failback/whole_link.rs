@@ -9,12 +9,11 @@ use access_rules::settings::AclSettings;
 use api_model::DivergentPartition;
 use catalog::failback::FailbackMode;
 use catalog::link_operation::{OperationStep, ReverseMirror, TopicFailback, TopicState};
-use catalog::{Action, Catalog, Feature, Link, MirrorError, MirrorStatus, MirrorTopic};
+use catalog::{Action, Catalog, Link, MirrorError, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
-use data_path::config::topic::inherited;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::concurrency::together;
 use futures_util::future::BoxFuture;
@@ -281,9 +280,6 @@ impl<'a> FailbackPlanner<'a> {
         missing: &[&str],
     ) -> BTreeMap<Arc<str>, PlannedTopic> {
         let mut plans = BTreeMap::new();
-        if !self.catalog.supports(Feature::DeletedTopics) {
-            return plans;
-        }
         let client = &self.clients.source;
         let new = self.new_source();
         let former = &self.back.destination;
@@ -469,9 +465,6 @@ impl<'a> FailbackPlanner<'a> {
         let mut warnings =
             restore_warnings(&self.clients.source, &self.clients.destination, back, &topics).await;
         for plan in restores {
-            if !self.catalog.supports(Feature::Routes) {
-                plan.command.mirror.configs.remove(inherited::KEY);
-            }
             plan.config_warnings.extend(warnings.remove(&plan.command.mirror.mirror.topic));
         }
         plans

@@ -12,7 +12,7 @@ use access_rules::scope::Scope;
 use access_rules::settings::{AclSettings, AclSyncMode};
 use access_rules::{record, recovery_topics};
 use catalog::risks::RiskChange;
-use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::Acl;
 use kafka::api::topics;
 use kafka::authorizer::{Authorizer, host, inquiry};
@@ -92,9 +92,6 @@ pub async fn create_at_stop(
     let applied = context.catalog.applied();
     let catalog = &applied.catalog;
     let Some(link) = catalog.links.get(&context.link) else { return Err(Failure::NotSent) };
-    if !catalog.supports(Feature::AclPatterns) {
-        return Ok(Arrival::default());
-    }
     let times = context.locks.ready_for_acls.add(link, mirrors);
     let ready: Topics = times.keys().cloned().collect();
     let closed = closed_mirrors(catalog, link, &ready);

@@ -115,10 +115,8 @@ async fn a_pattern_stays_expanded_if_it_lacks_a_deny_or_could_not_be_withdrawn()
     let limited =
         synced(&[("acl.filters", allows)], &[PREFIX, "DENY User:b WRITE TOPIC LITERAL organs *"]).await;
     let additive = synced(&[("acl.sync.mode", "additive")], &[PREFIX]).await;
-    let mixed = synced(&[], &[PREFIX]).await;
-    mixed.change(|catalog| catalog.nodes.values_mut().for_each(|node| node.level = 19));
-    for (mut world, has_risk) in [(limited, true), (additive, true), (mixed, false)] {
-        assert_eq!(stop(&world, "orders", StopKind::FailOver).await.is_some(), has_risk);
+    for mut world in [limited, additive] {
+        assert!(stop(&world, "orders", StopKind::FailOver).await.is_some());
         world.settle().await;
         tokio::time::sleep(Duration::from_secs(60)).await;
         world.settle().await;

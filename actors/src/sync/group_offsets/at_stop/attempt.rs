@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Feature, MirrorTopic};
+use catalog::MirrorTopic;
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::fetch::TopicPartition;
 use kafka::net::connection::all_open;
@@ -129,10 +129,6 @@ impl<'a> Attempt<'a> {
             destination: client(context.clusters.group_destination(), context.clusters.destination()),
             context,
         }
-    }
-
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.context.applied.catalog.supports(feature)
     }
 
     fn is_final(&self) -> bool {
@@ -306,7 +302,6 @@ impl<'a> Attempt<'a> {
         let rules = Rules {
             policy: self.settings.as_ref().map_or(OffsetSyncPolicy::NoRewind, |settings| settings.policy),
             renews: false,
-            keeps_marks: !self.is_final() && !self.supports(Feature::SavedPositions),
         };
         let is_ordered = self.settings.as_ref().is_some_and(|settings| settings.is_ordered);
         let mut work = BTreeMap::new();

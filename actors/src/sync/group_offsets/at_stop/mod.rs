@@ -10,7 +10,6 @@ mod outcome;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::Feature;
 use catalog::restored_offsets::RestoredOffset;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::{StopKind, StoppedPartition};
@@ -46,8 +45,6 @@ type Ends = BTreeMap<Arc<str>, Vec<StoppedPartition>>;
 
 /// The number of repetitions after the fence for a step that depends on the source, which may never return.
 const SOURCE_RETRIES_MAX: usize = 2;
-/// The number of attempts after which a missing topic counts as deleted, if the catalog cannot store its offsets.
-const MISSING_TOPIC_ATTEMPTS: usize = 8;
 
 /// Syncs the offsets of a promotion that is about to become final. Returns those that the destination did not take.
 pub async fn read_before_fence(set: &StopSet<'_>) -> ByTopic<Unfinished> {
@@ -72,13 +69,12 @@ async fn sync_before_fence(set: &StopSet<'_>) -> Result<ByTopic<Unfinished>, Wai
     let mut outcomes = attempt.commit(&source, &ranges, &Stored::new(), &verified.metadata).await;
     attempt.context.locks.commit_ledger().request_reads(set.mirrors);
 
-    let can_store = attempt.supports(Feature::UnfinishedStops);
     let mut results = ByTopic::new();
     for mirror in set.mirrors {
         let outcome = outcomes.take(&mirror.name);
         let result = match topic_errors.remove(&mirror.name) {
             Some(error) => Err(Wait::GroupSync(error.detail)),
-            None => outcome.before_fence(can_store),
+            None => outcome.before_fence(),
         };
         results.insert(mirror.name.clone(), result);
     }
@@ -92,7 +88,6 @@ pub async fn write(set: &StopSet<'_>, ends: &Ends) -> ByTopic<StepOutcome> {
 
 async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<StepOutcome>, Wait> {
     let attempt = Attempt::after_fence(set);
-    let can_store = attempt.supports(Feature::UnfinishedStops);
     let may_retry = set.attempt < SOURCE_RETRIES_MAX;
     let mut found = Findings::default();
     let (source, sweep) = tokio::join!(
@@ -102,13 +97,6 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
     // A node of an earlier version fences without reading the source first, and the fleet may have been upgraded since.
     if let Some(error) = &source.error
         && set.attempt == 0
-    {
-        return Err(Wait::GroupOffsets(error.clone()));
-    }
-    let sweep_error = sweep.unchecked.values().next().map(|remark| &remark.detail);
-    if let Some(error) = source.error.as_ref().or(sweep_error)
-        && !can_store
-        && may_retry
     {
         return Err(Wait::GroupOffsets(error.clone()));
     }
@@ -122,7 +110,7 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
         drop(set.context.locks.sync_writes().write().await);
     }
     let mut outcomes = Outcomes::default();
-    if !verified.undescribed.is_empty() && (can_store || set.attempt < MISSING_TOPIC_ATTEMPTS) {
+    if !verified.undescribed.is_empty() {
         let (ranges, stored) = restrict(&verified.undescribed, ranges.clone(), stored.clone());
         outcomes = attempt.postpone(&source, &ranges, &stored);
         for mirror in &verified.undescribed {
@@ -147,7 +135,7 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
         }));
         outcome.remarks.extend(topic_errors.remove(topic).map(|error| error.detail));
         outcome.remarks.extend(sweep.remarks(topic, set.context.locks.commit_ledger().is_swept(topic)));
-        let mut result = outcome.after_fence(topic, can_store, may_retry);
+        let mut result = outcome.after_fence(topic, may_retry);
         if let (Ok(step), Some(remark)) = (&mut result, &share_groups) {
             step.problems.push(Problem::of_topic(ProblemKind::ShareGroupsNotSynced, topic, remark));
         }
@@ -212,7 +200,7 @@ async fn confirm_list(set: &StopSet<'_>) {
     }
 }
 
-/// Replaces the remaining marks, even if some nodes are not upgraded yet. No node needs them after the stop.
+/// Replaces the remaining marks, because no sweep follows the stop.
 async fn replace_marks(attempt: &Attempt<'_>, set: &StopSet<'_>) -> SweepResult {
     if attempt.settings.is_none() || !is_promotion(set) {
         return SweepResult::default();
@@ -302,10 +290,10 @@ async fn add_risks(
     if tokio::time::timeout(set.limit, check).await.is_ok() {
         found.add_obsolete(&obsolete, &read);
         if let Some(detail) = visibility::describe(&obsolete.hidden) {
-            let kind =
-                if attempt.supports(Feature::Routes) { RiskKind::GroupsHidden } else { RiskKind::NotChecked };
             let risk = Some(ObservedRisk::new(detail));
-            found.risks.extend(read.iter().map(|mirror| RiskChange::of_mirror(mirror, kind, risk.clone())));
+            for mirror in &read {
+                found.risks.push(RiskChange::of_mirror(mirror, RiskKind::GroupsHidden, risk.clone()));
+            }
         }
     }
 }

@@ -142,8 +142,8 @@ pub struct TopicOutcome {
     is_gate_closed: bool,
     /// The cause for the first group whose offsets are pending.
     pending: Option<String>,
-    /// The first refusal for another reason than members, which show that a group has migrated.
-    refusal: Option<String>,
+    /// True after a refusal for another reason than members, which show that a group has migrated.
+    has_refusal: bool,
     hold: Option<Hold>,
     /// The groups that lack an offset because they have members.
     missing: BTreeSet<String>,
@@ -170,7 +170,7 @@ impl TopicOutcome {
                 Owed::refused(offsets, refusal)
             }
             Obstacle::Refusal(cause) => {
-                self.refusal.get_or_insert_with(|| with_group(group, cause.clone()));
+                self.has_refusal = true;
                 Owed::refused(offsets, format!("group '{group}' did not get its offsets: {cause}"))
             }
         };
@@ -218,31 +218,21 @@ impl TopicOutcome {
         if self.is_gate_closed { Some(Wait::Gate) } else { self.pending.clone().map(Wait::GroupOffsets) }
     }
 
-    /// A group at the destination holds the fence only while the catalog cannot store its offsets.
-    pub fn before_fence(self, can_store: bool) -> Result<Unfinished, Wait> {
+    /// No group at the destination holds the fence, because the catalog stores the offsets that it is owed.
+    pub fn before_fence(self) -> Result<Unfinished, Wait> {
         if self.is_gate_closed {
             return Err(Wait::Gate);
         }
         if let Some(hold) = self.hold.filter(|hold| hold.cause != HoldCause::Cut) {
             return Err(Wait::GroupSync(hold.message));
         }
-        match self.refusal.or(self.pending) {
-            Some(cause) if !can_store => Err(Wait::GroupSync(cause)),
-            _ => Ok(self.unfinished),
-        }
+        Ok(self.unfinished)
     }
 
     /// An offset that is held back cannot be owed, because nothing would release it after the stop.
-    pub fn after_fence(
-        mut self,
-        topic: &Arc<str>,
-        can_store: bool,
-        may_retry: bool,
-    ) -> Result<StepOutcome, Wait> {
-        if let Some(wait) = self.pending_wait()
-            && (self.is_gate_closed || !can_store)
-        {
-            return Err(wait);
+    pub fn after_fence(mut self, topic: &Arc<str>, may_retry: bool) -> Result<StepOutcome, Wait> {
+        if self.is_gate_closed {
+            return Err(Wait::Gate);
         }
         if let Some(hold) = self.hold
             && (hold.cause == HoldCause::Destination || (hold.cause == HoldCause::Unreleased && may_retry))
@@ -319,7 +309,7 @@ impl Outcomes {
                 groups: topic.missing.iter().collect(),
                 ..ObservedRisk::new(WITHOUT_OFFSET)
             }),
-            Some(topic) if topic.pending.is_some() || topic.refusal.is_some() => return None,
+            Some(topic) if topic.pending.is_some() || topic.has_refusal => return None,
             _ => None,
         };
         Some(RiskChange::of_mirror(mirror, RiskKind::GroupWithoutOffset, risk))
@@ -363,7 +353,7 @@ mod tests {
             [HoldCause::Destination, HoldCause::Unreleased, HoldCause::Cut].map(|cause| {
                 let hold = Some(Hold { message: "held".into(), cause });
                 let outcome = TopicOutcome { hold, ..TopicOutcome::default() };
-                outcome.after_fence(&"orders".into(), true, may_retry).is_err()
+                outcome.after_fence(&"orders".into(), may_retry).is_err()
             })
         };
         assert_eq!(waits(true), [true, true, false]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api_model::ResetResult;
 use catalog::positions::PositionUpdate;
-use catalog::{Catalog, Link, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use data_path::clusters::preflight_error::PreflightError;
 use data_path::status::group_states::GroupStates;
 use futures_util::future::BoxFuture;
@@ -137,7 +137,6 @@ type Reset = (Vec<PositionUpdate>, ResetResult);
 /// Lockstep's own. Returns `None` unless the destination has a share group with this id.
 pub fn reset<'a>(
     (source, destination): (&'a Client, &'a Client),
-    catalog: &'a Catalog,
     link: &'a Link,
     mirrors: &'a [Arc<MirrorTopic>],
     group: &'a str,
@@ -172,7 +171,7 @@ pub fn reset<'a>(
             starts.insert(at, GroupOffset::new(found.position.min(limit), ""));
         }
         let result = ResetResult { found_offsets: starts.len(), removed_offsets: absent.len() };
-        let plan = offset_rules::reset::plan(catalog, link, group, starts, absent);
+        let plan = offset_rules::reset::plan(link, group, starts, absent);
         destination
             .set_starts(group, &plan.commits, None)
             .await

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Link, MirrorStatus, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind};
 use futures_util::future::BoxFuture;
 use kafka::Client;
@@ -144,9 +144,7 @@ impl ShareSync {
         found
             .problems
             .extend(remark.map(|remark| Problem::of_link(ProblemKind::ShareGroupsNotSynced, remark)));
-        if context.applied.catalog.supports(Feature::ShareGroupRisks) {
-            found.risks.push(unsynced.risk());
-        }
+        found.risks.push(unsynced.risk());
         let ahead = unsynced.0.iter().filter(|(_, reason)| **reason == Reason::Ahead);
         found.states.ahead.extend(ahead.map(|(group, _)| group.clone()));
         for (group, offsets) in behind {

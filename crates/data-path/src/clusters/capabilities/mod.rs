@@ -10,7 +10,7 @@ mod trial;
 use std::sync::Arc;
 
 use catalog::capabilities::Support;
-use catalog::{Action, Capabilities, Capability, CommandError, Feature, Link};
+use catalog::{Action, Capabilities, Capability, CommandError, Link};
 use consensus::SubmitError;
 use futures_util::future::BoxFuture;
 use kafka::api::versions;
@@ -58,9 +58,6 @@ pub async fn record(
     if *applied.catalog.capabilities_of(cluster_id) == capabilities {
         return Ok(());
     }
-    if !applied.catalog.supports(Feature::Capabilities) {
-        return Err("capabilities cannot be stored until all nodes are upgraded".into());
-    }
     match catalog.submit(Action::RecordCapabilities { cluster_id: cluster_id.clone(), capabilities }).await {
         Ok(_) | Err(SubmitError::Refused(CommandError::Stale(_))) => Ok(()),
         Err(error) => Err(format!("the capabilities could not be stored: {error}")),
@@ -83,9 +80,7 @@ pub fn prepare_destination<'a>(
         let known = applied.catalog.capabilities_of(id);
         // Partitions go by the stored capabilities, and upgraded brokers may offer a request that was missing.
         let may_have_gained = known.support.values().any(|support| matches!(support, Support::NotOffered(_)));
-        if !applied.catalog.supports(Feature::Capabilities)
-            || (known.is_read() && !known.needs_trial() && !may_have_gained)
-        {
+        if known.is_read() && !known.needs_trial() && !may_have_gained {
             return Ok(());
         }
         let unusable = |message| PreflightError::Unreachable {

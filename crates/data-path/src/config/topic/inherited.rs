@@ -8,8 +8,7 @@ use kafka::api::topics::{ConfigSource, ConfigValue};
 
 use super::{Values, is_held, same};
 
-/// The entry among a mirror's configs that lists the inherited keys, separated by commas. It needs
-/// [`catalog::Feature::Routes`], because an older node would send it to the brokers.
+/// The entry among a mirror's configs that lists the inherited keys, separated by commas.
 pub const KEY: &str = "mirror.inherited.configs";
 
 /// Records the keys for which the `former` topic had the wanted value without setting it.
