@@ -28,7 +28,6 @@ use tokio::time::{Instant, sleep};
 
 use self::context::{Context, Progress};
 use self::members::Members;
-use crate::sync::duty::Duty;
 use crate::sync::runner;
 
 /// The task is listed only while it cannot hold a mirror or delete a staging topic.
@@ -79,7 +78,7 @@ impl CutTask {
     }
 
     fn runs_here(&self, link: &Link) -> bool {
-        !link.is_landing() && Duty::Cuts.is_here(&*self.catalog, &self.catalog.applied().catalog, link)
+        !link.is_landing() && link.manager.node() == Some(self.catalog.node())
     }
 
     async fn manage_members(&self, context: &Context) {

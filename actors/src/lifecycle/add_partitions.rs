@@ -15,7 +15,7 @@ use kafka::{ErrorCode, Metadata};
 
 use super::empty_logs::{self, EmptyStarts};
 use crate::sync::SyncWriter;
-use crate::sync::context::LinkContext;
+use crate::sync::context::{LinkContext, manages_mirror};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::topic_configs::ConfigSync;
@@ -33,7 +33,7 @@ pub struct PartitionIncrease {
 
 /// Returns the mirrors to which `node` must add partitions. The link's manager adds them.
 pub fn pending_increases(link: &Link, node: NodeId, source: &Metadata) -> Vec<PartitionIncrease> {
-    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && m.is_managed_by(node));
+    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && manages_mirror(m, node));
     mirrors
         .filter_map(|m| {
             Some(PartitionIncrease { topic: m.name.clone(), partitions: target_partition_count(m, source)? })
@@ -173,7 +173,7 @@ mod tests {
             destination_topic_id: TopicId::NONE,
             ..fixture::mirror("orders", vec![partition; partitions])
         };
-        Link { mirrors: [("orders".into(), Arc::new(mirror))].into(), ..fixture::link(&[]) }
+        fixture::managed(Link { mirrors: [("orders".into(), Arc::new(mirror))].into(), ..fixture::link(&[]) })
     }
 
     fn source(partitions: i32, topic_id: u8) -> Metadata {

@@ -20,7 +20,6 @@ use kafka::client::Dial;
 use tokio::time::sleep;
 
 pub use self::registries::{check_destination, check_source, preview_sync};
-use crate::sync::duty::Duty;
 use crate::sync::problems;
 use crate::sync::runner;
 
@@ -99,12 +98,12 @@ impl SchemaTask {
         self.link_in(&self.catalog.applied().catalog)
     }
 
-    fn runs_here(&self, catalog: &Catalog, link: &Link) -> bool {
-        Duty::Schemas.is_here(&*self.catalog, catalog, link)
+    fn runs_here(&self, link: &Link) -> bool {
+        link.manager.node() == Some(self.catalog.node())
     }
 
     fn own_job(&self, catalog: &Catalog, link: &Link) -> Job {
-        if self.runs_here(catalog, link) { job(catalog, link) } else { Job::Rest }
+        if self.runs_here(link) { job(catalog, link) } else { Job::Rest }
     }
 
     /// Keeps the task list current until this node has another job, or the link or its clusters have other configs.
@@ -119,8 +118,7 @@ impl SchemaTask {
             {
                 return;
             }
-            let state = (self.runs_here(&applied.catalog, &link) && link.has_schema_task())
-                .then(|| link.schemas.clone());
+            let state = (self.runs_here(&link) && link.has_schema_task()).then(|| link.schemas.clone());
             if shown.as_ref() != Some(&state) {
                 match state {
                     Some(_) => runner::show(&self.status, &self.link, TASK, problems(&link)),

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use access_rules::write_block::has_unsettled;
 use catalog::{Catalog, Link, LinkId, NodeId, NodeState};
 use data_path::config::client;
 use data_path::status::registry::LinkView;
@@ -21,7 +20,6 @@ use super::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeContext, relea
 use super::managers::ManagerChanges;
 use super::plan::{self, LeavingPartitions, RunningEpochs};
 use crate::fleet::lags;
-use crate::sync::duty::Duty;
 use crate::sync::locks::SyncLocks;
 
 pub enum ReconcilerMessage {
@@ -368,12 +366,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
     let owners = || link.mirrors.values().flat_map(|m| &m.partitions).filter_map(|p| p.assignment.as_ref());
     catalog.nodes.get(&node).is_some_and(|node| node.state == NodeState::Active)
         || link.manager.involves(node)
-        // Until the link has a manager, the Raft leader runs these three, also while it is drained.
-        || link.running_operation().is_some()
-        || has_unsettled(catalog, link)
-        || !link.cuts.staging_topics.is_empty()
         || owners().any(|a| a.node == node)
-        || Duty::LinkTasks.node(catalog, link, || None) == Some(node)
         || plan::receives(catalog, link, node)
         || link.mirrors.values().any(|mirror| mirror.unacknowledged().contains(&node))
 }
@@ -418,10 +411,7 @@ mod tests {
         for node in catalog.nodes.values_mut() {
             node.state = NodeState::Draining;
         }
-        assert_eq!(
-            on_each(&catalog, &fixture::link(&[])),
-            [true, false, false],
-            "one node runs the link-wide tasks"
-        );
+        assert_eq!(on_each(&catalog, &fixture::link(&[])), [false; 3]);
+        assert_eq!(on_each(&catalog, &fixture::managed(fixture::link(&[]))), [true, false, false]);
     }
 }

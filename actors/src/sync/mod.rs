@@ -9,14 +9,13 @@
 //! - [`recovery`] writes the record from which a new fleet can rebuild the link.
 //! - [`visibility`] proves that the source's lists of topics and groups are complete.
 //! - [`problems`] turns failed requests into problems, and merges those of a round.
-//! - [`runner`] runs the rounds of these tasks, and [`duty`] names the node of each.
+//! - [`runner`] runs the rounds of these tasks, which work only on the link's manager.
 //! - `permit` builds the gate of every write.
 //! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
 //! - [`stop_set`] and [`wait`] are the interface between a stop and the syncs.
 
 pub mod acls;
 pub mod context;
-pub mod duty;
 pub(crate) mod early_deletions;
 pub mod group_offsets;
 pub(crate) mod locks;
@@ -40,8 +39,7 @@ use catalog::{Link, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
-use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
+use crate::sync::context::{LinkContext, manages_mirror};
 use crate::sync::locks::SyncLocks;
 
 /// The component that writes to the destination. It determines for how long writes are allowed.
@@ -78,11 +76,13 @@ impl SyncWriter {
             Self::Stop(gate) => return gate.clone(),
             Self::Sync(context) => context,
         };
-        let duties = Vec::from_iter(mirrors.keys().cloned().map(Duty::Mirror));
-        context.permit(duties, move |_, link| {
+        let node = context.node;
+        context.permit(move |_, link| {
             let is_unchanged = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
                 let mirror = link.mirrors.get(topic);
-                mirror.is_some_and(|mirror| mirror.producer == *producer && is_due(link, mirror))
+                mirror.is_some_and(|mirror| {
+                    manages_mirror(mirror, node) && mirror.producer == *producer && is_due(link, mirror)
+                })
             };
             wanted(link) && mirrors.iter().all(is_unchanged)
         })
@@ -100,12 +100,12 @@ impl SyncWriter {
 
 /// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.
 pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    may_manage(link, node) && is_synced(link, mirror) && mirror.is_managed_by(node)
+    manages_link(link, node) && is_synced(link, mirror) && manages_mirror(mirror, node)
 }
 
 /// Spares the other nodes a look at each mirror, which costs a large link a cache miss.
-fn may_manage(link: &Link, node: NodeId) -> bool {
-    link.manager.assignment.as_ref().is_none_or(|manager| manager.node == node)
+fn manages_link(link: &Link, node: NodeId) -> bool {
+    link.manager.node() == Some(node)
 }
 
 fn is_synced(link: &Link, mirror: &MirrorTopic) -> bool {
@@ -115,5 +115,5 @@ fn is_synced(link: &Link, mirror: &MirrorTopic) -> bool {
 /// Returns true if `node` runs the checks of the topic that only read. They go on during a pause.
 pub(crate) fn is_checked_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
     let is_paused = || mirror.status == catalog::MirrorStatus::Paused && mirror.producer.is_some();
-    may_manage(link, node) && (mirror.is_mirrored() || is_paused()) && mirror.is_managed_by(node)
+    manages_link(link, node) && (mirror.is_mirrored() || is_paused()) && manages_mirror(mirror, node)
 }

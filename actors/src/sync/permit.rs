@@ -1,9 +1,9 @@
 //! Builds the gates of a link's writes. A connection checks a request's gate just before it sends the request.
 //!
-//! A gate checks the node's lease, its [`Duty`] and the writer's own condition. The lease stops a node that is isolated
-//! or frozen, whose catalog may be stale (ADR 7). The duty stops a node that has applied a handover, and keeps its lease.
+//! A gate checks the node's lease, that the node is the link's manager, and the writer's own condition. The lease stops a
+//! node that is isolated or frozen, whose catalog may be stale (ADR 7). The second check stops a node that has applied a
+//! handover, and keeps its lease.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,37 +14,42 @@ use kafka::net::connection::Gate;
 use parking_lot::Mutex;
 
 use super::context::LinkContext;
-use super::duty::Duty;
 
 impl LinkContext {
-    /// Returns a gate that is open while this node keeps its current lease, has all the duties, and its applied catalog
+    /// Returns a gate that is open while this node keeps its current lease, manages the link, and its applied catalog
     /// meets the condition. The answer is cached, so the condition must depend on nothing but its arguments.
-    pub fn permit(
-        &self,
-        duties: impl IntoIterator<Item = Duty>,
-        condition: impl Fn(&Catalog, &Link) -> bool + Send + Sync + 'static,
-    ) -> Gate {
-        self.permit_under(self.clusters.lease().current_generation(), duties, condition)
+    pub fn permit(&self, condition: impl Fn(&Catalog, &Link) -> bool + Send + Sync + 'static) -> Gate {
+        self.permit_under(self.clusters.lease().current_generation(), condition)
     }
 
     /// Works like [`Self::permit`] for a write that follows from what the node has read under an earlier `lease`.
     pub fn permit_under(
         &self,
         lease: Option<LeaseGeneration>,
-        duties: impl IntoIterator<Item = Duty>,
+        condition: impl Fn(&Catalog, &Link) -> bool + Send + Sync + 'static,
+    ) -> Gate {
+        let node = self.node;
+        self.link_gate(lease, move |catalog, link| {
+            link.manager.node() == Some(node) && condition(catalog, link)
+        })
+    }
+
+    /// Returns the gate of the ACL with which this node probes the destination's authorizer. The ACL's name contains the
+    /// node's id, so no other node writes it, and the gate stays open after a handover.
+    pub(crate) fn probe_permit(&self, lease: Option<LeaseGeneration>) -> Gate {
+        self.link_gate(lease, |_, _| true)
+    }
+
+    fn link_gate(
+        &self,
+        lease: Option<LeaseGeneration>,
         condition: impl Fn(&Catalog, &Link) -> bool + Send + Sync + 'static,
     ) -> Gate {
         let has_lease = self.clusters.lease().gate(lease, Duration::ZERO);
-        let duties = BTreeSet::from_iter(duties);
-        // The Raft leader changes without a change of the catalog.
-        let is_cached = !duties.iter().any(Duty::may_follow_raft_leader);
-        let port = self.catalog.clone();
         let id = self.link.clone();
-        let allows = move |catalog: &Catalog| {
-            let Some(link) = catalog.links.get(&id) else { return false };
-            duties.iter().all(|duty| duty.is_here(&*port, catalog, link)) && condition(catalog, link)
-        };
-        gate(has_lease, &*self.catalog, Box::new(allows), is_cached)
+        narrow(has_lease, &*self.catalog, move |catalog| {
+            catalog.links.get(&id).is_some_and(|link| condition(catalog, link))
+        })
     }
 }
 
@@ -54,20 +59,20 @@ pub(crate) fn narrow(
     port: &dyn CatalogPort,
     condition: impl Fn(&Catalog) -> bool + Send + Sync + 'static,
 ) -> Gate {
-    gate(permit, port, Box::new(condition), true)
+    gate(permit, port, Box::new(condition))
 }
 
 type Condition = Box<dyn Fn(&Catalog) -> bool + Send + Sync>;
 
 /// Checks `inner` last, so that the lease cannot expire during a slow condition.
-fn gate(inner: Gate, port: &dyn CatalogPort, allows: Condition, is_cached: bool) -> Gate {
+fn gate(inner: Gate, port: &dyn CatalogPort, allows: Condition) -> Gate {
     let watch = port.watch();
     // A large set sends many requests, so each version of the catalog is checked only once.
     let approved = Mutex::new(Weak::new());
     Arc::new(move || {
         let applied = watch.borrow().clone();
         let mut approved = approved.lock();
-        if !is_cached || approved.as_ptr() != Arc::as_ptr(&applied) {
+        if approved.as_ptr() != Arc::as_ptr(&applied) {
             if !allows(&applied.catalog) {
                 return false;
             }

@@ -50,14 +50,6 @@ pub enum Schedule {
     Standby(Duration),
 }
 
-impl Schedule {
-    /// Returns the schedule of a task whose duty is on another node. Until the link has a manager, that duty may follow
-    /// the Raft leader, which is then checked at this interval.
-    pub fn elsewhere(link: &Link, interval: Duration) -> Self {
-        if link.manager.named().is_some() { Self::Off } else { Self::Standby(interval) }
-    }
-}
-
 pub trait LinkTask: Send {
     /// The name that users see.
     const NAME: &'static str;

@@ -136,6 +136,14 @@ impl FakeConsensus {
         outcome
     }
 
+    /// Changes the catalog without a command, to make it look as an older release has stored it.
+    pub fn rewrite(&self, change: impl FnOnce(&mut catalog::Catalog)) {
+        let mut inner = self.lock();
+        inner.applied.index += 1;
+        change(&mut inner.applied.catalog);
+        inner.publish();
+    }
+
     pub fn catalog(&self) -> catalog::Catalog {
         self.lock().applied.catalog.clone()
     }

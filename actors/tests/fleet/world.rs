@@ -82,12 +82,15 @@ impl TestFleet {
 
     pub fn admit_nodes(&self, nodes: u64) {
         for id in 1..=nodes {
-            let node = node(id);
-            let description = description(id);
-            let admit = Action::AdmitNode { node, description: description.clone(), token: None };
+            let admit = Action::AdmitNode { node: node(id), description: description(id), token: None };
             self.consensus.apply(admit).expect("admitted");
-            self.consensus.apply(Action::RecordStart { node, description }).expect("started");
+            self.record_start(id);
         }
+    }
+
+    pub fn record_start(&self, id: u64) {
+        let start = Action::RecordStart { node: node(id), description: description(id) };
+        self.consensus.apply(start).expect("started");
     }
 
     pub async fn run_node(&self, id: u64, dial: Arc<dyn Dial>) {

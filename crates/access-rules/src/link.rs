@@ -38,7 +38,7 @@ pub fn suspension(catalog: &Catalog, link: &Link) -> Option<String> {
     ))
 }
 
-/// Returns the plan for the whole link, before it is divided among the nodes.
+/// Returns the plan for the whole link.
 pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
     let hidden = read_only_denies(catalog, &link.destination_cluster_id, None);
     let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);

@@ -56,7 +56,7 @@ pub struct AclPlan {
     pub disowned: BTreeSet<Acl>,
     /// The total number of the link's ACLs, including those in `gone`.
     pub total: usize,
-    /// The DENY ACLs that the source has and the destination lacks, whichever node is responsible for them.
+    /// The DENY ACLs that the source has and the destination lacks.
     pub missing_denies: BTreeSet<Acl>,
     /// The wanted DENY ACLs that are in effect at the destination.
     pub present_denies: BTreeSet<Acl>,
@@ -454,15 +454,6 @@ impl AclPlan {
 
 /// These methods narrow and query a finished plan.
 impl AclPlan {
-    /// Keeps only the work for the ACLs that `is_responsible` accepts.
-    pub fn retain(&mut self, is_responsible: impl Fn(&Acl) -> bool) {
-        self.record.retain(|acl, _| is_responsible(acl));
-        self.create.retain(|acl| is_responsible(acl));
-        self.delete.retain(|acl| is_responsible(acl));
-        self.remarks.retain(|acl, _| is_responsible(acl));
-        self.errors.retain(|acl, _| is_responsible(acl));
-    }
-
     /// Returns the ACLs that the plan deletes, disowns or drops from the record.
     pub fn removals(&self) -> BTreeSet<Acl> {
         let dropped = self.record.iter().filter(|(_, state)| state.is_none()).map(|(acl, _)| acl);

@@ -3,9 +3,8 @@
 //! A mirror that a user has stopped or deleted is never created again, because the catalog remembers it and
 //! rejects the command.
 //!
-//! One node runs the task for each link ([`Duty::AutoCreate`]). During a handover two nodes may submit the same
-//! mirror, and the catalog accepts it once. The task only submits the command. The normal set-up creates the
-//! topic.
+//! The link's manager runs the task. Around a handover two nodes may submit the same mirror, and the catalog accepts it
+//! once. The task only submits the command. The normal set-up creates the topic.
 //!
 //! - `topic_list` lists the source's topics, from which `config::auto_create` selects.
 //! - `loop_check` skips a topic that comes from the destination. `sample` reads its records, and `origin` decides.
@@ -43,7 +42,6 @@ use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::{Duty, first_owner};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
@@ -51,8 +49,8 @@ use crate::sync::runner::{LinkTask, Schedule};
 /// The task name that users see.
 pub const TASK: &str = "AutoCreateMirror";
 
-/// The interval at which the task checks whether this node has become the Raft leader, and repeats the removal of its risk.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the task repeats the removal of its risk.
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which an empty topic waits for the records that would show it to be a copy, if nothing else suggests that.
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(5);
 /// The time limit for one request to either cluster.
@@ -76,9 +74,9 @@ impl LinkTask for AutoCreate {
     const NAME: &'static str = TASK;
     const LISTED_MAX: usize = 200;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let is_owner = context.has_duty(Duty::AutoCreate, catalog, link);
-        let filters = if is_owner && !link.is_paused() { filters_of(link) } else { None };
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        let is_manager = context.manages(link);
+        let filters = if is_manager && !link.is_paused() { filters_of(link) } else { None };
         if filters != self.filters {
             self.filters = filters;
             self.attempts.clear();
@@ -88,10 +86,8 @@ impl LinkTask for AutoCreate {
         if self.filters.is_some() {
             return Schedule::Every(self.interval);
         }
-        let follows_raft_leader =
-            link.auto_creates_mirrors() && link.manager.assignment.is_none() && first_owner(link).is_none();
-        match follows_raft_leader || (is_owner && has_obsolete_risk(link)) {
-            true => Schedule::CleanUp(CHECK_INTERVAL),
+        match is_manager && has_obsolete_risk(link) {
+            true => Schedule::CleanUp(CLEAN_UP_INTERVAL),
             false => Schedule::Off,
         }
     }

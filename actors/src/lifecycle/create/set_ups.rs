@@ -17,8 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::state::{Kind, Next, SetUp};
 use super::{SetupError, steps};
-use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
+use crate::sync::context::{LinkContext, manages_mirror};
 
 /// The limits of a set. They bound its memory and the size of its requests.
 const SET_TOPICS_MAX: usize = 1_000;
@@ -35,7 +34,7 @@ pub(crate) fn is_set_up_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> b
     mirror.status == MirrorStatus::PendingMirror
         && mirror.producer.is_none()
         && !mirror.awaits_preparation()
-        && mirror.is_managed_by(node)
+        && manages_mirror(mirror, node)
         && !link.is_paused()
 }
 
@@ -205,9 +204,8 @@ fn current<'a>(link: &'a Link, requested: &MirrorTopic, node: NodeId) -> Option<
 /// Returns a gate that is open while this node holds its lease and must set up this mirror.
 fn gate(context: &LinkContext, requested: &Arc<MirrorTopic>) -> Gate {
     let node = context.node;
-    let duty = Duty::Mirror(requested.name.clone());
     let requested = requested.clone();
-    context.permit([duty], move |_, link| current(link, &requested, node).is_some())
+    context.permit(move |_, link| current(link, &requested, node).is_some())
 }
 
 #[cfg(test)]
@@ -218,12 +216,14 @@ mod tests {
 
     #[test]
     fn only_its_manager_sets_up_a_mirror_and_not_while_the_link_is_paused() {
-        let mut link = fixture::link(&[("orders", vec![owned_by(HERE, false)])]);
+        let mut link = fixture::managed(fixture::link(&[("orders", vec![owned_by(HERE, false)])]));
         let mut mirror = MirrorTopic::clone(&link.mirrors["orders"]);
         mirror.status = MirrorStatus::PendingMirror;
         mirror.producer = None;
         assert!(is_set_up_by(&link, &mirror, HERE));
         assert!(!is_set_up_by(&link, &mirror, NodeId(77)));
+        let unmanaged = MirrorTopic { manager: Default::default(), ..mirror.clone() };
+        assert!(!is_set_up_by(&link, &unmanaged, HERE), "the owner of partition 0 waits for a manager");
         link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
         assert!(!is_set_up_by(&link, &mirror, HERE));
     }

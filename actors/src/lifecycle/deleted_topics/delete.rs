@@ -17,7 +17,6 @@ use uuid::Uuid;
 
 use super::plan::Reason;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 
 /// No request is sent later than this after the checks began, because a client may have written since.
 const CHECK_AGE_MAX: Duration = Duration::from_secs(30);
@@ -91,7 +90,6 @@ fn gate(context: &LinkContext, link: &Link) -> Gate {
     let began = Instant::now();
     let is_recent: Gate = Arc::new(move || began.elapsed() < CHECK_AGE_MAX);
     let configs = link.configs.clone();
-    let permit = context
-        .permit([Duty::DeletedTopics], move |_, now| now.configs == configs && now.may_delete_copies());
+    let permit = context.permit(move |_, now| now.configs == configs && now.may_delete_copies());
     all_open([permit, is_recent])
 }

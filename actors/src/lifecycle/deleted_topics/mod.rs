@@ -24,7 +24,6 @@ use tokio::time::Instant;
 pub use self::plan::is_gone;
 use self::plan::{CleanUpPlan, CleanUpStep, Facts, Work};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The brokers must agree for this long that a topic is gone, because all of them learn of a new topic with a delay.
@@ -67,8 +66,8 @@ impl LinkTask for DeletedTopics {
     const NAME: &'static str = "DeletedTopics";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        if !context.has_duty(Duty::DeletedTopics, catalog, link) || link.is_paused() {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        if !context.manages(link) || link.is_paused() {
             *self = Self::default();
             return Schedule::Off;
         }

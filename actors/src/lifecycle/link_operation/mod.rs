@@ -1,7 +1,7 @@
 //! The task `LinkOperation`, which continues the failover, promotion or failback of a whole link (ADR 23).
 //!
-//! The link's manager runs it, or the Raft leader until the link has one. The task keeps only timers, and the
-//! catalog checks each of its steps, so a successor can take over at any point.
+//! The link's manager runs it. The task keeps only timers, and the catalog checks each of its steps, so a successor can
+//! take over at any point.
 //!
 //! - The loop in `stop::promotions` releases a held promotion.
 //! - [`failback::whole_link`] plans the mirrors of the reverse link.
@@ -31,7 +31,6 @@ use tokio::time::{Instant, sleep};
 use super::auto_create::forecast::unseen_topics;
 use crate::lifecycle::preflight::failback;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{self, LinkTask, Schedule};
 use crate::sync::visibility::List;
 
@@ -39,8 +38,6 @@ use crate::sync::visibility::List;
 pub const TASK: &str = "LinkOperation";
 /// The task that creates and deletes write blocks. It is listed only while it has an error.
 pub const BLOCK_TASK: &str = "WriteBlock";
-/// The interval at which a node checks whether it has become the Raft leader during an operation.
-const TAKEOVER_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between rounds that wait for a cluster or its clients.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
 /// A round visits every topic, so a large link collects the changes of the catalog for this long.
@@ -75,11 +72,11 @@ impl LinkTask for OperationTask {
     const NAME: &'static str = TASK;
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
         let Some(operation) = link.running_operation() else { return Schedule::Off };
-        if !context.has_duty(Duty::Operation, catalog, link) {
+        if !context.manages(link) {
             *self = Self::default();
-            return Schedule::elsewhere(link, TAKEOVER_INTERVAL);
+            return Schedule::Off;
         }
         // The promotions' loop shows in this task's row what a held promotion waits for, and a round would clear that.
         if operation.phase == Phase::Held {

@@ -15,7 +15,6 @@ use data_path::status::problem::Problem;
 
 use crate::lifecycle::preflight::after_delete;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 const TASK: &str = "RegistryMirrors";
@@ -42,12 +41,10 @@ impl LinkTask for RegistryMirrorRemoval {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        if !imports_schemas(catalog, link) {
-            Schedule::Off
-        } else if context.has_duty(Duty::Operation, catalog, link) {
+        if context.manages(link) && imports_schemas(catalog, link) {
             Schedule::After(INTERVAL)
         } else {
-            Schedule::elsewhere(link, INTERVAL)
+            Schedule::Off
         }
     }
 
@@ -75,7 +72,7 @@ async fn remove_among(context: &LinkContext, link: &Link, failed: &[&MirrorTopic
         };
         if !mirror.replaced_configs.is_empty() {
             let clients = LinkClients::new(context.dial.clone());
-            let permit = context.permit([Duty::Operation], |_, _| true);
+            let permit = context.permit(|_, _| true);
             let restore =
                 after_delete::restore_configs(&clients, &applied.catalog, link, mirror, Some(permit));
             restore.await.map_err(|error| error.to_string())?;

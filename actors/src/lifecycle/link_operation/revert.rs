@@ -12,7 +12,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{TASK, set_remark};
 use crate::lifecycle::preflight::failback::whole_link::submit;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::revert::AwaitedPositions;
 
 /// The wait is limited, because a write block at the source lasts until its end. It allows for a change of coordinator.
@@ -84,6 +83,5 @@ async fn unprotected(
 
 /// Returns the link if this node still runs its operations.
 fn operated_link(context: &LinkContext) -> Option<Arc<Link>> {
-    let catalog = &context.catalog.applied().catalog;
-    catalog.links.get(&context.link).filter(|link| context.has_duty(Duty::Operation, catalog, link)).cloned()
+    context.applied_link().filter(|link| context.manages(link))
 }

@@ -17,7 +17,6 @@ use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::at_stop::consumers_among;
 use crate::sync::runner::{LinkTask, Schedule};
 
@@ -73,13 +72,13 @@ impl LinkTask for SourceWatch {
     const NAME: &'static str = TASK;
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
         let has_work = link.risks.contains_key(&RiskKind::ActiveAtSource) || stopped(link).next().is_some();
-        if has_work && context.has_duty(Duty::AutoCreate, catalog, link) {
+        if has_work && context.manages(link) {
             return if self.growth.is_some() { Schedule::After(INTERVAL) } else { Schedule::Now };
         }
         self.growth = None;
-        if has_work { Schedule::elsewhere(link, super::WAIT_INTERVAL) } else { Schedule::Off }
+        Schedule::Off
     }
 
     async fn round(&mut self, context: &LinkContext, _: &Applied, link: &Arc<Link>) -> Vec<Problem> {

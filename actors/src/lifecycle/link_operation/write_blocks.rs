@@ -11,7 +11,6 @@ use data_path::status::problem::{Problem, ProblemKind};
 use super::{BLOCK_TASK, WAIT_INTERVAL};
 use crate::sync::acls::write_block::BlockWriter;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 #[derive(Default)]
@@ -33,9 +32,9 @@ impl LinkTask for WriteBlockTask {
             self.pause = Duration::ZERO;
             return Schedule::Off;
         }
-        if !context.has_duty(Duty::Operation, catalog, link) {
+        if !context.manages(link) {
             *self = Self::default();
-            return Schedule::elsewhere(link, WAIT_INTERVAL);
+            return Schedule::Off;
         }
         let has_new_step = self.is_idle && has_due_step(catalog, link);
         Schedule::After(if has_new_step { Duration::ZERO } else { self.pause })
@@ -49,7 +48,7 @@ impl LinkTask for WriteBlockTask {
     async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
         self.is_idle = !has_due_step(&applied.catalog, link);
         self.pause = WAIT_INTERVAL;
-        let gate = context.permit([Duty::Operation], |_, _| true);
+        let gate = context.permit(|_, _| true);
         let sides = [
             ("source", (&link.source_cluster_id, context.clusters.source())),
             ("destination", (&link.destination_cluster_id, context.clusters.destination())),

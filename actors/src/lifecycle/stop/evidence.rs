@@ -15,7 +15,6 @@ use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 
 use super::stopping::{Stopping, is_promotion};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The interval at which an upstream link looks for mirrors without a reading.
@@ -101,7 +100,7 @@ impl LinkTask for UpstreamWatch {
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let is_due = catalog.routes().is_upstream(link) && context.has_duty(Duty::LinkTasks, catalog, link);
+        let is_due = catalog.routes().is_upstream(link) && context.manages(link);
         if is_due {
             Schedule::Every(WATCH_INTERVAL * context.clusters.size().factor())
         } else {

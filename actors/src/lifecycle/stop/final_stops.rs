@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, MirrorTopic, NodeId};
+use catalog::{Link, MirrorTopic, NodeId};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::unconstrained;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::reports::StopReports;
 use super::stopping::{self, Step, Stopping};
-use super::{is_same_stop, is_stopped_by, is_stopped_here, steps};
+use super::{is_same_stop, is_stopped_by, steps};
 use crate::sync::context::LinkContext;
 use crate::sync::wait::Wait;
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
         let applied = changes.borrow_and_update().clone();
         let Some(link) = applied.catalog.links.get(&context.link) else { return };
         let now = Instant::now();
-        stops.observe(&applied.catalog, link, now);
+        stops.observe(link, now);
         let plan = stopping::plan(stops.idle.values(), stops.expects_more(), now);
         for names in &plan.sets {
             running.push(steps::attempt(&context, &reports, stops.take(names)));
@@ -67,13 +67,11 @@ pub(crate) async fn run(context: LinkContext, reports: StopReports) {
 
 impl FinalStops<'_> {
     /// Follows the catalog. A stop starts again from its first step if it has a new assignment.
-    fn observe(&mut self, catalog: &Catalog, link: &Link, now: Instant) {
+    fn observe(&mut self, link: &Link, now: Instant) {
         let size = self.context.clusters.size();
         let mut earlier = std::mem::take(&mut self.idle);
         for mirror in link.mirrors.values().filter(|mirror| mirror.is_fenced()) {
-            if !is_stopped_here(catalog, link, mirror, self.context.node)
-                || self.busy.contains_key(&mirror.name)
-            {
+            if !is_stopped_by(mirror, self.context.node) || self.busy.contains_key(&mirror.name) {
                 continue;
             }
             let known = earlier.remove(&mirror.name).filter(|known| is_same_stop(&known.mirror, mirror));

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use super::fence::GONE_AFTER;
 use super::{configs, record, request_limit};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::stop_set::FinishSet;
@@ -41,7 +40,7 @@ impl LinkTask for StopFinisher {
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let has_pending = catalog.unfinished_stops(&link.id).any(|(_, stop)| stop.steps.has_pending());
-        if has_pending && context.has_duty(Duty::LinkTasks, catalog, link) {
+        if has_pending && context.manages(link) {
             return Schedule::Every(INTERVAL);
         }
         *self = Self::default();
@@ -135,7 +134,7 @@ impl StopFinisher {
 
 /// The gate closes when a record changes, for example because its topic has become a mirror again.
 fn gate(context: &LinkContext, pending: Pending) -> Gate {
-    context.permit([Duty::LinkTasks], move |catalog, link| {
+    context.permit(move |catalog, link| {
         let revision = |topic: &Arc<str>| catalog.unfinished_stop(&link.key(topic)).map(|stop| stop.revision);
         pending.iter().all(|(topic, stop)| revision(topic) == Some(stop.revision))
     })

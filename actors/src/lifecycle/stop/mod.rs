@@ -52,12 +52,11 @@ pub(crate) mod unread;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, PartitionKey};
+use catalog::{MirrorStatus, MirrorTopic, NodeId};
 use data_path::config::link_size::LinkSize;
 use kafka::net::connection::Gate;
 
-use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
+use crate::sync::context::{LinkContext, manages_mirror};
 
 /// Returns the time limit of one request after `attempt` earlier attempts: from 3 s to about 3 minutes.
 fn request_limit(attempt: usize) -> Duration {
@@ -71,14 +70,7 @@ fn sized_request_limit(attempt: usize, size: LinkSize) -> Duration {
 
 /// Returns true if the mirror is PENDING_STOPPED and `node` is responsible for stopping it.
 fn is_stopped_by(mirror: &MirrorTopic, node: NodeId) -> bool {
-    mirror.status == MirrorStatus::PendingStopped && mirror.is_managed_by(node)
-}
-
-/// Returns true if `node` is responsible for the stop, and is not handing that responsibility over.
-fn is_stopped_here(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    let first = || PartitionKey { mirror: link.key(&mirror.name), partition: 0 };
-    let is_leaving = link.manager.assignment.is_none() && catalog.fleet.hand_overs.contains_key(&first());
-    is_stopped_by(mirror, node) && !is_leaving
+    mirror.status == MirrorStatus::PendingStopped && manages_mirror(mirror, node)
 }
 
 fn assignment_epoch(mirror: &MirrorTopic) -> Option<u64> {
@@ -97,13 +89,10 @@ fn is_same_stop(earlier: &MirrorTopic, later: &MirrorTopic) -> bool {
 /// therefore writes nothing after another node has finished the stop.
 fn stop_gate(context: &LinkContext, mirrors: Vec<Arc<MirrorTopic>>) -> Gate {
     let node = context.node;
-    let duties = Vec::from_iter(mirrors.iter().map(|mirror| Duty::Mirror(mirror.name.clone())));
-    context.permit(duties, move |catalog, link| {
+    context.permit(move |_, link| {
         mirrors.iter().all(|mirror| {
             let current = link.mirrors.get(&mirror.name);
-            current.is_some_and(|current| {
-                is_same_stop(mirror, current) && is_stopped_here(catalog, link, current, node)
-            })
+            current.is_some_and(|current| is_same_stop(mirror, current) && is_stopped_by(current, node))
         })
     })
 }

@@ -23,7 +23,6 @@ use super::schema_pass::{self, WantedPass};
 use super::source_producers::ProducerReads;
 use super::{before_fence, confirm, is_stopped_by};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::wait::Wait;
 
 /// An older reading decides nothing, because a producer may have written meanwhile. A large link multiplies this
@@ -58,7 +57,7 @@ impl PromotionLoop {
         loop {
             let applied = self.context.catalog.applied();
             let Some(link) = applied.catalog.links.get(&self.context.link) else { return };
-            if hold::is_held(link) && self.context.has_duty(Duty::Operation, &applied.catalog, link) {
+            if hold::is_held(link) && self.context.manages(link) {
                 hold.get_or_insert_with(|| Hold::new(link, &self.context.registry));
             } else {
                 hold = None;

@@ -11,7 +11,6 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::Reporter;
 
 /// The manager of an idle link notices a takeover within this time.
@@ -56,9 +55,7 @@ pub(super) async fn run(context: LinkContext, ownership: Arc<Ownership>) {
 /// Returns true when the node makes a change, and false when the manager's next reading is due.
 async fn wait_while_idle(context: &LinkContext, ownership: &Ownership) -> bool {
     while timeout(IDLE_INTERVAL, ownership.used.notified()).await.is_err() {
-        let applied = context.catalog.applied();
-        let link = applied.catalog.links.get(&context.link);
-        if link.is_some_and(|link| context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
+        if context.applied_link().is_some_and(|link| context.manages(&link)) {
             return false;
         }
     }

@@ -13,11 +13,7 @@ impl LinkSupervisorState {
     pub(super) fn reconcile_set_ups(&mut self) {
         let mut pending = PendingMirrors::new();
         for mirror in self.worklist.pending() {
-            if is_set_up_by(&self.link, mirror, self.node_context.node)
-                && (self.link.manager.assignment.is_some()
-                    || !self.leaving.contains(&(mirror.name.clone(), 0)))
-                && self.stop.is_none()
-            {
+            if is_set_up_by(&self.link, mirror, self.node_context.node) && self.stop.is_none() {
                 pending.insert(mirror.name.clone(), mirror.clone());
             }
         }

@@ -7,7 +7,6 @@ use tokio_util::task::AbortOnDrop;
 
 use super::NodeContext;
 use crate::supervisor::link::availability::LinkAvailability;
-use crate::sync::duty::Duty;
 
 /// Submits changes of the link's state, one at a time. A change that occurs while a report is in flight is
 /// submitted after the next check.
@@ -26,9 +25,7 @@ impl LinkStateReporter {
         }
         let NodeContext { node, catalog, .. } = node_context.clone();
         let (applied, report) = (catalog.applied(), availability.report());
-        if !Duty::LinkTasks.is_here(&*catalog, &applied.catalog, link)
-            || applied.catalog.reported_state(link) == report.state
-        {
+        if link.manager.node() != Some(node) || applied.catalog.reported_state(link) == report.state {
             return;
         }
         let action = Action::ReportLink { node, link: link.id.clone(), report };

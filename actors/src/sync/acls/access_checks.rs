@@ -14,7 +14,6 @@ use kafka::net::connection::Gate;
 use super::AclSync;
 use super::authorizers::{Clusters, probe_acl};
 use super::read::{AclSnapshot, plan_with_local};
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 
@@ -50,9 +49,7 @@ impl AclSync {
 
     /// Reports the findings, if this node runs the link-wide tasks. Every node finds the same ones.
     pub(super) async fn report_access(&self, findings: &AccessFindings, found: &mut Vec<Problem>) {
-        let applied = self.context.catalog.applied();
-        let link = applied.catalog.links.get(&self.context.link);
-        if !link.is_some_and(|link| self.context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
+        if !self.context.applied_link().is_some_and(|link| self.context.manages(&link)) {
             return;
         }
         found.extend(findings.errors());

@@ -15,7 +15,6 @@ use kafka::{Client, Error, ErrorCode};
 
 use super::AclSync;
 use super::read::{read, read_both};
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 
@@ -57,18 +56,14 @@ pub async fn forecast(
 impl AclSync {
     /// Returns the mirrors whose risk this node records. The stop records the risk of a fenced mirror.
     fn own_mirrors(&self) -> Vec<Arc<MirrorTopic>> {
-        let applied = self.context.catalog.applied();
-        let Some(link) = applied.catalog.links.get(&self.context.link) else { return Vec::new() };
+        let Some(link) = self.context.applied_link().filter(|link| self.context.manages(link)) else {
+            return Vec::new();
+        };
         let running = link
             .mirrors
             .values()
             .filter(|mirror| mirror.status != MirrorStatus::Stopped && !mirror.is_fenced());
-        running
-            .filter(|mirror| {
-                self.context.has_duty(Duty::TopicAcls(mirror.name.clone()), &applied.catalog, link)
-            })
-            .cloned()
-            .collect()
+        running.cloned().collect()
     }
 
     pub(super) async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), Problem> {

@@ -1,8 +1,8 @@
 //! The ACL sync (task `AclSync`) copies the source's ACLs that match the link's filters to the destination.
 //! ACLs that would allow writes to a mirror topic are withheld until the mirror stops.
 //!
-//! The node that stops a mirror also syncs its literal ACLs, and the node that runs the link's tasks syncs all others.
-//! Both are the link's manager, except during a rolling upgrade. The sync follows these rules:
+//! The link's manager runs the sync and also stops the mirrors, so no write of the sync can follow STOPPED. The sync
+//! follows these rules:
 //!
 //! - A node writes only while it holds a lease, and never changes the access to a mirror that has stopped.
 //! - Each ACL is recorded in the catalog before it is written, so that in mode `owned` any node can tell

@@ -14,11 +14,11 @@ use access_rules::record::{self, RecordedAcls};
 use access_rules::scope::Scopes;
 use access_rules::settings::{AclSettings, WriteOnMirrors};
 use catalog::acls::AclState;
-use catalog::{Action, CommandError, Link};
+use catalog::{Action, CommandError};
 use consensus::SubmitError;
 use data_path::lease::LeaseGeneration;
 use data_path::status::problem::{Problem, ProblemKind};
-use kafka::api::acls::{Acl, AclError, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, AclError, Permission};
 use kafka::net::connection::Gate;
 use kafka::{Connection, Error};
 use settings::{acl_filters, link_keys};
@@ -28,7 +28,6 @@ use super::patterns::PatternUpkeep;
 use super::read::{AclSnapshot, own_principals, principals_of_others, read_both, read_with_rules};
 use super::writer::{AclWriter, record_changes, rejections};
 use super::{ACLS_PER_REQUEST, AclSync, AclWrite, subject};
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 
@@ -102,8 +101,7 @@ impl AclSync {
                 found.push(Problem::of_link(ProblemKind::Remark, format!("the {side} has {what}")));
             }
         }
-        let probe_gate =
-            self.context.permit_under(lease_generation, [Duty::Probe(self.context.node)], |_, _| true);
+        let probe_gate = self.context.probe_permit(lease_generation);
         let planned = Box::pin(self.plan_safely(settings, &mut snapshot, &probe_gate)).await?;
         let Some((mut plan, recorded)) = planned else { return Ok(()) };
         self.report_access(&plan.findings, found).await;
@@ -123,7 +121,10 @@ impl AclSync {
         if let Some(message) = too_many {
             found.push(Problem::of_link(ProblemKind::Misconfigured, message));
         }
-        self.keep_own_part(&mut plan);
+        // A handover may have begun during the reads. No gate guards the commands that record the plan.
+        if !self.context.applied_link().is_some_and(|link| self.context.manages(&link)) {
+            return Ok(());
+        }
         // The obstacle of a pattern says more than the plan's remark.
         let remarks =
             plan.remarks.iter().map(|(acl, why)| Problem::new(ProblemKind::Remark, subject(acl), why));
@@ -150,11 +151,11 @@ impl AclSync {
         Ok(())
     }
 
-    /// Returns true if this node may be responsible for any of the link's ACLs.
+    /// Returns true if this node may write the link's ACLs.
     fn may_write(&self) -> Result<bool, Problem> {
         let applied = self.context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return Ok(false) };
-        if !all_duties(link).any(|duty| self.context.has_duty(duty, &applied.catalog, link)) {
+        if !self.context.manages(link) {
             return Ok(false);
         }
         if let Some(why) = suspension(&applied.catalog, link) {
@@ -241,21 +242,13 @@ impl AclSync {
         plan.confirm(&other);
     }
 
-    fn keep_own_part(&self, plan: &mut AclPlan) {
-        let applied = self.context.catalog.applied();
-        let link = applied.catalog.links.get(&self.context.link);
-        plan.retain(|acl| {
-            link.is_some_and(|link| self.context.has_duty(duty_of(acl), &applied.catalog, link))
-        });
-    }
-
     /// Advances the record's timestamp to `as_of_ms`, at which the record matched the source.
     async fn refresh_timestamp(&self, as_of_ms: i64) {
         let applied = self.context.catalog.applied();
         let Some(link) = applied.catalog.links.get(&self.context.link) else { return };
         let record = applied.catalog.acls.get(&self.context.link).filter(|record| !record.acls.is_empty());
         let is_old = record.is_some_and(|record| as_of_ms - record.as_of_ms >= TIMESTAMP_REFRESH_MS);
-        if is_old && self.context.has_duty(Duty::LinkTasks, &applied.catalog, link) {
+        if is_old && self.context.manages(link) {
             let (link, as_of_ms) = (self.context.link.clone(), Some(as_of_ms));
             let action = Action::RecordAcls { link, as_of_ms, changes: Vec::new() };
             if let Err(error) = self.context.catalog.submit(action).await {
@@ -264,8 +257,7 @@ impl AclSync {
         }
     }
 
-    /// Returns a gate that is open while this node is responsible for these ACLs and writing them is still
-    /// safe.
+    /// Returns a gate that is open while this node manages the link and writing these ACLs is still safe.
     fn gate(
         &self,
         lease_generation: Option<LeaseGeneration>,
@@ -273,9 +265,8 @@ impl AclSync {
         acls: &[Acl],
         settings: &AclSettings,
     ) -> Gate {
-        let duties = Vec::from_iter(acls.iter().map(duty_of));
         let (acls, settings) = (acls.to_vec(), settings.clone());
-        self.context.permit_under(lease_generation, duties, move |catalog, link| {
+        self.context.permit_under(lease_generation, move |catalog, link| {
             let mirrors = DestinationMirrors::of(catalog, link);
             let is_allowed = |acl: &Acl| {
                 let withheld = settings.write_on_mirrors == WriteOnMirrors::AtStop
@@ -454,48 +445,4 @@ impl RoundWrites<'_> {
 fn refusal(acl: &Acl, error: &AclError) -> Result<Problem, Problem> {
     let problem = problems::of_request(Side::Destination, Request::WriteAcl, error);
     if problem.kind == ProblemKind::NotAuthorized { Err(problem) } else { Ok(problem.about(subject(acl))) }
-}
-
-/// Returns the duty that includes the sync of this ACL.
-fn duty_of(acl: &Acl) -> Duty {
-    if acl.resource_type == ResourceType::Topic && acl.pattern_type == PatternType::Literal {
-        Duty::TopicAcls(acl.resource_name.clone())
-    } else {
-        Duty::LinkTasks
-    }
-}
-
-/// Returns the duties whose nodes sync the link's ACLs.
-fn all_duties(link: &Link) -> impl Iterator<Item = Duty> {
-    std::iter::once(Duty::LinkTasks).chain(link.mirrors.keys().cloned().map(Duty::Mirror))
-}
-
-#[cfg(test)]
-mod tests {
-    use access_rules::fixture::acl;
-    use catalog::{Catalog, NodeId};
-    use data_path::support::fixture;
-
-    use super::*;
-
-    #[test]
-    fn a_mirrors_owner_syncs_its_literal_acls_and_one_node_syncs_the_rest() {
-        let mut catalog = Catalog::default();
-        for id in [1, 2, 3] {
-            catalog.nodes.insert(NodeId(id), catalog::Node::of_level_1("n".into(), 1));
-        }
-        let owned = |id| vec![fixture::owned_by(NodeId(id), false), fixture::owned_by(NodeId(1), false)];
-        let link = fixture::link(&[("a", owned(2)), ("b", owned(3))]);
-        let by = |link: &Link, what: &str| {
-            duty_of(&acl(&format!("ALLOW User:a {what} *"))).node(&catalog, link, || None).expect("one").0
-        };
-        assert_eq!(by(&link, "READ TOPIC LITERAL b"), 3);
-        for rest in ["READ TOPIC PREFIXED b", "READ TOPIC LITERAL c", "READ GROUP LITERAL b"] {
-            assert_eq!(by(&link, rest), 2, "{rest}");
-        }
-        let nodes: BTreeSet<_> =
-            all_duties(&link).filter_map(|duty| duty.node(&catalog, &link, || None)).collect();
-        assert_eq!(nodes, [NodeId(2), NodeId(3)].into());
-        assert_eq!(by(&fixture::link(&[]), "READ TOPIC LITERAL b"), 1);
-    }
 }

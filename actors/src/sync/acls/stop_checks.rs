@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use super::patterns;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 
 /// The check of patterns lists the destination's topics and ACLs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -34,7 +33,7 @@ impl StopChecks {
         let applied = context.catalog.applied();
         let catalog = &applied.catalog;
         let Some(link) = catalog.links.get(&context.link) else { return };
-        if !context.has_duty(Duty::LinkTasks, catalog, link) || !has_grants_for_stop(catalog, link) {
+        if !context.manages(link) || !has_grants_for_stop(catalog, link) {
             *self = Self::default();
             return;
         }

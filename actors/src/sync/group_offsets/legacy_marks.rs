@@ -24,6 +24,7 @@ use super::read::{self, Side};
 use super::requests::Requests;
 use super::scan::GroupScan;
 use crate::sync::SyncWriter;
+use crate::sync::context::manages_mirror;
 use crate::sync::problems::{self, Request};
 
 /// The shortest time between two sweeps. It doubles after each sweep that leaves work.
@@ -70,7 +71,11 @@ pub fn mirrors(link: &Link, node: NodeId) -> Vec<Arc<MirrorTopic>> {
     {
         return Vec::new();
     }
-    link.mirrors.values().filter(|mirror| may_sweep(mirror) && mirror.is_managed_by(node)).cloned().collect()
+    link.mirrors
+        .values()
+        .filter(|mirror| may_sweep(mirror) && manages_mirror(mirror, node))
+        .cloned()
+        .collect()
 }
 
 /// Decides when the next sweep is due.
@@ -212,7 +217,7 @@ mod tests {
     fn link(topics: &[&str]) -> Link {
         let topics: Vec<_> =
             topics.iter().map(|name| (*name, vec![fixture::owned_by(HERE, false)])).collect();
-        let mut link = fixture::link(&topics);
+        let mut link = fixture::managed(fixture::link(&topics));
         link.configs.insert(OFFSET_SYNC_ENABLE.name.into(), "false".into());
         link
     }
@@ -227,7 +232,7 @@ mod tests {
         let statuses =
             [MirrorStatus::Active, MirrorStatus::Paused, MirrorStatus::Failed, MirrorStatus::Stopped];
         assert_eq!(statuses.map(is_swept), [true, true, true, false]);
-        assert!(mirrors(&link(&["orders"]), NodeId(2)).is_empty(), "another node owns the mirror");
+        assert!(mirrors(&link(&["orders"]), NodeId(2)).is_empty(), "another node manages the mirror");
     }
 
     #[tokio::test(start_paused = true)]

@@ -14,7 +14,6 @@ use offset_rules::revert;
 
 use super::share_groups;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::restored_offsets::groups_of_topics;
 use crate::sync::runner::{LinkTask, Schedule};
 
@@ -27,9 +26,9 @@ impl LinkTask for StopRecord {
     const NAME: &'static str = "StopOffsetRecord";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let is_due = context.has_duty(Duty::LinkTasks, catalog, link)
-            && !revert::awaiting_record(link, context.clusters.now_ms()).is_empty();
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        let is_due =
+            context.manages(link) && !revert::awaiting_record(link, context.clusters.now_ms()).is_empty();
         if is_due { Schedule::Every(INTERVAL) } else { Schedule::Off }
     }
 

@@ -25,7 +25,6 @@ use super::stop_record::StopRecord;
 use super::unsynced::UnsyncedWatch;
 use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{self, LinkTask, Schedule};
 use crate::sync::{is_synced_by, problems};
 
@@ -89,8 +88,7 @@ impl LinkTask for OffsetSync {
             context.registry.set_group_states(&link.id, GroupStates::default());
             context.locks.group_sync_error().send_replace(None);
             context.locks.share_group_remark.lock().take();
-            let has_risks =
-                context.has_duty(Duty::LinkTasks, catalog, link) && !findings::clear_risks(link).is_empty();
+            let has_risks = context.manages(link) && !findings::clear_risks(link).is_empty();
             return if has_risks { Schedule::CleanUp(CLEAN_UP_INTERVAL) } else { Schedule::Off };
         };
         match &mut self.state {
@@ -201,7 +199,7 @@ impl State {
         }
         found.merge(sent_back);
         found.risks.extend(revert::end_risks(link, |group| settings.at_source(group).is_none()));
-        if !link.is_paused() && link_context.has_duty(Duty::LinkTasks, &context.applied.catalog, link) {
+        if !link.is_paused() && link_context.manages(link) {
             self.opposite.run(context, (link, settings), self.cache.slowdown, &mut found).await;
         }
         RoundOutcome { found, blocker }

@@ -19,7 +19,6 @@ use super::read::{self, Side};
 use super::record_risks;
 use super::requests::GROUPS_PER_BULK_REQUEST;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// With this pause between checks, the risk appears about as soon as those of the other tasks.
@@ -45,10 +44,10 @@ impl LinkTask for UnsyncedWatch {
     const NAME: &'static str = "UnsyncedOffsets";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
         let has_work = OffsetSettings::of(&link.configs).is_some()
             || link.risks.contains_key(&RiskKind::GroupWithoutOffset);
-        let is_due = has_work && context.has_duty(Duty::LinkTasks, catalog, link) && is_running(link);
+        let is_due = has_work && context.manages(link) && is_running(link);
         if is_due {
             Schedule::After(PAUSE + PAUSE_PER_GROUP * self.listed_groups as u32)
         } else {

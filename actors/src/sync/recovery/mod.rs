@@ -15,7 +15,6 @@ use data_path::status::problem::Problem;
 use tokio::time::Instant;
 
 use super::context::LinkContext;
-use super::duty::Duty;
 use super::runner::{LinkTask, Schedule};
 
 /// The changes of this time share one write.
@@ -58,8 +57,8 @@ impl LinkTask for RecordWriter {
     const NAME: &'static str = "RecoveryRecord";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        if !Self::is_needed(link) || !context.has_duty(Duty::LinkTasks, catalog, link) {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        if !Self::is_needed(link) || !context.manages(link) {
             *self = Self::default();
             Schedule::Off
         } else if self.recorded_index == Some(context.catalog.applied().index) {
@@ -112,7 +111,7 @@ impl RecordWriter {
         };
         self.interval = Duration::from_secs_f64(bytes.len() as f64 / BYTES_PER_SECOND_MAX);
         // A former manager must not replace a newer record.
-        let gate = context.permit([Duty::LinkTasks], |_, link| link.keeps_record());
+        let gate = context.permit(|_, link| link.keeps_record());
         if has_changed || !is_stored(context, link, &bytes).await? {
             let clusters = &context.clusters;
             recovery_store::write(clusters.destination(), link, &bytes, clusters.now_ms(), Some(gate))

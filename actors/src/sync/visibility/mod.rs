@@ -26,7 +26,6 @@ use self::probe::Probe;
 pub(crate) use self::probe::ProbeMemory;
 pub use self::probe::refused_groups;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// With this pause, a revoked grant shows about as soon as the risks of the other tasks.
@@ -164,12 +163,12 @@ impl LinkTask for ListProbe {
     const NAME: &'static str = "ListProbe";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
         let is_needed = match self.list {
             List::Topics => true,
             List::Groups => link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped),
         };
-        let is_due = is_needed && !link.is_paused() && context.has_duty(Duty::LinkTasks, catalog, link);
+        let is_due = is_needed && !link.is_paused() && context.manages(link);
         let Some(filters) = is_due.then(|| self.list.filters(link)).flatten() else {
             self.pause = Duration::ZERO;
             return Schedule::Off;

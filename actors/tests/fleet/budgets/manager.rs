@@ -1,5 +1,7 @@
 //! Replaces the manager of a link, and counts what an idle link costs.
 
+use std::sync::Arc;
+
 use broker::ApiKey;
 use catalog::link_operation::OperationRequest;
 use catalog::{Action, MirrorStatus, NodeId, NodeState};
@@ -76,6 +78,39 @@ async fn a_promotion_outlives_its_manager_and_a_stopped_link_keeps_one() {
     let leaving = world.manager();
     assert!(world.consensus.engine(leaving).leave(5 * SECOND).await);
     assert_ne!(world.manager(), leaving);
+}
+
+/// Releases before 0.3.0 have stored running links without a manager.
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_stored_promotion_continues_once_its_link_has_a_first_manager() {
+    for is_final in [false, true] {
+        let world = LinkFleet::protected(Shape::of(6)).await;
+        world.request(PROMOTE);
+        sleep(5 * SECOND).await;
+        if is_final {
+            world.west_wire.stall_from(ApiKey::CreateAcls);
+            world.wait_until("the stop writes ACLs", || world.west_wire.has_stalled()).await;
+        }
+        for id in 1..=world.shape.nodes {
+            world.consensus.engine(node(id)).stop(SECOND).await;
+        }
+        assert_eq!(world.count(MirrorStatus::PendingStopped), 6);
+        world.consensus.rewrite(|catalog| {
+            for link in catalog.links.values_mut().map(Arc::make_mut) {
+                link.manager = Default::default();
+                link.mirrors
+                    .values_mut()
+                    .for_each(|mirror| Arc::make_mut(mirror).manager = Default::default());
+            }
+        });
+        for id in 1..=world.shape.nodes {
+            world.record_start(id);
+            world.run_node(id, world.counted_dial()).await;
+        }
+        world.wait_until("a manager", || world.link().manager.node().is_some()).await;
+        world.wait_until_ended().await;
+        world.assert_cut_over();
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]

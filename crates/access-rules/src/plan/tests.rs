@@ -130,7 +130,7 @@ fn an_allow_waits_for_a_deny_that_is_missing_for_any_reason() {
     };
     let expected = [(acl(READ), acl(LIMIT))];
     let both = || world(&[]).at_source(&[READ, GROUP, LIMIT]);
-    assert_eq!(waits(both(), &[]), expected, "the DENY was rejected, not sent, or belongs to another node");
+    assert_eq!(waits(both(), &[]), expected, "the DENY was rejected or not sent");
     assert_eq!(waits(both(), &[LIMIT]), [], "written just now");
     assert_eq!(waits(both().at_destination(&[LIMIT]), &[]), []);
     assert_eq!(waits(both().stopped("ord-1"), &[]), expected, "the DENY applies to a stopped mirror");

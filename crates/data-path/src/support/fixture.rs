@@ -46,6 +46,16 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
     }
 }
 
+/// Makes [`HERE`] the manager of the link and its mirrors.
+pub fn managed(mut link: Link) -> Link {
+    let assignment = Some(Assignment { node: HERE, epoch: 1, unclean: false });
+    for mirror in link.mirrors.values_mut() {
+        Arc::make_mut(mirror).manager.assignment.clone_from(&assignment);
+    }
+    link.manager.assignment = assignment;
+    link
+}
+
 pub fn owned_by(node: NodeId, unclean: bool) -> MirrorPartition {
     MirrorPartition { assignment: Some(Assignment { node, epoch: 1, unclean }), ..MirrorPartition::default() }
 }

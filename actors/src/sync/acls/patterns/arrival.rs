@@ -26,7 +26,7 @@ use crate::sync::acls::attempt::{Attempt, Failure, within};
 use crate::sync::acls::authorizers::KnownRules;
 use crate::sync::acls::read::read;
 use crate::sync::acls::{ACLS_PER_REQUEST, OPTIONAL_READ_LIMIT};
-use crate::sync::context::LinkContext;
+use crate::sync::context::{LinkContext, manages_mirror};
 use crate::sync::group_offsets::read::Side;
 use crate::sync::permit;
 
@@ -99,7 +99,9 @@ pub async fn create_at_stop(
     let mut arrival = create(context, attempt, catalog, link, &wanted, &ready).await?;
 
     let will_be_ready = |topic: &Arc<str>| {
-        link.mirrors.get(topic).is_some_and(|mirror| mirror.is_fenced() && mirror.is_managed_by(context.node))
+        link.mirrors
+            .get(topic)
+            .is_some_and(|mirror| mirror.is_fenced() && manages_mirror(mirror, context.node))
     };
     withheld.retain(|acl| matching(&closed, acl).all(will_be_ready));
     let stopping: Topics = link

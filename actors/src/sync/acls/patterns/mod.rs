@@ -25,7 +25,6 @@ use tokio::time::Instant;
 
 use super::attempt::{Attempt, Failure, within};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::group_offsets::read::Side;
 
 pub(crate) use self::arrival::ReadyMirrors;
@@ -170,7 +169,5 @@ impl PatternUpkeep {
 /// Returns a gate that is open while this node runs the link's tasks under its current lease and ACL settings.
 fn owner_gate(context: &LinkContext) -> Gate {
     let settings = context.applied_link().and_then(|link| AclSettings::of(&link.configs));
-    context.permit([Duty::LinkTasks], move |_, link| {
-        !link.is_paused() && AclSettings::of(&link.configs) == settings
-    })
+    context.permit(move |_, link| !link.is_paused() && AclSettings::of(&link.configs) == settings)
 }

@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::{attempt_of, close, lift, list_denies, record, stay_open, while_link};
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The interval while a DENY may refuse the producers of a topic that is no read-only mirror.
@@ -40,7 +39,7 @@ impl LinkTask for ReadOnlyTask {
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
         let has_work = (link.is_read_only() && link.mirrors.keys().any(|topic| link.may_close(topic)))
             || catalog.denied_writers(link).next().is_some();
-        if !has_work || !context.has_duty(Duty::LinkTasks, catalog, link) {
+        if !has_work || !context.manages(link) {
             self.absent_since.clear();
             return Schedule::Off;
         }
@@ -53,7 +52,7 @@ impl LinkTask for ReadOnlyTask {
     }
 
     async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {
-        let gate = context.permit([Duty::LinkTasks], |_, _| true);
+        let gate = context.permit(|_, _| true);
         self.round += 1;
         let attempt = attempt_of(context, &gate, self.round);
         let mut problems = Vec::new();

@@ -71,7 +71,7 @@ struct World {
 
 /// Returns a world with one link that syncs ACLs and has the mirror 'orders'.
 fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
-    let mut link = fixture::link(&[("orders", vec![fixture::owned_by(HERE, false)])]);
+    let mut link = fixture::managed(fixture::link(&[("orders", vec![fixture::owned_by(HERE, false)])]));
     (link.source_cluster_id, link.destination_cluster_id) = ("east".into(), "west".into());
     let configs = [
         &[
@@ -178,7 +178,7 @@ impl World {
     fn add_mirrors(&self, topics: &[&str]) {
         let owned: Vec<_> =
             topics.iter().map(|topic| (*topic, vec![fixture::owned_by(HERE, false)])).collect();
-        self.change_link(|link| link.mirrors.extend(fixture::link(&owned).mirrors));
+        self.change_link(|link| link.mirrors.extend(fixture::managed(fixture::link(&owned)).mirrors));
         self.destination.add_topics(topics);
     }
 

@@ -59,22 +59,26 @@ async fn an_allow_waits_when_its_deny_was_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_allow_waits_for_a_deny_that_another_node_writes() {
-    const EVERY_READ: &str = "ALLOW User:a READ TOPIC LITERAL * *";
-    let mut world = world(1, &[]);
-    world.change(|catalog| {
-        let local = fixture::link(&[("a", vec![fixture::owned_by(HERE, false)])]).mirrors;
-        let link = Arc::make_mut(catalog.links.get_mut(&world.key.link).expect("a link"));
-        let remote = link.mirrors.get_mut(&world.key.topic).expect("a mirror");
-        Arc::make_mut(remote).partitions = vec![fixture::owned_by(NodeId(2), false)].into();
-        link.mirrors.extend(local);
-    });
-    world.source.set(&[EVERY_READ, GROUP, DENY]);
-    world.round().await;
-    assert_eq!(world.destination.acls(), acls(&[GROUP]));
-    world.destination.set(&[GROUP, DENY]);
-    world.round().await;
-    assert_eq!(world.destination.acls(), acls(&[EVERY_READ, GROUP, DENY]));
+async fn only_the_manager_syncs_acls() {
+    use catalog::manager::{LinkManager, ManagerHandOver};
+
+    let of = |node| Some(catalog::Assignment { node, epoch: 1, unclean: false });
+    let hand_over = Some(ManagerHandOver { to: NodeId(2), awaited: [HERE].into(), in_doubt: false });
+    for manager in [
+        LinkManager::default(),
+        LinkManager { assignment: of(NodeId(2)), hand_over: None },
+        LinkManager { assignment: of(HERE), hand_over },
+    ] {
+        let mut world = world(1, &[]);
+        let gate = world.sync.context.permit(|_, _| true);
+        assert!(gate());
+        world.change_link(|link| link.manager = manager);
+        assert!(!gate(), "a write that was planned before is not sent");
+        world.source.set(&[READ, GROUP]);
+        world.round().await;
+        assert_eq!(world.destination.acls(), acls(&[]));
+        assert_eq!(world.recorded(), []);
+    }
 }
 
 #[tokio::test(start_paused = true)]
