@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Link, LinkId};
 use data_path::lease::LeaseGeneration;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::net::connection::Gate;
@@ -46,6 +46,18 @@ impl LinkContext {
         };
         gate(has_lease, &*self.catalog, Box::new(allows), is_cached)
     }
+}
+
+/// Returns the gate of an operator's command, which runs on any node and therefore needs no lease. It is open while the
+/// applied catalog has the link and meets the condition. The condition must depend on nothing but its arguments.
+pub(crate) fn for_command(
+    port: &dyn CatalogPort,
+    link: LinkId,
+    condition: impl Fn(&Catalog, &Link) -> bool + Send + Sync + 'static,
+) -> Gate {
+    let allows =
+        move |catalog: &Catalog| catalog.links.get(&link).is_some_and(|link| condition(catalog, link));
+    narrow(Arc::new(|| true), port, allows)
 }
 
 /// Adds a condition to a permit. The condition must depend on nothing but the catalog.

@@ -16,15 +16,15 @@ use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use kafka::api::groups::{GroupOffset, GroupOffsets};
 use offset_rules::plan::target;
 use offset_rules::restored::{RestoreStep, next_step};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use super::context::LinkContext;
-use super::group_offsets::coordinators;
 use super::group_offsets::read::{self, Side};
+use super::group_offsets::{coordinators, write};
 use super::problems::{self, Request};
 use super::runner::{LinkTask, Schedule};
 use super::{SyncWriter, is_synced_by};
@@ -271,7 +271,7 @@ async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Vec<Pro
             let sent = async {
                 let connection = destination.group_connection(*broker).await?;
                 let _writes = writer.write_guard(&context.locks).await;
-                groups::commit(&connection, group, offsets, Some(gate)).await
+                write::commit(&connection, group, offsets, gate).await
             };
             Some((group, commit_error(&sent.await.err()?, offsets)))
         });

@@ -12,6 +12,7 @@ use catalog::voters::{MembershipChange, RaftMembers};
 use catalog::{Action, Command, NodeId};
 use consensus::{Applied, Status, SubmitError};
 use data_path::support::catalog_port::{CatalogPort, ChangeFuture, ReadFuture, SubmitFuture};
+use data_path::support::fixture::FakeCatalog;
 use peers::{Call, CallError, CallFuture, Service};
 use runtime::batch::{Batched, Batcher};
 use runtime::clock::WallClock;
@@ -191,6 +192,11 @@ impl FakeConsensus {
         inner.leader = node;
         inner.term += 1;
     }
+}
+
+/// Returns the port of a node that has applied this catalog, and gets no further entries.
+pub fn fixed_port(catalog: &catalog::Catalog) -> FakeCatalog {
+    FakeCatalog(watch::Sender::new(Arc::new(Applied { index: 0, catalog: catalog.clone() })))
 }
 
 #[derive(Clone)]

@@ -18,6 +18,7 @@ use kafka_protocol::messages::{ListOffsetsRequest, MetadataRequest, MetadataResp
 use tokio::time::{Instant, sleep};
 
 use crate::clusters::{Clusters, TOPIC, mirror};
+use crate::fake_consensus::fixed_port;
 use crate::world::{TestFleet, node};
 use crate::{FRESH, OLD, SECOND};
 
@@ -242,14 +243,16 @@ async fn an_operator_commits_no_offset_through_a_fleet_that_has_not_noticed_the_
             group.commit((TOPIC.to_owned(), 0), position);
         });
     }
-    let catalog = world.consensus.catalog();
+    let mut catalog = world.consensus.catalog();
     let mut link = Link::clone(&catalog.links[&mirror().link]);
     let every_group = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
     link.configs.insert("consumer.offset.sync.enable".into(), "true".into());
     link.configs.insert("consumer.offset.group.filters".into(), every_group.into());
-    reset(&world.clients(), &catalog, &link, "app").await.expect("the owner commits");
+    catalog.links.insert(link.id.clone(), Arc::new(link.clone()));
+    let port = fixed_port(&catalog);
+    reset(&world.clients(), &port, &catalog, &link, "app").await.expect("the owner commits");
     store::take_over(&other_fleet(&world), &link.id, now_ms(&world)).await.expect("taken");
-    let error = reset(&world.clients(), &catalog, &link, "app").await.expect_err("the link is taken");
+    let error = reset(&world.clients(), &port, &catalog, &link, "app").await.expect_err("the link is taken");
     assert!(error.to_string().contains("was not sent"), "{error}");
 }
 

@@ -90,6 +90,12 @@ fn paths<'a>(source: &'a str, module: &[&'a str], tests: Tests) -> Vec<(usize, V
     found
 }
 
+/// Returns each path in the source from the place where it names `module`.
+pub fn paths_from<'a>(source: &'a str, module: &str) -> Vec<Vec<&'a str>> {
+    let starts = source.match_indices(module).filter(|(at, _)| !source[..*at].ends_with(is_in_name));
+    starts.flat_map(|(at, _)| expand(&mut &source[at..])).collect()
+}
+
 /// Consumes a path such as `a::{b, c::d}`, and returns each path that it stands for.
 fn expand<'a>(text: &mut &'a str) -> Vec<Vec<&'a str>> {
     if text.starts_with('{') {

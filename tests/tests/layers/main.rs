@@ -4,6 +4,7 @@
 mod crates;
 mod imports;
 mod manifests;
+mod offsets;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -13,7 +13,7 @@ use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Error;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffsets};
+use kafka::api::groups::GroupOffsets;
 use kafka::net::connection::Gate;
 use offset_rules::back::{BackSyncStep, Position, may_write_source};
 use offset_rules::kept::list;
@@ -21,11 +21,11 @@ use offset_rules::plan::{Author, original};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
-use super::OffsetSyncContext;
 use super::cache::RENEW_INTERVAL;
 use super::findings::{Findings, GroupsByTopic};
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
+use super::{OffsetSyncContext, write};
 use crate::sync::permit;
 use crate::sync::problems::{self, Request};
 
@@ -222,7 +222,7 @@ impl BackRound<'_> {
         let sent = async {
             let connection = self.context.clusters.group_source().group_connection(broker).await?;
             // This commit holds no write guard, because a failover must not wait for a lost source.
-            groups::commit(&connection, id, &offsets, Some(self.gate(&due))).await
+            write::commit(&connection, id, &offsets, self.gate(&due)).await
         };
         let group = self.settings.at_destination(id);
         let error = match sent.await {

@@ -20,9 +20,9 @@ use offset_rules::plan::{self, CommitPlan, Rules, Targets};
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 use tokio::time::Instant;
 
-use super::OffsetSyncContext;
 use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, group_error};
 use super::requests::{Fetched, Requests};
+use super::{OffsetSyncContext, write};
 use crate::sync::problems::{self, Request};
 use crate::sync::{ExpectedProducers, SyncWriter};
 
@@ -252,7 +252,7 @@ impl Coordinator<'_> {
         for (at, position) in &claimed {
             locks.commit_ledger().on_send(group, at, position, Instant::now());
         }
-        let sent = groups::commit_batch(connection, group, batch, Some(self.gate_for(batch))).await;
+        let sent = write::commit_batch(connection, group, batch, self.gate_for(batch)).await;
         for (at, position) in claimed {
             let result = match sent.as_ref().map(|rejections| rejections.get(at)) {
                 Ok(None) => CommitResult::Committed,

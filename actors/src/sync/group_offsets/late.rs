@@ -1,7 +1,7 @@
 //! `link sync-offsets --late`: copies the offsets that a group has committed at the source since its topics were
 //! promoted (ADR 9). This is an exception of CT-3.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api_model::{LateOffsetRow, LateOffsets, LateOutcome};
 use catalog::positions::{GROUP_ID_BYTES_MAX, PositionUpdate};
@@ -9,9 +9,11 @@ use catalog::{Catalog, Link};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
+use data_path::support::catalog_port::CatalogPort;
 use futures_util::future::BoxFuture;
-use kafka::api::groups::{self, GroupOffsets};
+use kafka::api::groups::GroupOffsets;
 use kafka::client::Client;
+use kafka::net::connection::Gate;
 use offset_rules::late::{self, promoted_mirrors, targets_in};
 use offset_rules::ledger::fingerprint;
 use offset_rules::plan::Targets;
@@ -20,9 +22,9 @@ use super::affected::consumers_among;
 use super::ordered::lagging_mirror;
 use super::read::{self, Side, Wanted};
 use super::report::unreachable;
-use super::reset::{destination_error, fetch};
+use super::reset::{commit, destination_error, fetch};
 use super::share_groups;
-use crate::sync::problems;
+use crate::sync::{permit, problems};
 
 #[derive(Debug, Default)]
 pub struct LateSync {
@@ -34,9 +36,11 @@ pub struct LateSync {
 /// Brings the group forward, whether or not the link's filters select it.
 ///
 /// # Errors
-/// Returns an error if the group has members at the destination, or if a cluster does not respond.
+/// Returns an error if the group has members at the destination, a cluster does not respond, or the link changes
+/// before the commit.
 pub fn sync<'a>(
     clients: &'a LinkClients,
+    port: &'a dyn CatalogPort,
     catalog: &'a Catalog,
     link: &'a Link,
     group: &'a str,
@@ -76,7 +80,7 @@ pub fn sync<'a>(
             });
         }
         if !commits.is_empty() {
-            groups::commit(&connection, group, &commits, None).await.map_err(failed)?;
+            commit(&connection, link, group, &commits, gate(port, link, &commits)).await?;
         }
         let positions = commits.iter().filter_map(|(at, position)| {
             Some(PositionUpdate {
@@ -89,6 +93,14 @@ pub fn sync<'a>(
             })
         });
         Ok(LateSync { result, positions: positions.collect() })
+    })
+}
+
+/// Returns a gate that is open while the topics of `commits` are promoted. A revert gives them back to the sync.
+fn gate(port: &dyn CatalogPort, link: &Link, commits: &GroupOffsets) -> Gate {
+    let topics: BTreeSet<_> = commits.keys().map(|at| at.topic.clone()).collect();
+    permit::for_command(port, link.id.clone(), move |catalog, link| {
+        topics.is_subset(&promoted_mirrors(catalog, link).iter().map(|mirror| mirror.name.clone()).collect())
     })
 }
 

@@ -15,6 +15,7 @@
 //! - `ordered`: holds offsets back until the link's mirrors have passed them.
 //! - `cut`: reads and commits the offsets of consistent cuts.
 //! - `commit`: reads and commits groups at the destination, each of which is a `job`.
+//! - `write`: sends every commit, through a gate.
 //! - `read`: reads groups and log end offsets in bulk.
 //! - `coordinators`: finds the broker to read each group from.
 //! - `requests`: sends many requests to one broker.
@@ -67,6 +68,7 @@ mod stop_record;
 pub mod stopped;
 pub(crate) mod task;
 mod unsynced;
+pub(super) mod write;
 
 use std::sync::Arc;
 

@@ -9,19 +9,22 @@ use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::preflight_error::PreflightError;
+use data_path::support::catalog_port::CatalogPort;
 use futures_util::future::BoxFuture;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
 use kafka::client::{Client, coordinator};
+use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
 use offset_rules::plan::{self, Targets, original};
+use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 
 use super::commit::IN_USE;
 use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
 use super::report::{mirrors, settings, unreachable};
-use super::share_groups;
-use crate::sync::problems;
+use super::{share_groups, write};
+use crate::sync::{ExpectedProducers, permit, problems};
 
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
 /// count as Lockstep's own, and the owners of the mirrors rewind them. A position that the source does not have is
@@ -31,10 +34,11 @@ use crate::sync::problems;
 /// source's positions itself and returns none.
 ///
 /// # Errors
-/// Returns an error if the group has members at the destination, the link does not sync the group, or a
-/// cluster does not respond.
+/// Returns an error if the group has members at the destination, the link does not sync the group, a cluster does
+/// not respond, or the link changes before the commit.
 pub fn reset<'a>(
     clients: &'a LinkClients,
+    port: &'a dyn CatalogPort,
     catalog: &'a Catalog,
     link: &'a Link,
     group: &'a str,
@@ -60,7 +64,7 @@ pub fn reset<'a>(
         mirrors.retain(|mirror| !mirror.is_fenced());
         let failed = |error| destination_error(link, group, &error);
         if !catalog.supports(Feature::SavedPositions) {
-            // No gate guards this commit, so it leaves out mirrors that are about to stop.
+            // No stop waits for this commit, so it leaves out mirrors that are about to stop.
             mirrors
                 .retain(|mirror| link.is_mirroring(mirror) && mirror.status != MirrorStatus::PendingStopped);
             let mut targets = targets(&source, &destination, &mirrors, source_group)
@@ -70,7 +74,7 @@ pub fn reset<'a>(
             let (connection, current) = fetch(&destination, group, requested).await.map_err(failed)?;
             // The owners move the positions that are missing or behind.
             targets.retain(|at, target| current.get(at).is_some_and(|found| found.offset >= target.offset));
-            groups::commit(&connection, group, &targets, None).await.map_err(failed)?;
+            commit(&connection, link, group, &targets, gate(port, link, group, &targets)).await?;
             return Ok((Vec::new(), ResetResult { found_offsets: current.len(), removed_offsets: 0 }));
         }
         let clients = (&source, &destination);
@@ -88,8 +92,25 @@ pub fn reset<'a>(
         let absent = absent.map_err(|message| unreachable(link, message))?;
         let result = ResetResult { found_offsets: there.len(), removed_offsets: absent.len() };
         let reset = offset_rules::reset::plan(catalog, link, group, there, absent);
-        groups::commit(&connection, group, &reset.commits, None).await.map_err(failed)?;
+        commit(&connection, link, group, &reset.commits, gate(port, link, group, &reset.commits)).await?;
         Ok((reset.updates, result))
+    })
+}
+
+/// Returns a gate that is open while the link syncs the group, and the mirrors of `commits` are neither replaced nor
+/// fenced.
+fn gate(port: &dyn CatalogPort, link: &Link, group: &str, commits: &GroupOffsets) -> Gate {
+    let producer = |topic: &Arc<str>| link.mirrors.get(topic).and_then(|mirror| mirror.producer);
+    let expected: ExpectedProducers =
+        commits.keys().map(|at| (at.topic.clone(), producer(&at.topic))).collect();
+    let group = group.to_owned();
+    permit::for_command(port, link.id.clone(), move |_, link| {
+        OffsetSettings::of(&link.configs).is_some_and(|settings| settings.at_source(&group).is_some())
+            && expected.iter().all(|(topic, producer)| {
+                link.mirrors
+                    .get(topic)
+                    .is_some_and(|mirror| mirror.producer == *producer && !mirror.is_fenced())
+            })
     })
 }
 
@@ -155,6 +176,22 @@ pub(super) async fn fetch(
             Some(offsets) => offsets.map_err(broker_error("OffsetFetch"))?,
         };
     Ok((connection, offsets))
+}
+
+/// Makes the commits of an operator's command.
+pub(super) async fn commit(
+    connection: &Connection,
+    link: &Link,
+    group: &str,
+    commits: &GroupOffsets,
+    gate: Gate,
+) -> Result<(), PreflightError> {
+    write::commit(connection, group, commits, gate.clone()).await.map_err(|error| match error {
+        Error::NotSent { .. } if !gate() => {
+            unreachable(link, format!("the link changed while group '{group}' was read; repeat the request"))
+        }
+        error => destination_error(link, group, &error),
+    })
 }
 
 pub(super) fn destination_error(link: &Link, group: &str, error: &Error) -> PreflightError {

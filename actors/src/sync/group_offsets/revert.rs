@@ -21,6 +21,7 @@ use super::findings::GroupsByTopic;
 use super::read::{self, REQUESTS_MAX, Side, Wanted};
 use super::scan::GroupScan;
 use super::share_groups::revert::{ShareRevert, awaited};
+use super::write;
 use crate::sync::problems::{self, Request};
 use crate::sync::restored_offsets::{Groups, groups_of_topics};
 
@@ -96,7 +97,7 @@ async fn commit(
     gate: &Gate,
 ) -> Result<(), kafka::Error> {
     let connection = destination.group_connection(broker).await?;
-    groups::commit(&connection, group, positions, Some(gate.clone())).await
+    write::commit(&connection, group, positions, gate.clone()).await
 }
 
 /// Returns the source's positions of those of the destination's groups that the link selects and the source knows.

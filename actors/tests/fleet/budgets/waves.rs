@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actors::lifecycle::preflight::wave::shared;
-use actors::sync::group_offsets::late;
+use actors::sync::group_offsets::{late, reset};
 use broker::{Acl, TopicConfigs};
 use catalog::link_operation::OperationRequest;
 use catalog::risks::RiskKind;
@@ -18,6 +18,7 @@ use super::link::{
 };
 use super::offsets::configure;
 use crate::SECOND;
+use crate::fake_consensus::fixed_port;
 
 const CUT_OVER: OperationRequest = OperationRequest::Promote { blocks_writes: true, back: None };
 /// This group reads the first three topics.
@@ -108,8 +109,8 @@ async fn a_late_group_moves_forward_but_not_over_its_own_commit_or_the_mirrored_
         world.commit_all(&world.east, at_source);
         // The saves of the other mirrors must not drop the records of the wave.
         sleep(20 * SECOND).await;
-        let link = world.link();
-        let synced = late::sync(&world.clients(), &world.consensus.catalog(), &link, GROUP, is_dry_run)
+        let (catalog, link) = (world.consensus.catalog(), world.link());
+        let synced = late::sync(&world.clients(), &fixed_port(&catalog), &catalog, &link, GROUP, is_dry_run)
             .await
             .expect("synced");
         let found = [0, 1].map(|number| committed(&world.west, GROUP, &topic(number)));
@@ -118,6 +119,32 @@ async fn a_late_group_moves_forward_but_not_over_its_own_commit_or_the_mirrored_
             .consensus
             .apply(Action::SavePositions { link: link.id.clone(), updates: synced.positions })
             .expect("accepted");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_command_commits_nothing_if_its_topic_changes_after_its_plan() {
+    let world = LinkFleet::protected(Shape::of(6)).await;
+    let (running, id) = (world.consensus.catalog(), world.link().id.clone());
+    world.operate(wave(CUT_OVER)).await;
+    let (promoted, clients) = (world.consensus.catalog(), world.clients());
+
+    world.commit(&world.east, GROUP, &topic(0), 8);
+    for (applied, holds) in [(&running, false), (&promoted, true)] {
+        let port = fixed_port(applied);
+        let result = late::sync(&clients, &port, &promoted, &promoted.links[&id], GROUP, false).await;
+        assert_eq!(format!("{result:?}").contains("the link changed"), !holds, "{result:?}");
+        assert_eq!(committed(&world.west, GROUP, &topic(0)) == Some(8), holds, "{result:?}");
+    }
+
+    // The source lacks this group, so a reset removes its offset.
+    let stray = "group-stray";
+    world.commit(&world.west, stray, &topic(0), 7);
+    for (applied, holds) in [(&promoted, false), (&running, true)] {
+        let port = fixed_port(applied);
+        let result = reset::reset(&clients, &port, &running, &running.links[&id], stray).await;
+        assert_eq!(format!("{result:?}").contains("the link changed"), !holds, "{result:?}");
+        assert_eq!(committed(&world.west, stray, &topic(0)) == Some(7), !holds, "{result:?}");
     }
 }
 
@@ -151,8 +178,8 @@ async fn a_late_group_of_an_ordered_link_waits_for_its_results() {
     world.append(&world.east, &topic(5));
     world.commit(&world.east, GROUP, &topic(0), 8);
     for is_mirrored in [false, true] {
-        let link = world.link();
-        let synced = late::sync(&world.clients(), &world.consensus.catalog(), &link, GROUP, false)
+        let (catalog, link) = (world.consensus.catalog(), world.link());
+        let synced = late::sync(&world.clients(), &fixed_port(&catalog), &catalog, &link, GROUP, false)
             .await
             .expect("read");
         assert_eq!(synced.result.problems.is_empty(), is_mirrored, "{synced:?}");

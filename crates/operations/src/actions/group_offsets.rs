@@ -22,7 +22,7 @@ use crate::error::{ApiError, ApiResult};
 pub async fn reset(api: &Api, cluster: &str, link: &str, group: &str) -> ApiResult<ResetResult> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
-    let positions = reset::reset(&api.clients, &applied.catalog, link, group);
+    let positions = reset::reset(&api.clients, &api.consensus, &applied.catalog, link, group);
     let (positions, result) = within(CHECK_TIMEOUT, destination_of(link), positions).await?;
     let mut ended = moved::acknowledge(link, group);
     ended.extend(revert::end_risks(link, |named| named == group));
@@ -57,11 +57,11 @@ pub async fn sync_late(
         ));
     }
     if validate_only {
-        return Ok(late::sync(&api.clients, catalog, link, group, true).await?.result);
+        return Ok(late::sync(&api.clients, &api.consensus, catalog, link, group, true).await?.result);
     }
     // This entry comes first, so that a node without a majority commits nothing.
     api.record_change(Change::LateGroupSynced { link: LinkName::of(link), group: group.into() }).await?;
-    let synced = late::sync(&api.clients, catalog, link, group, false).await?;
+    let synced = late::sync(&api.clients, &api.consensus, catalog, link, group, false).await?;
     for updates in synced.positions.chunks(UPDATES_MAX) {
         api.submit(Action::SavePositions { link: link.id.clone(), updates: updates.to_vec() }, false).await?;
     }
