@@ -16,8 +16,8 @@ use kafka::{ErrorCode, Metadata};
 use super::empty_logs::{self, EmptyStarts};
 use crate::sync::SyncWriter;
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 use crate::sync::topic_configs::ConfigSync;
 
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);

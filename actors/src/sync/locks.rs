@@ -10,9 +10,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 use tokio::time::Instant;
 
-use super::acls::authorizers::LinkRules;
-use super::acls::patterns::ReadyMirrors;
-use super::visibility::ProbeMemory;
+use super::known_rules::{LinkRules, ProbeMemory};
+use super::ready_mirrors::ReadyMirrors;
 
 /// The maximum number of partitions that are compared with their source concurrently for adoption. Each
 /// comparison holds one fetch response from each log.

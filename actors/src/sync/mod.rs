@@ -2,7 +2,6 @@
 //! supervisor starts them, and a stop runs their final rounds.
 //!
 //! - `topic_configs`, `group_offsets` and [`acls`] copy topic configs, committed offsets and ACLs.
-//! - `restored_offsets` puts back the committed offsets of a topic that a restore has deleted.
 //! - [`log_starts`] trims the records that the source has deleted.
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
@@ -12,22 +11,30 @@
 //! - [`runner`] runs the rounds of these tasks, and [`duty`] names the node of each.
 //! - `permit` builds the gate of every write.
 //! - `locks` holds what the syncs share with stops and partitions, and [`context`] what every task starts from.
+//! - `known_rules` and `ready_mirrors` are the caches in `locks`.
 //! - [`stop_set`] and [`wait`] are the interface between a stop and the syncs.
+//! - `side` names a cluster, and `group_errors` the error codes of groups.
+//!
+//! These modules have no import cycle, and the syncs of ACLs and configs import nothing from the offset sync. The tests
+//! in `tests/tests/layers/` enforce both rules.
 
 pub mod acls;
 pub mod context;
 pub mod duty;
 pub(crate) mod early_deletions;
+mod group_errors;
 pub mod group_offsets;
+mod known_rules;
 pub(crate) mod locks;
 pub mod log_starts;
 pub(crate) mod missed_tombstones;
 pub(crate) mod permit;
 pub mod problems;
+mod ready_mirrors;
 pub mod recovery;
-pub mod restored_offsets;
 pub mod runner;
 pub mod set_up_wait;
+pub(crate) mod side;
 pub mod stop_set;
 pub mod topic_configs;
 pub mod visibility;

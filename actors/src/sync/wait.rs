@@ -8,7 +8,7 @@ use catalog::schemas::SYNC_ENABLE_KEY;
 use data_path::clusters::log_offsets::Unreadable;
 use settings::link_keys::{ACL_SYNC_ENABLE, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 
 /// The advice that ends every message about unavailable brokers that a promotion needs.
 const NEXT_STEP: &str = "Bring those brokers back, or run 'lockstep mirror failover', which stops the mirror with the \

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::{acls, group_offsets, restored_offsets};
+use actors::sync::group_offsets::restored_offsets;
+use actors::sync::{acls, group_offsets};
 use api_model::{ErrorRow, LagRow, Problem, ProblemKind, Subject};
 use catalog::schemas::{FEW_IDS_LEFT, SchemaReport};
 use catalog::stop::{Stop, StopKind, total_lost};

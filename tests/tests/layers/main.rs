@@ -48,10 +48,13 @@ fn assert_no_cycle(src: &str, parent: &[&str]) {
 }
 
 fn in_cycles(all: &[Import]) -> Vec<&Import> {
-    let imported_by = |module: &str| {
-        all.iter().filter(|import| import.from == module).map(|import| import.to.clone()).collect()
-    };
-    all.iter().filter(|import| reachable(&import.to, imported_by).contains(&import.from)).collect()
+    let leads_back =
+        |import: &&Import| reachable(&import.to, |module| imported_by(all, module)).contains(&import.from);
+    all.iter().filter(leads_back).collect()
+}
+
+fn imported_by(all: &[Import], module: &str) -> Vec<String> {
+    all.iter().filter(|import| import.from == module).map(|import| import.to.clone()).collect()
 }
 
 /// Returns everything that one or more steps lead to from `start`.
@@ -110,6 +113,24 @@ fn the_actions_have_no_cycle() {
 #[test]
 fn the_modules_of_a_partition_have_no_cycle() {
     assert_no_cycle("crates/data-path/src", &["partition"]);
+}
+
+#[test]
+fn the_syncs_have_no_cycle() {
+    assert_no_cycle("actors/src", &["sync"]);
+    for parent in ["acls", "topic_configs"] {
+        assert_no_cycle("actors/src", &["sync", parent]);
+    }
+}
+
+#[test]
+fn the_syncs_of_acls_and_configs_import_nothing_from_the_offset_sync() {
+    let all = imports::between_children(&in_workspace("actors/src"), &["sync"], Tests::Exempt);
+    let mut used = BTreeSet::from(["acls", "topic_configs"].map(String::from));
+    used.extend(used.clone().iter().flat_map(|sync| reachable(sync, |module| imported_by(&all, module))));
+    let found: Vec<_> =
+        all.iter().filter(|import| used.contains(&import.from) && import.to == "group_offsets").collect();
+    assert_none(&found, "lead from the sync of ACLs or configs to the offset sync");
 }
 
 #[test]

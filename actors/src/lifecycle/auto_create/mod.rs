@@ -44,9 +44,9 @@ use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::{Duty, first_owner};
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
 
 /// The task name that users see.
 pub const TASK: &str = "AutoCreateMirror";

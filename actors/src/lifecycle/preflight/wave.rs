@@ -14,8 +14,9 @@ use kafka::api::acls::{self, AclQuery, ResourceType};
 use tokio::time::timeout;
 
 use crate::sync::group_offsets::at_stop::consumers_among;
-use crate::sync::group_offsets::read::{self, Side};
+use crate::sync::group_offsets::read;
 use crate::sync::problems;
+use crate::sync::side::Side;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::loss::source_limit;
 use super::stopping::is_promotion;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 use crate::sync::topic_configs::at_stop::{self, CheckedTopic};

@@ -17,7 +17,7 @@ use offset_rules::settings::OffsetSettings;
 
 use super::log_ends::LogEndReading;
 use crate::sync::group_offsets::coordinators;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::wait::Wait;
 
 /// A failover does not wait for the source, and reports unconfirmed log ends as unknown.

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::{is_stopped_by, record, stop_gate};
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::cut::commit_sealed;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::wait::Wait;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

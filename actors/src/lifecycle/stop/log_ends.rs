@@ -10,7 +10,7 @@ use kafka::TopicMetadata;
 use tokio::time::Instant;
 
 use super::catch_up::LogEndPair;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::wait::Wait;
 
 /// The log ends of a mirror and its source, and the metadata that was used to read them.

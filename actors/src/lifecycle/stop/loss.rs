@@ -12,7 +12,7 @@ use data_path::support::concurrency::together;
 
 use super::stopping::{Step, Stopping, is_promotion};
 use super::{confirm, last_records, log_starts, origin, record};
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
 

@@ -16,8 +16,8 @@ use super::AclSync;
 use super::authorizers::{Clusters, probe_acl};
 use super::read::{AclSnapshot, plan_with_local};
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 impl AclSync {
     pub(super) fn both(&self) -> Clusters<'_> {

@@ -17,8 +17,8 @@ use kafka::{Client, Connection, Error, ErrorCode};
 
 use super::ACLS_PER_REQUEST;
 use super::writer::{AclWriter, record_changes, rejections};
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 use crate::sync::wait::Wait;
 
 /// The error codes that a retry cannot fix: CLUSTER_AUTHORIZATION_FAILED (31), INVALID_REQUEST (42),

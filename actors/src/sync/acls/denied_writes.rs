@@ -16,8 +16,8 @@ use kafka::{Client, Error, ErrorCode};
 use super::AclSync;
 use super::read::{read, read_both};
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// Reads the destination's ACLs for a link whose sync is off, so that no further DENY is coming.
 pub(super) async fn read_blanket_denies(destination: &Client) -> Result<BlanketDenies, Error> {

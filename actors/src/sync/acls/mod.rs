@@ -34,7 +34,7 @@ mod access_checks;
 pub mod after_move;
 pub mod at_stop;
 mod attempt;
-pub(crate) mod authorizers;
+mod authorizers;
 pub mod denied_writes;
 #[cfg(test)]
 mod fake_kafka;

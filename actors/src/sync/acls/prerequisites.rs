@@ -11,8 +11,8 @@ use kafka::{Error, ErrorCode};
 
 use super::preview::preview;
 use super::read::read;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AclSyncObstacle {

@@ -17,8 +17,9 @@ use futures_util::future::BoxFuture;
 use kafka::api::acls::Permission;
 use kafka::client::Dial;
 
-use super::authorizers::{Clusters, LinkRules};
+use super::authorizers::Clusters;
 use super::read::{own_principals, plan_with_local, principals_of_others, read_with_rules};
+use crate::sync::known_rules::LinkRules;
 
 const NO_DELETION: &str = "AclSync would delete nothing now";
 

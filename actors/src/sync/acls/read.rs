@@ -18,10 +18,11 @@ use kafka::client::Dial;
 use kafka::{Client, Connection, Error};
 use settings::link_keys;
 
-use super::authorizers::{Clusters, LinkRules, is_probe};
+use super::authorizers::{Clusters, is_probe};
 use super::upcoming;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::known_rules::LinkRules;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// The maximum number of queries in flight.
 const REQUESTS_MAX: usize = 8;

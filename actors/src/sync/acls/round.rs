@@ -29,8 +29,8 @@ use super::read::{AclSnapshot, own_principals, principals_of_others, read_both, 
 use super::writer::{AclWriter, record_changes, rejections};
 use super::{ACLS_PER_REQUEST, AclSync, AclWrite, subject};
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// The delay before a rejected ACL is retried. Each attempt costs two catalog commands.
 const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(60);

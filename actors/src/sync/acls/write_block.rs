@@ -18,11 +18,11 @@ use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
 use super::attempt::Attempt;
-use super::authorizers::KnownRules;
 use super::patterns::withdraw_for_all_links;
 use super::read::connect;
 use super::writer::rejections;
 use super::{ACLS_PER_REQUEST, read_only};
+use crate::sync::known_rules::KnownRules;
 
 /// The first pause before a broker is asked for a change. It needs some milliseconds to learn of it from the controller.
 const READ_BACK_PAUSE: Duration = Duration::from_millis(20);

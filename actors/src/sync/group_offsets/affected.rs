@@ -18,10 +18,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::coordinators;
 use super::findings::{GroupsByTopic, WITHOUT_OFFSET};
-use super::read::{self, REQUESTS_MAX, Side, Wanted};
+use super::read::{self, REQUESTS_MAX, Wanted};
 use super::requests::Requests;
 use super::scan::GroupScan;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// The synced groups that consume each source topic, or the reason why they are not known.
 type Consumers = Result<GroupsByTopic, String>;

@@ -13,8 +13,9 @@ use tokio::time::{Instant, timeout_at};
 
 use super::affected::{first_error, not_checked, within};
 use super::findings::GroupsByTopic;
-use super::read::{self, Side, Wanted};
+use super::read::{self, Wanted};
 use super::scan::GroupScan;
+use crate::sync::side::Side;
 
 const NOT_COMPARED: &str = "another client has replaced synced offsets at the destination, so these groups would \
      continue from its commits, and may skip records";

@@ -23,11 +23,12 @@ use tokio::time::Instant;
 
 use super::cache::RENEW_INTERVAL;
 use super::findings::{Findings, GroupsByTopic};
-use super::read::{self, REQUESTS_MAX, Side, Wanted};
+use super::read::{self, REQUESTS_MAX, Wanted};
 use super::scan::GroupScan;
 use super::{OffsetSyncContext, write};
 use crate::sync::permit;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 const DETAIL: &str =
     "the offset sync cannot copy the positions of these groups from the mirror to the source topic";

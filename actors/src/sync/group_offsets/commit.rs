@@ -20,20 +20,15 @@ use offset_rules::plan::{self, CommitPlan, Rules, Targets};
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 use tokio::time::Instant;
 
-use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, group_error};
+use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, group_error};
 use super::requests::{Fetched, Requests};
 use super::{OffsetSyncContext, write};
+use crate::sync::group_errors::IN_USE;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 use crate::sync::{ExpectedProducers, SyncWriter};
 
 pub use super::job::{GroupCommitError, GroupJob, GroupResult, GroupWork, StopWork};
-
-/// The error codes that show that a group is in use. While a group has members, a commit by a non-member gets
-/// ILLEGAL_GENERATION (22), UNKNOWN_MEMBER_ID (25), REBALANCE_IN_PROGRESS (27) or STALE_MEMBER_EPOCH (113,
-/// KIP-848). A read gets UNSTABLE_OFFSET_COMMIT (88) while a transaction is about to commit offsets for the
-/// group.
-pub const IN_USE: [ErrorCode; 5] =
-    [ErrorCode(22), ErrorCode(25), ErrorCode(27), ErrorCode(88), ErrorCode(113)];
 
 const OFFSET_METADATA_TOO_LARGE: ErrorCode = ErrorCode(12);
 

@@ -17,11 +17,13 @@ use settings::filters::Filters;
 use tokio::time::{Instant, sleep};
 
 use super::commit::{self, GroupCommitError, GroupJob, GroupResult, GroupWork};
-use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, Side, group_error};
+use super::read::{GROUPS_PER_REQUEST, group_error};
 use super::{OffsetSyncContext, coordinators, with_group};
 use crate::sync::SyncWriter;
 use crate::sync::context::LinkContext;
+use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 const PENDING_RETRY: Duration = Duration::from_millis(30);
 const PENDING_MAX: Duration = Duration::from_secs(10);

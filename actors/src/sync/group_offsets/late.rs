@@ -20,10 +20,11 @@ use offset_rules::plan::Targets;
 
 use super::affected::consumers_among;
 use super::ordered::lagging_mirror;
-use super::read::{self, Side, Wanted};
+use super::read::{self, Wanted};
 use super::report::unreachable;
 use super::reset::{commit, destination_error, fetch};
 use super::share_groups;
+use crate::sync::side::Side;
 use crate::sync::{permit, problems};
 
 #[derive(Debug, Default)]

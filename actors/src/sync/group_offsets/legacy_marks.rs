@@ -20,11 +20,12 @@ use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
-use super::read::{self, Side};
+use super::read;
 use super::requests::Requests;
 use super::scan::GroupScan;
 use crate::sync::SyncWriter;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// The shortest time between two sweeps. It doubles after each sweep that leaves work.
 const RETRY: ExponentialBackoff =

@@ -36,6 +36,7 @@
 //! - [`report`]: compares the offsets of both clusters on request.
 //! - [`late`]: brings a group forward on promoted topics, on request.
 //! - [`reset`]: makes a group that is ahead follow the source again.
+//! - [`restored_offsets`]: puts back the offsets of a topic that a restore has deleted.
 //! - `stop_record`: records the offsets of stopping topics.
 //! - `revert`: undoes the commits that groups have made at the destination since a stop.
 
@@ -60,6 +61,7 @@ mod removal;
 pub mod report;
 mod requests;
 pub mod reset;
+pub mod restored_offsets;
 pub(crate) mod revert;
 mod round;
 mod scan;
@@ -68,7 +70,7 @@ mod stop_record;
 pub mod stopped;
 pub(crate) mod task;
 mod unsynced;
-pub(super) mod write;
+mod write;
 
 use std::sync::Arc;
 
@@ -88,8 +90,6 @@ use self::commit::MakeGate;
 use super::context::LinkContext;
 use super::locks::SyncLocks;
 use super::{ExpectedProducers, SyncWriter};
-
-pub(super) use self::commit::IN_USE;
 
 /// The task name that users see.
 pub const TASK: &str = "ConsumerOffsetSync";

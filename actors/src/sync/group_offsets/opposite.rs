@@ -22,10 +22,11 @@ use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::findings::Findings;
-use super::read::{self, Side, Wanted};
+use super::read::{self, Wanted};
 use super::report::{self, OffsetState, OutOfSyncOffset};
 use super::scan::GroupScan;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const INTERVAL_DURING_OPERATION: Duration = Duration::from_secs(300);

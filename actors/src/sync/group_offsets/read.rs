@@ -2,7 +2,6 @@
 //! end offsets. Anything that cannot be read is skipped and reported as an error.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 
 use catalog::{MirrorTopic, TopicId};
@@ -19,35 +18,13 @@ use offset_rules::plan::MirrorRange;
 use super::coordinators::{self, Listing};
 use super::requests::{Fetched, Requests};
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// The number of groups in a request that must be small, or whose result must be used at once.
 pub const GROUPS_PER_REQUEST: usize = 20;
 
 /// The maximum number of requests in flight.
 pub const REQUESTS_MAX: usize = 16;
-
-pub const GROUP_ID_NOT_FOUND: ErrorCode = ErrorCode(69);
-
-#[derive(Clone, Copy, Debug)]
-pub enum Side {
-    Source,
-    Destination,
-}
-
-impl Side {
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Source => "source",
-            Self::Destination => "destination",
-        }
-    }
-}
-
-impl fmt::Display for Side {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
 
 /// Fetches the metadata of both clusters, and returns it with the mirrors whose topic ids are unchanged.
 /// Offsets are committed by topic name, so a recreated topic must be left out.

@@ -21,10 +21,11 @@ use offset_rules::plan::{self, Author, Rules, Targets};
 use offset_rules::settings::OffsetSettings;
 use settings::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_ENABLE};
 
-use super::read::{self, Side, Wanted};
+use super::read::{self, Wanted};
 use super::scan::GroupScan;
 use super::{obsolete, opposite, share_groups};
 use crate::sync::problems;
+use crate::sync::side::Side;
 
 /// The maximum number of out-of-sync partitions that a report lists.
 pub(super) const ROWS_MAX: usize = 1_000;

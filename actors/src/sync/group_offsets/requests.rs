@@ -8,7 +8,8 @@ use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
 use kafka::{Client, Connection, Error, ErrorCode, Metadata};
 use tokio::time::timeout;
 
-use super::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX};
+use super::read::{GROUPS_PER_REQUEST, REQUESTS_MAX};
+use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
 
 /// Leaves the time limit to the client's request timeout.
 pub const CLIENT_LIMIT: Duration = Duration::MAX;

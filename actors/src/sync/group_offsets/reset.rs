@@ -20,10 +20,11 @@ use offset_rules::plan::{self, Targets, original};
 use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 
-use super::commit::IN_USE;
-use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
+use super::read::{self, Wanted};
 use super::report::{mirrors, settings, unreachable};
 use super::{share_groups, write};
+use crate::sync::group_errors::{GROUP_ID_NOT_FOUND, IN_USE};
+use crate::sync::side::Side;
 use crate::sync::{ExpectedProducers, permit, problems};
 
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they

@@ -16,14 +16,15 @@ use offset_rules::revert::{RevertFacts, RevertPlan};
 use offset_rules::settings::OffsetSettings;
 
 use super::affected::{first_error, members};
-use super::commit::IN_USE;
 use super::findings::GroupsByTopic;
-use super::read::{self, REQUESTS_MAX, Side, Wanted};
+use super::read::{self, REQUESTS_MAX, Wanted};
 use super::scan::GroupScan;
 use super::share_groups::revert::{ShareRevert, awaited};
 use super::write;
+use crate::sync::group_errors::IN_USE;
+use crate::sync::group_offsets::restored_offsets::{Groups, groups_of_topics};
 use crate::sync::problems::{self, Request};
-use crate::sync::restored_offsets::{Groups, groups_of_topics};
+use crate::sync::side::Side;
 
 /// The destination's groups in some of a link's topics.
 pub(crate) struct DestinationGroups {

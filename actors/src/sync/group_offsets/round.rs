@@ -17,10 +17,11 @@ use tokio::time::Instant;
 use super::cache::GroupCache;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::findings::Findings;
-use super::read::{self, ClusterGroups, Side};
+use super::read::{self, ClusterGroups};
 use super::{OffsetSyncContext, removal};
 use crate::sync::ExpectedProducers;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 pub struct RoundOutcome {
     pub found: Findings,

@@ -12,8 +12,9 @@ use kafka::{Client, Metadata};
 use tokio::time::Instant;
 
 use super::coordinators::{self, Listing};
-use super::read::{self, ClusterGroups, Side};
+use super::read::{self, ClusterGroups};
 use super::requests::{CLIENT_LIMIT, Requests};
+use crate::sync::side::Side;
 
 /// The time in which every unrelated group gets its turn.
 const ROTATION: Duration = Duration::from_secs(20);

@@ -10,9 +10,9 @@ use data_path::clusters::preflight_error::PreflightError;
 use data_path::status::problem::Problem;
 use futures_util::future::BoxFuture;
 
-use super::read::Side;
 use super::report::{IN_SYNC_MAX, settings};
 use super::scan::GroupScan;
+use crate::sync::side::Side;
 
 /// # Errors
 /// Returns an error if the destination does not respond, or if the link does not sync offsets.

@@ -15,12 +15,13 @@ use offset_rules::coverage::{Coverage, UnsyncedOffsets};
 use offset_rules::settings::OffsetSettings;
 
 use super::coordinators::{self, Listing};
-use super::read::{self, Side};
+use super::read;
 use super::record_risks;
 use super::requests::GROUPS_PER_BULK_REQUEST;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
 use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
 
 /// With this pause between checks, the risk appears about as soon as those of the other tasks.
 const PAUSE: Duration = Duration::from_secs(5);

@@ -9,8 +9,8 @@ use kafka::api::topics::TopicAdminError;
 use kafka::{Error, ErrorCode};
 use settings::link_keys::{ACL_FILTERS, ACL_SYNC_ENABLE};
 
-use crate::sync::group_offsets::IN_USE;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::group_errors::IN_USE;
+use crate::sync::side::Side;
 
 /// What a task asked of a cluster. The same error code calls for another grant in each case.
 #[derive(Clone, Copy, Debug)]

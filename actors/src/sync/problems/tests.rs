@@ -4,7 +4,7 @@ use data_path::status::problem::ProblemKind::*;
 use kafka::{Error, ErrorCode};
 
 use super::*;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 
 #[test]
 fn the_errors_of_the_link_are_joined_once_each_under_the_first_kind() {

@@ -12,16 +12,16 @@ use data_path::config::topic::{Changes, Values, explicit_held_values};
 use data_path::support::concurrency::together;
 use tokio::time::timeout;
 
-use super::check::{ReadTopics, TopicChecker};
+use super::check::{ReadTopics, TopicChecker, TopicState};
 use super::findings::NextStep;
 use super::outcome::ConfigSyncOutcome;
-use super::read::{self, TopicState, describe_topics};
+use super::read::{self, describe_topics};
 use super::{
     ConfigPair, ConfigSyncRound, Configs, TOPICS_PER_REQUEST, extra_partitions_error, unknown_keys_error,
 };
 use crate::sync::SyncWriter;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems;
+use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, StopSet};
 use crate::sync::wait::Wait;
 

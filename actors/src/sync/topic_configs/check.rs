@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::risks::RiskKind;
-use catalog::topic_checks::TopicCheck;
+use catalog::topic_checks::{TopicCheck, TopicLayout};
 use catalog::{Action, Catalog, Feature, Link, LinkId, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::topic_partition;
@@ -13,11 +13,13 @@ use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::config::topic::{self, explicit_held_values, overrides};
 use data_path::support::catalog_port::CatalogPort;
 
+use super::Configs;
 use super::findings::{self, NextStep, Reading};
-use super::read::TopicState;
 
 /// The time limit for reading log starts. A failover can wait for it, and a later check tries again.
 const LOG_STARTS_LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) type TopicState = (Configs, TopicLayout);
 
 /// The topics of one mirror, as they were read.
 pub(super) struct ReadTopics<'a> {

@@ -23,10 +23,10 @@ use super::{
     describe_topics,
 };
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::is_synced_by;
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
 
 /// The pause before the next look at the catalog. It merges the updates of a topic's partitions into one round.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::topic_checks::TopicLayout;
 use catalog::{Catalog, LinkId, MirrorTopic, TopicId};
 use data_path::clusters::log_offsets::Unreadable;
 use data_path::clusters::temporary_cleanup_policy;
@@ -16,9 +15,8 @@ use settings::topic::ALWAYS;
 use tokio::time::Instant;
 
 use super::Configs;
-use super::check::{ReadTopics, TopicChecker};
+use super::check::{ReadTopics, TopicChecker, TopicState};
 
-pub(super) type TopicState = (Configs, TopicLayout);
 pub(super) type TopicResult = Result<TopicState, Problem>;
 
 /// Returns the keys to read for a link that syncs `include`.

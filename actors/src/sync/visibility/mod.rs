@@ -23,10 +23,10 @@ use settings::filters::Filters;
 use tokio::time::{Instant, timeout_at};
 
 use self::probe::Probe;
-pub(crate) use self::probe::ProbeMemory;
 pub use self::probe::refused_groups;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
+use crate::sync::known_rules::ProbeMemory;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// With this pause, a revoked grant shows about as soon as the risks of the other tasks.

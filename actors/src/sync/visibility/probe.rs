@@ -9,12 +9,11 @@ use kafka::api::groups::{self, OffsetQuery};
 use kafka::authorizer::Resource;
 use kafka::authorizer::inquiry::Usage;
 use kafka::{Client, Connection, Error, ErrorCode};
-use parking_lot::Mutex;
 use settings::filters::Filters;
 
-use crate::sync::acls::authorizers::KnownRules;
 use crate::sync::acls::read::connect;
-use crate::sync::group_offsets::read::GROUP_ID_NOT_FOUND;
+use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
+use crate::sync::known_rules::ProbeMemory;
 
 /// This many names make a request of about 125 KB at most.
 const NAMES_PER_REQUEST: usize = 500;
@@ -27,15 +26,6 @@ pub struct Probed {
     pub hidden: Vec<Resource>,
     /// The number of ACLs that the broker had to list.
     pub acls_listed: usize,
-}
-
-/// What the probes of a link remember.
-#[derive(Default)]
-pub struct ProbeMemory {
-    /// The ACL sync has its own copy, because it derives the rules from more ACLs.
-    rules: KnownRules,
-    /// The ACLs behind the last refusals. Their names are probed again, even if the ACLs have become unreadable.
-    hiding: Mutex<BTreeSet<Acl>>,
 }
 
 pub struct Probe<'a> {

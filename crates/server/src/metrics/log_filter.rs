@@ -30,11 +30,12 @@ const PARTS: [&str; 18] = [
 ];
 
 /// The log targets of released versions, each with a place where its code is now.
-const MOVED: [(&str, &str); 8] = [
+const MOVED: [(&str, &str); 9] = [
     ("actors", "data_path"),
     ("actors", "offset_rules"),
     ("actors::cuts::staging", "data_path::staging"),
     ("actors::fleet::lease", "data_path::lease"),
+    ("actors::sync::restored_offsets", "actors::sync::group_offsets::restored_offsets"),
     ("lockstep", "operations"),
     ("lockstep", "server"),
     ("lockstep::operations", "operations::actions"),

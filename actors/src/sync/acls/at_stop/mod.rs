@@ -35,7 +35,7 @@ use super::patterns::{self, Arrival};
 use super::read::{connect, own_principals};
 use super::{AclWrite, OPTIONAL_READ_LIMIT, read_back};
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, StepOutcome, StopSet};
 use crate::sync::wait::Wait;
 

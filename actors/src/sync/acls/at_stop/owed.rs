@@ -17,8 +17,8 @@ use super::destination::Destination;
 use super::link_and_settings;
 use crate::sync::acls::attempt::{Attempt, Failure};
 use crate::sync::acls::{patterns, read_only};
-use crate::sync::group_offsets::read::Side;
 use crate::sync::permit;
+use crate::sync::side::Side;
 use crate::sync::stop_set::FinishSet;
 use crate::sync::wait::Wait;
 

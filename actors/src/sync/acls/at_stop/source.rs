@@ -18,7 +18,7 @@ use crate::sync::acls::attempt::{Failure, within};
 use crate::sync::acls::authorizers::knows_ranges;
 use crate::sync::acls::read::{read, read_topics};
 use crate::sync::acls::writer::record_changes;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 use crate::sync::stop_set::{ByTopic, StopSet};
 
 /// Brings the catalog's record of the topics' ACLs up to date, so that any node can finish the stop without the source.

@@ -1,6 +1,6 @@
 //! Creates the write patterns that cover no mirror any more.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,52 +18,20 @@ use kafka::api::topics;
 use kafka::authorizer::{Authorizer, host, inquiry};
 use kafka::net::connection::Gate;
 use kafka::{Client, Connection};
-use parking_lot::Mutex;
-use tokio::time::Instant;
 
 use super::topic_names;
 use crate::sync::acls::attempt::{Attempt, Failure, within};
-use crate::sync::acls::authorizers::KnownRules;
 use crate::sync::acls::read::read;
 use crate::sync::acls::{ACLS_PER_REQUEST, OPTIONAL_READ_LIMIT};
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::known_rules::KnownRules;
 use crate::sync::permit;
+use crate::sync::ready_mirrors::fenced_at_ms;
+use crate::sync::side::Side;
 
 /// A topic waits at most this long for other fenced mirrors, and only if that saves more than one request full of
 /// literal copies. Writing those would take about as long.
 const SHARED_WAIT_MAX: Duration = Duration::from_secs(3);
-
-/// The link's fenced mirrors whose stop on this node has reached its grants.
-#[derive(Default)]
-pub struct ReadyMirrors(Mutex<BTreeMap<Arc<str>, Ready>>);
-
-#[derive(Clone, Copy)]
-struct Ready {
-    /// This time distinguishes the stop from a later stop of the same topic.
-    fenced_at_ms: i64,
-    since: Instant,
-}
-
-fn fenced_at_ms(mirror: &MirrorTopic) -> Option<i64> {
-    if mirror.status == MirrorStatus::Stopped { None } else { mirror.stop.as_ref()?.fenced_at_ms }
-}
-
-impl ReadyMirrors {
-    /// Adds the mirrors, and returns all that are ready.
-    fn add(&self, link: &Link, mirrors: &[&MirrorTopic]) -> BTreeMap<Arc<str>, Ready> {
-        let mut all = self.0.lock();
-        all.retain(|name, ready| {
-            link.mirrors.get(name).and_then(|mirror| fenced_at_ms(mirror)) == Some(ready.fenced_at_ms)
-        });
-        for mirror in mirrors {
-            if let Some(fenced_at_ms) = fenced_at_ms(mirror) {
-                all.entry(mirror.name.clone()).or_insert(Ready { fenced_at_ms, since: Instant::now() });
-            }
-        }
-        all.clone()
-    }
-}
 
 pub struct Wanted<'a> {
     pub patterns: BTreeSet<Acl>,

@@ -26,9 +26,8 @@ use tokio::time::Instant;
 use super::attempt::{Attempt, Failure, within};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 
-pub(crate) use self::arrival::ReadyMirrors;
 pub use self::arrival::forecast;
 pub(super) use self::arrival::{Arrival, Wanted, create_at_stop, failover_remarks};
 pub(super) use self::withdrawal::withdraw_for_all_links;

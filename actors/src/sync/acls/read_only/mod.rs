@@ -23,12 +23,12 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Connection, Error};
 
 use super::attempt::{Attempt, Failure, check_all, within};
-use super::authorizers::KnownRules;
 use super::read::{connect, read_topics};
 use super::{ACLS_PER_REQUEST, AclWrite};
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::known_rules::KnownRules;
 use crate::sync::permit;
+use crate::sync::side::Side;
 
 /// A plan is shown without this check if the destination is slower.
 const PREVIEW_LIMIT: Duration = Duration::from_secs(10);

@@ -21,10 +21,11 @@ use crate::sync::group_offsets::commit::{
     self, GroupCommitError, GroupJob, GroupResult, GroupWork, MakeGate, StopWork,
 };
 use crate::sync::group_offsets::ordered::OrderedOffsets;
-use crate::sync::group_offsets::read::{self, Side};
+use crate::sync::group_offsets::read;
 use crate::sync::group_offsets::requests::{CLIENT_LIMIT, Requests};
 use crate::sync::group_offsets::scan::GroupScan;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 use crate::sync::stop_set::StopSet;
 use crate::sync::wait::Wait;
 

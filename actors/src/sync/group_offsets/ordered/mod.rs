@@ -25,8 +25,8 @@ use tokio::time::Instant;
 use self::readings::{Observation, Readings, are_memberships_settled};
 use super::OffsetSyncContext;
 use super::findings::Findings;
-use super::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 /// Offsets that are held back for longer are reported, and delay a promotion.
 const USUAL_WAIT_MAX: Duration = Duration::from_secs(7);

@@ -16,8 +16,10 @@ use kafka::{Client, Connection, Error, ErrorCode};
 use offset_rules::share::{GroupProgress, Progress};
 
 use super::unsynced::{Reason, Unsynced};
+use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
 use crate::sync::group_offsets::coordinators;
-use crate::sync::group_offsets::read::{GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side};
+use crate::sync::group_offsets::read::{GROUPS_PER_REQUEST, REQUESTS_MAX};
+use crate::sync::side::Side;
 
 pub type Groups = BTreeMap<String, GroupProgress>;
 pub type TopicIds = BTreeMap<Arc<str>, TopicId>;

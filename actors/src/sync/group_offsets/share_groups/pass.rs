@@ -21,7 +21,8 @@ use super::unsynced::{Reason, Unsynced};
 use crate::sync::group_offsets::OffsetSyncContext;
 use crate::sync::group_offsets::commit::MakeGate;
 use crate::sync::group_offsets::ordered::OrderedOffsets;
-use crate::sync::group_offsets::read::{self, REQUESTS_MAX, Side};
+use crate::sync::group_offsets::read::{self, REQUESTS_MAX};
+use crate::sync::side::Side;
 
 /// The mirror partitions of each source partition.
 pub type Ranges = BTreeMap<TopicPartition, Vec<MirrorRange>>;

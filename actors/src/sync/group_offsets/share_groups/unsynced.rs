@@ -9,7 +9,8 @@ use data_path::status::problem::stored::SHARE_GROUPS;
 use kafka::{Error, ErrorCode};
 use offset_rules::kept;
 
-use crate::sync::group_offsets::read::{GROUP_ID_NOT_FOUND, Side};
+use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
+use crate::sync::side::Side;
 
 const UNSUPPORTED_VERSION: ErrorCode = ErrorCode(35);
 const NON_EMPTY_GROUP: ErrorCode = ErrorCode(68);

@@ -22,12 +22,12 @@ use offset_rules::restored::{RestoreStep, next_step};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
-use super::context::LinkContext;
-use super::group_offsets::read::{self, Side};
-use super::group_offsets::{coordinators, write};
-use super::problems::{self, Request};
-use super::runner::{LinkTask, Schedule};
-use super::{SyncWriter, is_synced_by};
+use super::{coordinators, read, write};
+use crate::sync::context::LinkContext;
+use crate::sync::problems::{self, Request};
+use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
+use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see while offsets are pending.
 pub const TASK: &str = "RestoreGroupOffsets";
