@@ -29,7 +29,7 @@ use kafka::{Error, Metadata};
 use settings::link_keys::{LOG_START_SYNC_ENABLE, PURGE_SYNC_ENABLE};
 
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read;
+use crate::sync::group_offsets::requests::read;
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::side::Side;

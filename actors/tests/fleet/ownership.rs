@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use actors::sync::group_offsets::reset::reset;
+use actors::sync::group_offsets::commands::reset::reset;
 use broker::{Caller, Committed, Committer, Fault, InterceptorId};
 use catalog::link_operation::OperationRequest;
 use catalog::ownership::RECORD_PREFIX;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::group_offsets::restored_offsets;
+use actors::sync::group_offsets::rounds::restored_offsets;
 use actors::sync::{acls, group_offsets};
 use api_model::{ErrorRow, LagRow, Problem, ProblemKind, Subject};
 use catalog::schemas::{FEW_IDS_LEFT, SchemaReport};

@@ -118,8 +118,11 @@ fn the_modules_of_a_partition_have_no_cycle() {
 #[test]
 fn the_syncs_have_no_cycle() {
     assert_no_cycle("actors/src", &["sync"]);
-    for parent in ["acls", "topic_configs"] {
+    for parent in ["acls", "group_offsets", "topic_configs"] {
         assert_no_cycle("actors/src", &["sync", parent]);
+    }
+    for parent in ["commands", "requests", "rounds", "share_groups", "stops"] {
+        assert_no_cycle("actors/src", &["sync", "group_offsets", parent]);
     }
 }
 

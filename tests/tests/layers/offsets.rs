@@ -16,5 +16,5 @@ fn one_file_of_actors_commits_offsets() {
     }
     let mut files = imports::files(src.clone());
     files.retain(|file| commits(&read(file)));
-    assert_eq!(files, [src.join("sync/group_offsets/write.rs")]);
+    assert_eq!(files, [src.join("sync/group_offsets/requests/write.rs")]);
 }

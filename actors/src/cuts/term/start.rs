@@ -24,7 +24,7 @@ use settings::filters::Filters;
 use super::{HeldPartition, HeldPartitions, Term, held_partitions};
 use crate::cuts::context::Context;
 use crate::cuts::plan::{Commit, Planner};
-use crate::sync::group_offsets::cut::stable_offsets;
+use crate::sync::group_offsets::stops::cut::stable_offsets;
 
 impl HeldPartition {
     fn sealed(&self) -> Option<&SealedPartition> {

@@ -23,7 +23,7 @@ use crate::lifecycle::start_offset;
 use crate::sync::acls::patterns::withdraw_before_mirroring;
 use crate::sync::acls::read_only::close_before_mirroring;
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::revert::DestinationGroups;
+use crate::sync::group_offsets::stops::revert::DestinationGroups;
 use crate::sync::set_up_wait::SetUpWait;
 use crate::sync::wait::Wait;
 

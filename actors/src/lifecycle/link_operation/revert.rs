@@ -13,7 +13,7 @@ use super::{TASK, set_remark};
 use crate::lifecycle::preflight::failback::whole_link::submit;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::revert::AwaitedPositions;
+use crate::sync::group_offsets::stops::revert::AwaitedPositions;
 
 /// The wait is limited, because a write block at the source lasts until its end. It allows for a change of coordinator.
 const WAIT_MAX: Duration = Duration::from_secs(60);

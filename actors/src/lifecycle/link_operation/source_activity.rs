@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::at_stop::consumers_among;
+use crate::sync::group_offsets::stops::consumers_among;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The task is listed only while it cannot read the source.

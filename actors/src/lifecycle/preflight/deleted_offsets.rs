@@ -13,7 +13,7 @@ use kafka::Client;
 use offset_rules::restored::{ResumeRange, offsets_to_keep};
 
 use super::{MirrorPlan, PreflightError};
-use crate::sync::group_offsets::restored_offsets::{Groups, groups_of_topics};
+use crate::sync::group_offsets::rounds::restored_offsets::{Groups, groups_of_topics};
 
 /// The time limit for reading all groups. It is below the API's limit for planning a topic.
 const READ_TIMEOUT: Duration = Duration::from_secs(12);

@@ -13,8 +13,8 @@ use kafka::Client;
 use kafka::api::acls::{self, AclQuery, ResourceType};
 use tokio::time::timeout;
 
-use crate::sync::group_offsets::at_stop::consumers_among;
-use crate::sync::group_offsets::read;
+use crate::sync::group_offsets::requests::read;
+use crate::sync::group_offsets::stops::consumers_among;
 use crate::sync::problems;
 use crate::sync::side::Side;
 

@@ -23,7 +23,7 @@ pub(super) async fn read_source(
     let (configs, acls, offsets) = tokio::join!(
         Box::pin(topic_configs::at_stop::sync_before_fence(&set)),
         Box::pin(acls::at_stop::read_before_fence(&set)),
-        Box::pin(group_offsets::at_stop::read_before_fence(&set)),
+        Box::pin(group_offsets::stops::read_before_fence(&set)),
     );
     let mut owed = Vec::new();
     for mirror in mirrors {

@@ -16,7 +16,7 @@ use kafka::{Client, TopicMetadata};
 use offset_rules::settings::OffsetSettings;
 
 use super::log_ends::LogEndReading;
-use crate::sync::group_offsets::coordinators;
+use crate::sync::group_offsets::requests::coordinators;
 use crate::sync::side::Side;
 use crate::sync::wait::Wait;
 

@@ -71,7 +71,7 @@ impl LinkTask for StopFinisher {
         if set.topics.iter().all(|(topic, steps)| *steps == pending[topic].steps) {
             tokio::select! {
                 biased;
-                result = Box::pin(group_offsets::at_stop::finish(&mut set, &mut repaired)) => results.push(result),
+                result = Box::pin(group_offsets::stops::finish(&mut set, &mut repaired)) => results.push(result),
                 true = records_change(context, &applied.catalog) => {}
             }
         }

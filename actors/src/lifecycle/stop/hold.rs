@@ -19,7 +19,7 @@ use super::catch_up::QUIET;
 use super::promotion::Promotion;
 use super::unread::KnownBacklogs;
 use crate::lifecycle::link_operation::{TASK, set_remark};
-use crate::sync::group_offsets::at_stop::backlogs;
+use crate::sync::group_offsets::stops::backlogs;
 use crate::sync::wait::Wait;
 
 pub(crate) fn is_held(link: &Link) -> bool {

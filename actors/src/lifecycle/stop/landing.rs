@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{is_stopped_by, record, stop_gate};
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::cut::commit_sealed;
+use crate::sync::group_offsets::stops::cut::commit_sealed;
 use crate::sync::side::Side;
 use crate::sync::wait::Wait;
 

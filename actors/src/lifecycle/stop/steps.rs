@@ -46,7 +46,7 @@ pub(super) async fn attempt(
             drop(context.locks.sync_writes().write().await);
             let ends =
                 topics.iter().map(|topic| (topic.mirror.name.clone(), topic.fenced.ends.clone())).collect();
-            Box::pin(group_offsets::at_stop::write(&set, &ends)).await
+            Box::pin(group_offsets::stops::write(&set, &ends)).await
         }
         Step::Configs => Box::pin(configs::write(&set)).await,
         Step::Acls => Box::pin(acls::at_stop::write(&set)).await,

@@ -15,7 +15,7 @@ use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use offset_rules::settings::OffsetSettings;
 
-use crate::sync::group_offsets::at_stop::{Backlog, backlogs};
+use crate::sync::group_offsets::stops::{Backlog, backlogs};
 
 /// The maximum number of fetches in flight.
 const READS_MAX: usize = 16;

@@ -25,7 +25,7 @@ use crate::sync::acls::task::AclTask;
 use crate::sync::context::LinkContext;
 use crate::sync::early_deletions::EarlyDeletionWatch;
 use crate::sync::group_offsets;
-use crate::sync::group_offsets::restored_offsets::OffsetRestore;
+use crate::sync::group_offsets::rounds::restored_offsets::OffsetRestore;
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::LogStartSync;
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
@@ -58,7 +58,7 @@ impl LinkContext {
     pub(super) fn syncs(&self) -> Vec<TaskSpec> {
         vec![
             self.listed(topic_configs::TASK, topic_configs::task::run),
-            self.listed(group_offsets::TASK, group_offsets::task::run),
+            self.listed(group_offsets::TASK, group_offsets::rounds::task::run),
             self.rounds(|_| AclTask::default()),
             self.rounds(|_| ReadOnlyTask::default()),
             self.rounds(AutoCreate::new),

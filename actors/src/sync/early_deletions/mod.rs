@@ -27,7 +27,7 @@ use self::decision::Retention;
 use self::evidence::EvidenceReader;
 use self::first_starts::FirstStarts;
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read;
+use crate::sync::group_offsets::requests::read;
 use crate::sync::is_checked_by;
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;

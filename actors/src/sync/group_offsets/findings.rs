@@ -7,11 +7,9 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorTopic};
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
-use offset_rules::plan::Author;
 use offset_rules::{kept, moved};
 
 use super::OffsetSyncContext;
-use super::cache::CachedGroup;
 use super::obsolete::{self, ObsoleteOffsets};
 use crate::sync::problems;
 
@@ -75,42 +73,6 @@ impl Findings {
                 |groups: &BTreeSet<String>| ObservedRisk { groups: groups.iter().collect(), ..rate(groups) };
             RiskChange::of_mirror(mirror, kind, groups.get(&mirror.name).map(risk))
         }));
-    }
-
-    /// Adds the groups that the source has. `mirrors` are those that were read, and may therefore lose their risk.
-    pub fn add_groups<'a>(
-        &mut self,
-        groups: impl Iterator<Item = (&'a String, &'a CachedGroup)>,
-        mirrors: &[&Arc<MirrorTopic>],
-    ) {
-        let mut missing = GroupsByTopic::new();
-        for (group, known) in groups {
-            if let Some(remark) = kept::remark(&known.kept) {
-                self.add_remark(group, remark);
-                self.states.ahead.insert(group.clone());
-            }
-            for kept in &known.kept {
-                if kept.author == Author::Unknown && !kept.is_metadata_only {
-                    self.unknown_ahead.entry(kept.partition.topic.clone()).or_default().insert(group.clone());
-                }
-            }
-            if let Some(remark) = kept::behind(&known.behind) {
-                self.add_remark(group, remark);
-                self.states.behind.insert(group.clone());
-            }
-            if known.in_use_at.is_some() {
-                let message = "has members at the destination, so its offsets are not synced: stop those consumers, or \
-                     exclude the group to let it continue from its current offsets";
-                self.problems.push(Problem::of_group(ProblemKind::GroupInUse, group, message));
-            }
-            for topic in &known.missing {
-                missing.entry(topic.clone()).or_default().insert(group.clone());
-            }
-        }
-        let is_complete = self.is_complete();
-        let known =
-            mirrors.iter().copied().filter(|mirror| is_complete || missing.contains_key(&mirror.name));
-        self.set_risk(known, RiskKind::GroupWithoutOffset, WITHOUT_OFFSET, &missing);
     }
 
     /// Must follow [`Self::add_groups`], because the offsets that are ahead share this risk.

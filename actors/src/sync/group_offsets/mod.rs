@@ -10,67 +10,25 @@
 //!
 //! The crate `offset_rules` decides what to commit. The modules here read and write:
 //!
-//! - `task`: schedules the rounds.
-//! - `round`: syncs all groups once.
-//! - `ordered`: holds offsets back until the link's mirrors have passed them.
-//! - `cut`: reads and commits the offsets of consistent cuts.
-//! - `commit`: reads and commits groups at the destination, each of which is a `job`.
-//! - `write`: sends every commit, through a gate.
-//! - `read`: reads groups and log end offsets in bulk.
-//! - `coordinators`: finds the broker to read each group from.
-//! - `requests`: sends many requests to one broker.
-//! - `scan`: limits what rounds read from a cluster with many groups.
+//! - [`commands`]: compares and changes offsets on an operator's request.
+//! - [`stops`]: the steps of a stop, and of its revert.
+//! - [`rounds`]: the periodic work.
 //! - `share_groups`: syncs the start offsets of share groups.
-//! - `cache`: the state of groups between rounds.
+//! - `ordered`: holds offsets back until the link's mirrors have passed them.
+//! - `findings`: the remarks and risks of a round or a stop.
 //! - `obsolete`: finds synced positions that the source no longer has.
-//! - `removal`: removes those of a group that goes on with other topics.
-//! - `back`: copies clients' commits on a mirror to its source topic.
-//! - `opposite`: finds positions on an opposite link's mirrors that do not reach the original.
-//! - `unsynced`: finds offsets of the selected groups that no link syncs.
-//! - `findings`: the remarks and risks of a round.
-//! - [`at_stop`]: the steps of a stop.
-//! - `affected`: finds the groups that a stop affects.
-//! - [`ahead`]: finds other clients' commits for the plan of a failover.
-//! - `maintenance`: the work between rounds.
-//! - `legacy_marks`: replaces the commit metadata of earlier versions.
-//! - [`report`]: compares the offsets of both clusters on request.
-//! - [`late`]: brings a group forward on promoted topics, on request.
-//! - [`reset`]: makes a group that is ahead follow the source again.
-//! - [`restored_offsets`]: puts back the offsets of a topic that a restore has deleted.
-//! - `stop_record`: records the offsets of stopping topics.
-//! - `revert`: undoes the commits that groups have made at the destination since a stop.
+//! - [`comparison`]: the differences between both clusters.
+//! - `requests`: reads groups, and commits their offsets.
 
-mod affected;
-pub mod ahead;
-pub mod at_stop;
-mod back;
-mod cache;
-mod commit;
-pub(crate) mod coordinators;
-pub(crate) mod cut;
+pub mod commands;
+pub mod comparison;
 mod findings;
-mod job;
-pub mod late;
-mod legacy_marks;
-mod maintenance;
 mod obsolete;
-mod opposite;
 mod ordered;
-pub(crate) mod read;
-mod removal;
-pub mod report;
-mod requests;
-pub mod reset;
-pub mod restored_offsets;
-pub(crate) mod revert;
-mod round;
-mod scan;
+pub(crate) mod requests;
+pub mod rounds;
 pub(crate) mod share_groups;
-mod stop_record;
-pub mod stopped;
-pub(crate) mod task;
-mod unsynced;
-mod write;
+pub mod stops;
 
 use std::sync::Arc;
 
@@ -86,7 +44,7 @@ use offset_rules::plan::Author;
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
-use self::commit::MakeGate;
+use self::requests::commit::MakeGate;
 use super::context::LinkContext;
 use super::locks::SyncLocks;
 use super::{ExpectedProducers, SyncWriter};

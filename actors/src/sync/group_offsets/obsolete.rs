@@ -22,7 +22,8 @@ use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
-use super::read::{self, GROUPS_PER_REQUEST, Wanted};
+use super::requests::GROUPS_PER_REQUEST;
+use super::requests::read::{self, Wanted};
 use crate::sync::side::Side;
 
 /// The shortest default of `offsets.retention.minutes` in any version of Kafka.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use actors::lifecycle::preflight::wave::shared;
-use actors::sync::group_offsets::{late, reset};
+use actors::sync::group_offsets::commands::{late, reset};
 use broker::{Acl, TopicConfigs};
 use catalog::link_operation::OperationRequest;
 use catalog::risks::RiskKind;

@@ -4,8 +4,8 @@
 //! commits at the destination. A reset makes the task sync that group again.
 
 use actors::lifecycle::preflight::PreflightError;
-use actors::sync::group_offsets::report::{self, OffsetReport};
-use actors::sync::group_offsets::{late, reset, stopped};
+use actors::sync::group_offsets::commands::{late, report, reset, stopped};
+use actors::sync::group_offsets::comparison::OffsetReport;
 use api_model::{GroupOffsets, LateOffsets, ResetResult};
 use catalog::audit::Change;
 use catalog::events::LinkName;

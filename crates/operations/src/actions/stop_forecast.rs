@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actors::lifecycle::auto_create::forecast::unseen_topics;
 use actors::sync::acls::{denied_writes, patterns};
-use actors::sync::group_offsets::ahead::{self, GroupsAhead};
+use actors::sync::group_offsets::stops::ahead::{self, GroupsAhead};
 use actors::sync::visibility::List;
 use actors::sync::{group_offsets, topic_configs};
 use api_model::states::PartitionState;
@@ -169,7 +169,7 @@ pub async fn observe(
     observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);
     if let Some(kind) = stop {
         observed.risks.extend(
-            group_offsets::at_stop::forecast((&source, &destination), link, mirrors, kind, deadline).await,
+            group_offsets::stops::forecast((&source, &destination), link, mirrors, kind, deadline).await,
         );
     }
     for list in [List::Groups, List::Topics] {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use actors::lifecycle::preflight::{MirrorPlan, PreflightError};
 use actors::sync::acls::preview::AclPreview;
-use actors::sync::group_offsets::report::OffsetReport;
+use actors::sync::group_offsets::comparison::OffsetReport;
 use api_model::{ClientComparison, MirrorRow, RelayRow};
 use assessment::snapshot::{FleetSnapshot, ObservedLink};
 use catalog::{Capabilities, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};

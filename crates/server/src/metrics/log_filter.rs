@@ -30,12 +30,15 @@ const PARTS: [&str; 18] = [
 ];
 
 /// The log targets of released versions, each with a place where its code is now.
-const MOVED: [(&str, &str); 9] = [
+const MOVED: [(&str, &str); 12] = [
     ("actors", "data_path"),
     ("actors", "offset_rules"),
     ("actors::cuts::staging", "data_path::staging"),
     ("actors::fleet::lease", "data_path::lease"),
-    ("actors::sync::restored_offsets", "actors::sync::group_offsets::restored_offsets"),
+    ("actors::sync::group_offsets::maintenance", "actors::sync::group_offsets::rounds::maintenance"),
+    ("actors::sync::group_offsets::removal", "actors::sync::group_offsets::rounds::removal"),
+    ("actors::sync::group_offsets::stop_record", "actors::sync::group_offsets::rounds::stop_record"),
+    ("actors::sync::restored_offsets", "actors::sync::group_offsets::rounds::restored_offsets"),
     ("lockstep", "operations"),
     ("lockstep", "server"),
     ("lockstep::operations", "operations::actions"),
@@ -196,6 +199,11 @@ mod tests {
             ("actors::pipeline=debug", "data_path::pipeline::fetcher", true),
             ("actors::pipeline=debug", "data_path::partition", false),
             ("actors::cuts=debug,actors=warn", "data_path::staging", true),
+            (
+                "actors::sync::restored_offsets=debug",
+                "actors::sync::group_offsets::rounds::restored_offsets",
+                true,
+            ),
             ("data_path=debug,actors=warn", "data_path::lease", true),
         ] {
             let filter = LogFilter::parse(text);

@@ -18,7 +18,7 @@ use tokio::sync::OnceCell;
 use super::{FailbackPlan, FailbackSet};
 use crate::lifecycle::preflight::PreflightError;
 use crate::lifecycle::preflight::deleted_offsets::named_groups;
-use crate::sync::group_offsets::revert::DestinationGroups;
+use crate::sync::group_offsets::stops::revert::DestinationGroups;
 
 /// The time limit for reading the groups of both clusters, which equals that of the other reads for a whole link.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(25);

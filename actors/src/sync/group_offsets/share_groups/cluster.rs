@@ -17,8 +17,7 @@ use offset_rules::share::{GroupProgress, Progress};
 
 use super::unsynced::{Reason, Unsynced};
 use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
-use crate::sync::group_offsets::coordinators;
-use crate::sync::group_offsets::read::{GROUPS_PER_REQUEST, REQUESTS_MAX};
+use crate::sync::group_offsets::requests::{GROUPS_PER_REQUEST, REQUESTS_MAX, coordinators};
 use crate::sync::side::Side;
 
 pub type Groups = BTreeMap<String, GroupProgress>;

@@ -17,10 +17,10 @@ use offset_rules::share::Progress;
 
 use super::cluster::Cluster;
 use super::unsynced::{self, Reason, Unsynced};
-use crate::sync::group_offsets::read;
-use crate::sync::group_offsets::report::{
+use crate::sync::group_offsets::comparison::{
     IN_SYNC_MAX, InSyncOffset, OffsetReport, OffsetState, OutOfSyncOffset, ROWS_MAX, unreachable,
 };
+use crate::sync::group_offsets::requests::read;
 use crate::sync::problems;
 
 /// The source's share groups in both clusters.

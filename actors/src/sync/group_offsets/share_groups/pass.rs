@@ -19,9 +19,9 @@ use tokio::time::Instant;
 use super::cluster::{Cluster, Groups};
 use super::unsynced::{Reason, Unsynced};
 use crate::sync::group_offsets::OffsetSyncContext;
-use crate::sync::group_offsets::commit::MakeGate;
 use crate::sync::group_offsets::ordered::OrderedOffsets;
-use crate::sync::group_offsets::read::{self, REQUESTS_MAX};
+use crate::sync::group_offsets::requests::commit::MakeGate;
+use crate::sync::group_offsets::requests::{REQUESTS_MAX, read};
 use crate::sync::side::Side;
 
 /// The mirror partitions of each source partition.

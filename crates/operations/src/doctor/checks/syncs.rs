@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use access_rules::findings::{AccessFindings, operations};
 use access_rules::meaning::needs;
 use access_rules::settings::AclSettings;
-use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
+use actors::sync::group_offsets::comparison::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::{acls, problems};
 use api_model::Finding;
 use codes::doctor::{Check, Diagnosis};

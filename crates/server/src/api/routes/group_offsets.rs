@@ -1,7 +1,9 @@
 //! Compares and resets the committed offsets of the consumer groups that a link syncs:
 //! `/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets`.
 
-use actors::sync::group_offsets::report::{CommitsBelowStart, InSyncOffset, OffsetReport, OutOfSyncOffset};
+use actors::sync::group_offsets::comparison::{
+    CommitsBelowStart, InSyncOffset, OffsetReport, OutOfSyncOffset,
+};
 use api_model::{
     GroupOffsetRow, GroupOffsets, InStepOffsetRow, LateOffsets, ResetGroup, ResetResult, SyncLateGroup,
 };

@@ -20,11 +20,11 @@ use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_SYNC_BACK_ENABLE;
 use tokio::time::Instant;
 
-use super::OffsetSyncContext;
-use super::findings::Findings;
-use super::read::{self, Wanted};
-use super::report::{self, OffsetState, OutOfSyncOffset};
-use super::scan::GroupScan;
+use crate::sync::group_offsets::OffsetSyncContext;
+use crate::sync::group_offsets::comparison::{self, OffsetState, OutOfSyncOffset};
+use crate::sync::group_offsets::findings::Findings;
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::requests::scan::GroupScan;
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 
@@ -59,7 +59,7 @@ pub async fn compare(
     let mut mirrors = BTreeMap::new();
     for other in catalog.routes().opposite(link) {
         let theirs = OffsetSettings::of(&other.configs).map(Arc::new);
-        for mirror in report::mirrors(other).into_iter().filter(|mirror| mirror.producer.is_some()) {
+        for mirror in comparison::mirrors(other).into_iter().filter(|mirror| mirror.producer.is_some()) {
             mirrors.insert(mirror.name.clone(), (other, theirs.clone(), mirror));
         }
     }

@@ -16,15 +16,9 @@ use kafka::{Client, Error, ErrorCode, Metadata};
 use offset_rules::plan::MirrorRange;
 
 use super::coordinators::{self, Listing};
-use super::requests::{Fetched, Requests};
+use super::{Fetched, REQUESTS_MAX, Requests};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
-
-/// The number of groups in a request that must be small, or whose result must be used at once.
-pub const GROUPS_PER_REQUEST: usize = 20;
-
-/// The maximum number of requests in flight.
-pub const REQUESTS_MAX: usize = 16;
 
 /// Fetches the metadata of both clusters, and returns it with the mirrors whose topic ids are unchanged.
 /// Offsets are committed by topic name, so a recreated topic must be left out.
@@ -55,7 +49,7 @@ pub async fn verify_topics<'a>(
 }
 
 /// The subject of the error is the mirror topic, although it concerns that topic's source.
-pub(super) fn source_mismatch(source: &Metadata, mirror: &MirrorTopic) -> Option<Problem> {
+pub fn source_mismatch(source: &Metadata, mirror: &MirrorTopic) -> Option<Problem> {
     let mismatch = topic_mismatch(source, &mirror.source_topic, mirror.source_topic_id, Side::Source);
     let error = mismatch.or_else(|| suspected_recreation(mirror))?;
     Some(error.about(Subject::Topic(mirror.name.clone())))

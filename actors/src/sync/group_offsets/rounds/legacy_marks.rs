@@ -18,12 +18,11 @@ use runtime::backoff::ExponentialBackoff;
 use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
 
-use super::OffsetSyncContext;
-use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
-use super::read;
-use super::requests::Requests;
-use super::scan::GroupScan;
 use crate::sync::SyncWriter;
+use crate::sync::group_offsets::OffsetSyncContext;
+use crate::sync::group_offsets::requests::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
+use crate::sync::group_offsets::requests::scan::GroupScan;
+use crate::sync::group_offsets::requests::{Requests, read};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 

@@ -16,11 +16,10 @@ use kafka::api::subscriptions::{self, Subscription};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, timeout_at};
 
-use super::coordinators;
-use super::findings::{GroupsByTopic, WITHOUT_OFFSET};
-use super::read::{self, REQUESTS_MAX, Wanted};
-use super::requests::Requests;
-use super::scan::GroupScan;
+use crate::sync::group_offsets::findings::{GroupsByTopic, WITHOUT_OFFSET};
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::requests::scan::GroupScan;
+use crate::sync::group_offsets::requests::{REQUESTS_MAX, Requests, coordinators};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 

@@ -12,8 +12,7 @@ use kafka::client::confirm;
 use kafka::{Client, Error, Metadata};
 use settings::filters::Filters;
 
-use super::read::REQUESTS_MAX;
-use super::requests::Requests;
+use super::{REQUESTS_MAX, Requests};
 
 /// The number of groups in one vote. A broker before Kafka 3.0 needs a request for each, within one time limit.
 const GROUPS_PER_VOTE: usize = 200;

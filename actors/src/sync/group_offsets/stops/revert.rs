@@ -16,13 +16,13 @@ use offset_rules::revert::{RevertFacts, RevertPlan};
 use offset_rules::settings::OffsetSettings;
 
 use super::affected::{first_error, members};
-use super::findings::GroupsByTopic;
-use super::read::{self, REQUESTS_MAX, Wanted};
-use super::scan::GroupScan;
-use super::share_groups::revert::{ShareRevert, awaited};
-use super::write;
 use crate::sync::group_errors::IN_USE;
-use crate::sync::group_offsets::restored_offsets::{Groups, groups_of_topics};
+use crate::sync::group_offsets::findings::GroupsByTopic;
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::requests::scan::GroupScan;
+use crate::sync::group_offsets::requests::{REQUESTS_MAX, write};
+use crate::sync::group_offsets::rounds::restored_offsets::{Groups, groups_of_topics};
+use crate::sync::group_offsets::share_groups::revert::{ShareRevert, awaited};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 

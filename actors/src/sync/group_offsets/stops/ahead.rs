@@ -12,9 +12,9 @@ use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, timeout_at};
 
 use super::affected::{first_error, not_checked, within};
-use super::findings::GroupsByTopic;
-use super::read::{self, Wanted};
-use super::scan::GroupScan;
+use crate::sync::group_offsets::findings::GroupsByTopic;
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::requests::scan::GroupScan;
 use crate::sync::side::Side;
 
 const NOT_COMPARED: &str = "another client has replaced synced offsets at the destination, so these groups would \

@@ -20,10 +20,10 @@ use offset_rules::plan::{self, CommitPlan, Rules, Targets};
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 use tokio::time::Instant;
 
-use super::read::{self, GROUPS_PER_REQUEST, REQUESTS_MAX, group_error};
-use super::requests::{Fetched, Requests};
-use super::{OffsetSyncContext, write};
+use super::read::{self, group_error};
+use super::{Fetched, GROUPS_PER_REQUEST, REQUESTS_MAX, Requests, write};
 use crate::sync::group_errors::IN_USE;
+use crate::sync::group_offsets::OffsetSyncContext;
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 use crate::sync::{ExpectedProducers, SyncWriter};

@@ -3,9 +3,17 @@
 //!
 //! - `attempt` reads the source and commits.
 //! - `outcome` sorts the results of the groups by topic.
+//! - `affected` finds the groups that a stop affects.
+//! - [`ahead`] finds other clients' commits for the plan of a failover.
+//! - `cut` reads and commits the offsets of consistent cuts.
+//! - `revert` undoes the commits that groups have made at the destination since a stop.
 
+mod affected;
+pub mod ahead;
 mod attempt;
+pub(crate) mod cut;
 mod outcome;
+pub(crate) mod revert;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,11 +36,10 @@ use tokio::time::Instant;
 
 use self::attempt::{Attempt, Ranges, SourceOffsets, Stored, restrict};
 use self::outcome::Outcomes;
-use super::affected;
 use super::findings::Findings;
-use super::legacy_marks::{self, SweepResult};
 use super::obsolete::ObsoleteOffsets;
-use super::read;
+use super::requests::read;
+use super::rounds::legacy_marks::{self, SweepResult};
 use super::share_groups;
 use crate::sync::problems;
 use crate::sync::side::Side;
@@ -40,8 +47,8 @@ use crate::sync::stop_set::{ByTopic, FinishSet, StepOutcome, StopSet};
 use crate::sync::visibility::{self, List};
 use crate::sync::wait::Wait;
 
-pub use super::affected::forecast;
-pub(crate) use super::affected::{Backlog, backlogs, consumers_among};
+pub use self::affected::forecast;
+pub(crate) use self::affected::{Backlog, backlogs, consumers_among};
 
 type Ends = BTreeMap<Arc<str>, Vec<StoppedPartition>>;
 

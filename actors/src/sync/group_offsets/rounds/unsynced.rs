@@ -14,12 +14,11 @@ use kafka::Client;
 use offset_rules::coverage::{Coverage, UnsyncedOffsets};
 use offset_rules::settings::OffsetSettings;
 
-use super::coordinators::{self, Listing};
-use super::read;
-use super::record_risks;
-use super::requests::GROUPS_PER_BULK_REQUEST;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
+use crate::sync::group_offsets::record_risks;
+use crate::sync::group_offsets::requests::coordinators::{self, Listing};
+use crate::sync::group_offsets::requests::{GROUPS_PER_BULK_REQUEST, read};
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::side::Side;
 

@@ -16,16 +16,16 @@ use tokio::time::Instant;
 
 use super::back::BackSync;
 use super::cache::{GroupCache, RENEW_INTERVAL};
-use super::findings::{self, Findings};
 use super::maintenance::{self, Maintenance, SharedMarks};
 use super::opposite::OppositeWatch;
 use super::round::{RoundOutcome, round};
-use super::scan::GroupScan;
 use super::stop_record::StopRecord;
 use super::unsynced::UnsyncedWatch;
-use super::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
+use crate::sync::group_offsets::findings::{self, Findings};
+use crate::sync::group_offsets::requests::scan::GroupScan;
+use crate::sync::group_offsets::{OffsetSyncContext, TASK, record_risks};
 use crate::sync::runner::{self, LinkTask, Schedule};
 use crate::sync::{is_synced_by, problems};
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::coordinators::{self, Listing};
 use super::read::{self, ClusterGroups};
-use super::requests::{CLIENT_LIMIT, Requests};
+use super::{CLIENT_LIMIT, Requests};
 use crate::sync::side::Side;
 
 /// The time in which every unrelated group gets its turn.

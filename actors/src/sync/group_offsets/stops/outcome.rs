@@ -15,9 +15,9 @@ use offset_rules::ledger::{Ledger, fingerprint};
 use offset_rules::owed::{UNKNOWN, identity, owe};
 use offset_rules::plan::KeptOffset;
 
-use crate::sync::group_offsets::commit::{GroupCommitError, GroupResult, StopWork};
 use crate::sync::group_offsets::findings::WITHOUT_OFFSET;
-use crate::sync::group_offsets::scan::Topics;
+use crate::sync::group_offsets::requests::commit::{GroupCommitError, GroupResult, StopWork};
+use crate::sync::group_offsets::requests::scan::Topics;
 use crate::sync::group_offsets::with_group;
 use crate::sync::stop_set::StepOutcome;
 use crate::sync::wait::Wait;

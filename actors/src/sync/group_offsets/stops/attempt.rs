@@ -17,13 +17,12 @@ use tokio::time::{Instant, sleep, timeout};
 use super::outcome::{GroupOutcome, Hold, HoldCause, Outcomes};
 use crate::sync::SyncWriter;
 use crate::sync::group_offsets::OffsetSyncContext;
-use crate::sync::group_offsets::commit::{
+use crate::sync::group_offsets::ordered::OrderedOffsets;
+use crate::sync::group_offsets::requests::commit::{
     self, GroupCommitError, GroupJob, GroupResult, GroupWork, MakeGate, StopWork,
 };
-use crate::sync::group_offsets::ordered::OrderedOffsets;
-use crate::sync::group_offsets::read;
-use crate::sync::group_offsets::requests::{CLIENT_LIMIT, Requests};
-use crate::sync::group_offsets::scan::GroupScan;
+use crate::sync::group_offsets::requests::scan::GroupScan;
+use crate::sync::group_offsets::requests::{CLIENT_LIMIT, Requests, read};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 use crate::sync::stop_set::StopSet;

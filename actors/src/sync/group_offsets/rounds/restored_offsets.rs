@@ -22,8 +22,8 @@ use offset_rules::restored::{RestoreStep, next_step};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
-use super::{coordinators, read, write};
 use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::requests::{REQUESTS_MAX, coordinators, read, write};
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::side::Side;
@@ -276,7 +276,7 @@ async fn commit(context: &LinkContext, link: &Link, commits: &Groups) -> Vec<Pro
             Some((group, commit_error(&sent.await.err()?, offsets)))
         });
     }
-    let failed = join_unordered(read::REQUESTS_MAX, requests).await.into_iter().flatten();
+    let failed = join_unordered(REQUESTS_MAX, requests).await.into_iter().flatten();
     failed.map(|(group, error)| error.about(Subject::Group(group.as_str().into()))).collect()
 }
 

@@ -1,18 +1,24 @@
 //! Caches the state of groups between rounds. Losing the cache is harmless and only causes extra requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::MirrorTopic;
+use catalog::risks::RiskKind;
+use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Metadata;
 use kafka::api::groups::GroupOffsets;
+use offset_rules::kept;
 use offset_rules::plan::{Author, KeptOffset, Positions, Targets};
 use offset_rules::removal::Removals;
 use tokio::time::Instant;
 
-use super::obsolete::ObsoleteOffsets;
-use super::ordered::OrderedOffsets;
-use super::scan::{GroupScan, Topics};
-use super::share_groups::sync::ShareSync;
+use crate::sync::group_offsets::findings::{Findings, GroupsByTopic, WITHOUT_OFFSET};
+use crate::sync::group_offsets::obsolete::ObsoleteOffsets;
+use crate::sync::group_offsets::ordered::OrderedOffsets;
+use crate::sync::group_offsets::requests::scan::{GroupScan, Topics};
+use crate::sync::group_offsets::share_groups::sync::ShareSync;
 
 /// The interval between full rounds. The other rounds read the destination only for the groups that have changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -159,6 +165,44 @@ impl CachedGroup {
             self.committed_at = Some(now);
         }
         self.in_sync = Some(targets);
+    }
+}
+
+impl Findings {
+    /// Adds the groups that the source has. `mirrors` are those that were read, and may therefore lose their risk.
+    pub fn add_groups<'a>(
+        &mut self,
+        groups: impl Iterator<Item = (&'a String, &'a CachedGroup)>,
+        mirrors: &[&Arc<MirrorTopic>],
+    ) {
+        let mut missing = GroupsByTopic::new();
+        for (group, known) in groups {
+            if let Some(remark) = kept::remark(&known.kept) {
+                self.add_remark(group, remark);
+                self.states.ahead.insert(group.clone());
+            }
+            for kept in &known.kept {
+                if kept.author == Author::Unknown && !kept.is_metadata_only {
+                    self.unknown_ahead.entry(kept.partition.topic.clone()).or_default().insert(group.clone());
+                }
+            }
+            if let Some(remark) = kept::behind(&known.behind) {
+                self.add_remark(group, remark);
+                self.states.behind.insert(group.clone());
+            }
+            if known.in_use_at.is_some() {
+                let message = "has members at the destination, so its offsets are not synced: stop those consumers, or \
+                     exclude the group to let it continue from its current offsets";
+                self.problems.push(Problem::of_group(ProblemKind::GroupInUse, group, message));
+            }
+            for topic in &known.missing {
+                missing.entry(topic.clone()).or_default().insert(group.clone());
+            }
+        }
+        let is_complete = self.is_complete();
+        let known =
+            mirrors.iter().copied().filter(|mirror| is_complete || missing.contains_key(&mirror.name));
+        self.set_risk(known, RiskKind::GroupWithoutOffset, WITHOUT_OFFSET, &missing);
     }
 }
 

@@ -1,4 +1,19 @@
 //! Sends many requests to one broker. The time limit applies to each response, so it does not depend on their number.
+//!
+//! The modules here build on that:
+//!
+//! - `commit` reads and commits groups at the destination, each of which is a `job`.
+//! - `write` sends every commit, through a gate.
+//! - `scan` limits what rounds read from a cluster with many groups.
+//! - `read` reads groups and log end offsets in bulk.
+//! - `coordinators` finds the broker to read each group from.
+
+pub(super) mod commit;
+pub(crate) mod coordinators;
+mod job;
+pub(crate) mod read;
+pub(super) mod scan;
+pub(super) mod write;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,8 +23,13 @@ use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
 use kafka::{Client, Connection, Error, ErrorCode, Metadata};
 use tokio::time::timeout;
 
-use super::read::{GROUPS_PER_REQUEST, REQUESTS_MAX};
 use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
+
+/// The number of groups in a request that must be small, or whose result must be used at once.
+pub const GROUPS_PER_REQUEST: usize = 20;
+
+/// The maximum number of requests in flight.
+pub const REQUESTS_MAX: usize = 16;
 
 /// Leaves the time limit to the client's request timeout.
 pub const CLIENT_LIMIT: Duration = Duration::MAX;

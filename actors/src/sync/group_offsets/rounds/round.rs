@@ -15,11 +15,12 @@ use settings::{filters, link_keys};
 use tokio::time::Instant;
 
 use super::cache::GroupCache;
-use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
-use super::findings::Findings;
-use super::read::{self, ClusterGroups};
-use super::{OffsetSyncContext, removal};
+use super::removal;
 use crate::sync::ExpectedProducers;
+use crate::sync::group_offsets::OffsetSyncContext;
+use crate::sync::group_offsets::findings::Findings;
+use crate::sync::group_offsets::requests::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
+use crate::sync::group_offsets::requests::read::{self, ClusterGroups};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 

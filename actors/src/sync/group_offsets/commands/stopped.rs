@@ -10,8 +10,8 @@ use data_path::clusters::preflight_error::PreflightError;
 use data_path::status::problem::Problem;
 use futures_util::future::BoxFuture;
 
-use super::report::{IN_SYNC_MAX, settings};
-use super::scan::GroupScan;
+use crate::sync::group_offsets::comparison::{IN_SYNC_MAX, settings};
+use crate::sync::group_offsets::requests::scan::GroupScan;
 use crate::sync::side::Side;
 
 /// # Errors

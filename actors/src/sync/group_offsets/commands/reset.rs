@@ -20,10 +20,11 @@ use offset_rules::plan::{self, Targets, original};
 use offset_rules::settings::OffsetSettings;
 use settings::link_keys::OFFSET_GROUP_FILTERS;
 
-use super::read::{self, Wanted};
-use super::report::{mirrors, settings, unreachable};
-use super::{share_groups, write};
 use crate::sync::group_errors::{GROUP_ID_NOT_FOUND, IN_USE};
+use crate::sync::group_offsets::comparison::{mirrors, settings, unreachable};
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::requests::write;
+use crate::sync::group_offsets::share_groups;
 use crate::sync::side::Side;
 use crate::sync::{ExpectedProducers, permit, problems};
 

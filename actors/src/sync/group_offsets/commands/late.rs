@@ -18,12 +18,12 @@ use offset_rules::late::{self, promoted_mirrors, targets_in};
 use offset_rules::ledger::fingerprint;
 use offset_rules::plan::Targets;
 
-use super::affected::consumers_among;
-use super::ordered::lagging_mirror;
-use super::read::{self, Wanted};
-use super::report::unreachable;
 use super::reset::{commit, destination_error, fetch};
-use super::share_groups;
+use crate::sync::group_offsets::comparison::unreachable;
+use crate::sync::group_offsets::ordered::lagging_mirror;
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::share_groups;
+use crate::sync::group_offsets::stops::consumers_among;
 use crate::sync::side::Side;
 use crate::sync::{permit, problems};
 

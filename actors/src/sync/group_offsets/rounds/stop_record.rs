@@ -12,10 +12,10 @@ use kafka::Client;
 use offset_rules::plan::Positions;
 use offset_rules::revert;
 
-use super::share_groups;
 use crate::sync::context::LinkContext;
 use crate::sync::duty::Duty;
-use crate::sync::group_offsets::restored_offsets::groups_of_topics;
+use crate::sync::group_offsets::rounds::restored_offsets::groups_of_topics;
+use crate::sync::group_offsets::share_groups;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The mirrors of a link are fenced one after the other, and each round reads every group.

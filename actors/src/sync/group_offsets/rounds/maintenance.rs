@@ -12,9 +12,9 @@ use settings::link_keys::OFFSET_SYNC_ENABLE;
 use tokio::time::Instant;
 
 use super::legacy_marks::{self, Remaining};
-use super::requests::Requests;
-use super::{OffsetSyncContext, TASK};
 use crate::sync::context::LinkContext;
+use crate::sync::group_offsets::requests::Requests;
+use crate::sync::group_offsets::{OffsetSyncContext, TASK};
 use crate::sync::runner::{LinkTask, Schedule};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);

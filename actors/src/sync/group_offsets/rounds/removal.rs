@@ -7,8 +7,9 @@ use catalog::Link;
 use kafka::api::groups::GroupOffset;
 use offset_rules::plan::Positions;
 
-use super::commit::{self, GroupJob, GroupWork, MakeGate};
-use super::{OffsetSyncContext, read};
+use crate::sync::group_offsets::OffsetSyncContext;
+use crate::sync::group_offsets::requests::commit::{self, GroupJob, GroupWork, MakeGate};
+use crate::sync::group_offsets::requests::read;
 use crate::sync::problems;
 
 /// After a failure, the positions remain a risk, and are due again later.

@@ -16,12 +16,15 @@ use offset_rules::settings::OffsetSettings;
 use settings::filters::Filters;
 use tokio::time::{Instant, sleep};
 
-use super::commit::{self, GroupCommitError, GroupJob, GroupResult, GroupWork};
-use super::read::{GROUPS_PER_REQUEST, group_error};
-use super::{OffsetSyncContext, coordinators, with_group};
 use crate::sync::SyncWriter;
 use crate::sync::context::LinkContext;
 use crate::sync::group_errors::GROUP_ID_NOT_FOUND;
+use crate::sync::group_offsets::requests::commit::{
+    self, GroupCommitError, GroupJob, GroupResult, GroupWork,
+};
+use crate::sync::group_offsets::requests::read::group_error;
+use crate::sync::group_offsets::requests::{GROUPS_PER_REQUEST, coordinators};
+use crate::sync::group_offsets::{OffsetSyncContext, with_group};
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 

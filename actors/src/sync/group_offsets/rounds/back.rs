@@ -22,10 +22,11 @@ use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
 use super::cache::RENEW_INTERVAL;
-use super::findings::{Findings, GroupsByTopic};
-use super::read::{self, REQUESTS_MAX, Wanted};
-use super::scan::GroupScan;
-use super::{OffsetSyncContext, write};
+use crate::sync::group_offsets::OffsetSyncContext;
+use crate::sync::group_offsets::findings::{Findings, GroupsByTopic};
+use crate::sync::group_offsets::requests::read::{self, Wanted};
+use crate::sync::group_offsets::requests::scan::GroupScan;
+use crate::sync::group_offsets::requests::{REQUESTS_MAX, write};
 use crate::sync::permit;
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
