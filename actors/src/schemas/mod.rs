@@ -14,7 +14,7 @@ use catalog::{Catalog, Link, LinkId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::config::client::cluster_configs;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
-use data_path::status::registry::StatusRegistry;
+use data_path::status::registry::{SCHEMAS_TASK, StatusRegistry};
 use data_path::support::catalog_port::CatalogPort;
 use kafka::client::Dial;
 use tokio::time::sleep;
@@ -24,7 +24,7 @@ use crate::sync::duty::Duty;
 use crate::sync::problems;
 use crate::sync::runner;
 
-pub const TASK: &str = "SchemaSync";
+pub const TASK: &str = SCHEMAS_TASK;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

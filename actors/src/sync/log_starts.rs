@@ -21,12 +21,13 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
+use data_path::config::log_starts::{follows, follows_all, is_enabled};
 use data_path::config::topic;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use data_path::status::registry::LOG_STARTS_TASK;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{offsets, topics};
 use kafka::{Error, Metadata};
-use settings::link_keys::{LOG_START_SYNC_ENABLE, PURGE_SYNC_ENABLE};
 
 use crate::sync::context::LinkContext;
 use crate::sync::group_offsets::requests::read;
@@ -37,7 +38,7 @@ use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see.
-pub const TASK: &str = "LogStartSync";
+pub const TASK: &str = LOG_STARTS_TASK;
 
 /// The interval between rounds. Brokers apply retention every five minutes
 /// (`log.retention.check.interval.ms`), but DeleteRecords can come at any time.
@@ -48,20 +49,6 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 const TRIMS_PER_REQUEST: usize = 1_000;
 /// A trim needs the offsets of all groups. The next round waits a second longer for every this many groups.
 const GROUPS_PER_SECOND: usize = 2_500;
-
-pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
-    follows_all(configs) || PURGE_SYNC_ENABLE.is_enabled(configs)
-}
-
-pub fn follows_all(configs: &BTreeMap<String, String>) -> bool {
-    LOG_START_SYNC_ENABLE.is_enabled(configs)
-}
-
-/// Returns true if the settings let the mirror follow the log start of its source.
-pub fn follows(link: &Link, mirror: &MirrorTopic) -> bool {
-    let follows_purges = mirror.is_repartition_topic() && PURGE_SYNC_ENABLE.is_enabled(&link.configs);
-    (follows_purges || follows_all(&link.configs)) && !topic::overrides::keeps_log_start(&mirror.configs)
-}
 
 #[derive(Default)]
 pub struct LogStartSync {

@@ -3,14 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use actors::sync::group_offsets::rounds::restored_offsets;
-use actors::sync::{acls, group_offsets};
 use api_model::{ErrorRow, LagRow, Problem, ProblemKind, Subject};
 use catalog::schemas::{FEW_IDS_LEFT, SchemaReport};
 use catalog::stop::{Stop, StopKind, total_lost};
 use catalog::{MirrorError, MirrorTopic};
 use data_path::status::group_states::GroupStates;
 use data_path::status::problem::stored;
+use data_path::status::registry::{ACLS_TASK, OFFSETS_TASK, RESTORED_OFFSETS_TASK, SCHEMAS_TASK};
 use offset_rules::kept;
 
 /// A working ACL sync confirms its record every minute, unless its interval is longer.
@@ -18,7 +17,7 @@ const ACLS_STALE_FROM_MS: i64 = 300_000;
 
 /// Reads the states of groups from the remarks of a released node, which reports them in no other way.
 pub fn group_states(remarks: &BTreeMap<String, BTreeMap<String, String>>) -> GroupStates {
-    let Some(remarks) = remarks.get(group_offsets::TASK) else { return GroupStates::default() };
+    let Some(remarks) = remarks.get(OFFSETS_TASK) else { return GroupStates::default() };
     let ahead = remarks.iter().filter(|(_, remark)| remark.starts_with(kept::AHEAD));
     GroupStates {
         ahead: ahead.map(|(group, _)| group.clone()).collect(),
@@ -91,9 +90,9 @@ pub fn task_problems(
 fn subject(task: &str, name: &str) -> Subject {
     match task {
         _ if name.is_empty() => Subject::Link,
-        group_offsets::TASK | restored_offsets::TASK => Subject::Group(name.into()),
-        acls::TASK => Subject::Acl(name.into()),
-        actors::schemas::TASK => Subject::Schema(name.into()),
+        OFFSETS_TASK | RESTORED_OFFSETS_TASK => Subject::Group(name.into()),
+        ACLS_TASK => Subject::Acl(name.into()),
+        SCHEMAS_TASK => Subject::Schema(name.into()),
         _ => Subject::Topic(name.into()),
     }
 }

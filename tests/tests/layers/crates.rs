@@ -57,7 +57,6 @@ fn the_assessment_does_no_io() {
     // It takes only values and constants from the crates that can do I/O, because it never awaits.
     let allowed = [
         "access-rules",
-        "actors",
         "api-model",
         "catalog",
         "codes",
@@ -75,6 +74,11 @@ fn the_assessment_does_no_io() {
     }
     assert_eq!(places_with_io("crates/assessment/src"), Vec::<String>::new());
     assert!(!places_with_io("crates/operations/src").is_empty());
+}
+
+#[test]
+fn the_assessment_compiles_beside_the_actors() {
+    assert!(!reachable("crates/assessment", manifests::dependencies).contains("actors"));
 }
 
 #[test]

@@ -30,6 +30,7 @@ use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
+use data_path::status::registry::AUTO_CREATE_TASK;
 use data_path::support::concurrency::together;
 use kafka::{Client, Metadata};
 use settings::filters::{EVERY_TOPIC, Filters};
@@ -49,7 +50,7 @@ use crate::sync::runner::{LinkTask, Schedule};
 use crate::sync::side::Side;
 
 /// The task name that users see.
-pub const TASK: &str = "AutoCreateMirror";
+pub const TASK: &str = AUTO_CREATE_TASK;
 
 /// The interval at which the task checks whether this node has become the Raft leader, and repeats the removal of its risk.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

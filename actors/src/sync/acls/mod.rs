@@ -57,12 +57,13 @@ mod writer;
 use std::time::Duration;
 
 use data_path::status::problem::Subject;
+use data_path::status::registry::ACLS_TASK;
 use kafka::api::acls::Acl;
 
 use super::context::LinkContext;
 
 /// The task name that users see.
-pub const TASK: &str = "AclSync";
+pub const TASK: &str = ACLS_TASK;
 
 /// The maximum number of ACLs in one request. The controller writes one record per ACL, and writes all
 /// records of a request at once.

@@ -37,6 +37,7 @@ use catalog::risks::RiskChange;
 use catalog::{Link, LinkId, MirrorKey};
 use consensus::Applied;
 use data_path::clusters::link_clusters::LinkClusters;
+use data_path::status::registry::OFFSETS_TASK;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
@@ -50,7 +51,7 @@ use super::locks::SyncLocks;
 use super::{ExpectedProducers, SyncWriter};
 
 /// The task name that users see.
-pub const TASK: &str = "ConsumerOffsetSync";
+pub const TASK: &str = OFFSETS_TASK;
 
 /// The dependencies of one round or one sweep.
 #[derive(Clone)]

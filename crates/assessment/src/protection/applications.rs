@@ -1,6 +1,5 @@
 //! Finds the risks of applications that write their results or their state to Kafka.
 
-use actors::sync::log_starts;
 use api_model::ProblemKind::{
     ClusterUnusable, OffsetsNotOrdered, OffsetsOld, PurgesNotFollowed, SourceUnavailable, StatefulApplication,
 };
@@ -9,6 +8,8 @@ use api_model::states::LinkState;
 use catalog::ordering::Membership;
 use catalog::risks::Names;
 use catalog::{Capability, MirrorTopic};
+use data_path::config::log_starts;
+use data_path::status::registry::LOG_STARTS_TASK;
 
 use super::finding::Finding;
 use super::transactions::WARNING_FROM_MS;
@@ -80,7 +81,7 @@ pub(super) fn stateful(application: &str, is_ordered: bool) -> Finding {
 /// Returns the running mirrors of repartition topics from which nothing deletes records.
 pub(super) fn growing(Facts { catalog, link, snapshot }: Facts<'_>) -> Option<Finding> {
     let observed = snapshot.links.get(&link.id);
-    let problems = observed.into_iter().flat_map(|observed| observed.problems_of(log_starts::TASK));
+    let problems = observed.into_iter().flat_map(|observed| observed.problems_of(LOG_STARTS_TASK));
     let errors: Vec<_> = problems.filter(|problem| problem.kind == PurgesNotFollowed).collect();
     let has_error = |mirror: &MirrorTopic| {
         errors.iter().any(|error| !matches!(&error.subject, Subject::Topic(topic) if *topic != mirror.name))

@@ -1,13 +1,12 @@
 //! Derives the six aspects of a link from the nodes' readings (ADR 33). Only a reading makes an aspect CHECKED. The
 //! risks say why one is missing, and a missing reading that no risk explains becomes a risk itself.
 
-use actors::lifecycle::auto_create;
-use actors::sync::{acls, group_offsets, topic_configs};
 use api_model::ProblemKind::{self, *};
 use api_model::{Aspect, AspectState, Aspects, Problem};
 use catalog::risks::RiskKind;
 use catalog::{Feature, MirrorTopic, NodeId};
 use data_path::status::readings::Check;
+use data_path::status::registry::{ACLS_TASK, AUTO_CREATE_TASK, OFFSETS_TASK, TOPIC_CONFIGS_TASK};
 use settings::link_keys::{ACL_SYNC_ENABLE, AUTO_CREATE_ENABLE, OFFSET_SYNC_ENABLE, SCHEMA_SYNC_ENABLE};
 
 use super::{Effect, Facts, Finding, Loss, link, schemas};
@@ -209,10 +208,10 @@ impl Evidence<'_> {
 /// Returns the task of the task list that makes the reading.
 fn task_of(check: Check) -> Option<&'static str> {
     match check {
-        Check::TopicList => Some(auto_create::TASK),
-        Check::Offsets => Some(group_offsets::TASK),
-        Check::Acls => Some(acls::TASK),
-        Check::Configs => Some(topic_configs::TASK),
+        Check::TopicList => Some(AUTO_CREATE_TASK),
+        Check::Offsets => Some(OFFSETS_TASK),
+        Check::Acls => Some(ACLS_TASK),
+        Check::Configs => Some(TOPIC_CONFIGS_TASK),
         Check::TopicProbe | Check::GroupProbe | Check::Records | Check::Other => None,
     }
 }

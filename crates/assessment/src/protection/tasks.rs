@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use actors::lifecycle::auto_create;
-use actors::schemas;
-use actors::sync::{acls, group_offsets};
 use api_model::ProblemKind::{self, *};
 use api_model::states::LinkState;
 use api_model::{Problem, Subject};
 use catalog::risks::RiskKind;
 use catalog::{Link, MirrorTopic};
+use data_path::status::registry::{ACLS_TASK, AUTO_CREATE_TASK, OFFSETS_TASK, SCHEMAS_TASK};
 use settings::idle_syncs::IdleSyncs;
 
 use super::finding::Finding;
@@ -26,7 +24,7 @@ fn running(facts: Facts<'_>) -> Option<&ObservedLink> {
 /// Returns a warning for each task that is on and selects nothing, by the task's name.
 fn without_filters(link: &Link) -> BTreeMap<&'static str, String> {
     let IdleSyncs { acls, topics, groups } = IdleSyncs::of(&link.configs);
-    let warnings = [(acls::TASK, acls), (auto_create::TASK, topics), (group_offsets::TASK, groups)];
+    let warnings = [(ACLS_TASK, acls), (AUTO_CREATE_TASK, topics), (OFFSETS_TASK, groups)];
     warnings.into_iter().filter_map(|(task, warning)| Some((task, warning?))).collect()
 }
 
@@ -49,10 +47,10 @@ pub fn task_errors(facts: Facts<'_>, is_wanted: impl Fn(&Subject) -> bool) -> Ve
         by_task.remove(task);
     }
     if facts.link.schemas.error.is_some() {
-        by_task.remove(schemas::TASK);
+        by_task.remove(SCHEMAS_TASK);
     }
-    let selection = by_task.remove(auto_create::TASK).unwrap_or_default();
-    let mut found = of_task(facts, auto_create::TASK, selection, &is_wanted);
+    let selection = by_task.remove(AUTO_CREATE_TASK).unwrap_or_default();
+    let mut found = of_task(facts, AUTO_CREATE_TASK, selection, &is_wanted);
     for finding in &mut found {
         finding.kind = AutoCreateFailed;
     }
@@ -142,8 +140,8 @@ pub(super) fn of_mirror(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding> 
         .map(|(task, problems)| (task.as_str(), problems))
         .collect();
     // The mirror exists already, and the risks of its schemas come from the catalog.
-    syncs.remove(auto_create::TASK);
-    syncs.remove(schemas::TASK);
+    syncs.remove(AUTO_CREATE_TASK);
+    syncs.remove(SCHEMAS_TASK);
     let topic = Subject::Topic(mirror.name.clone());
     let mut found = Vec::new();
     for (task, problems) in syncs {
@@ -169,7 +167,7 @@ pub(super) fn share_groups(Facts { link, snapshot, .. }: Facts<'_>) -> Option<Fi
     if let Some(risk) = link.risks.get(&RiskKind::ShareGroupsNotSynced) {
         return Some(Finding::recorded(RiskKind::ShareGroupsNotSynced, risk));
     }
-    let mut reported = snapshot.links.get(&link.id)?.problems_of(group_offsets::TASK);
+    let mut reported = snapshot.links.get(&link.id)?.problems_of(OFFSETS_TASK);
     let problem = reported.find(|problem| problem.kind == ShareGroupsNotSynced)?;
     Some(Finding::new(problem.kind, &problem.detail))
 }

@@ -28,6 +28,14 @@ pub use crate::status::progress::ProgressView;
 pub use crate::status::throttle::THROTTLED;
 pub use crate::status::transactions::FetchedRange;
 
+// The names of the tasks whose problems the assessment of a link reads.
+pub const AUTO_CREATE_TASK: &str = "AutoCreateMirror";
+pub const OFFSETS_TASK: &str = "ConsumerOffsetSync";
+pub const RESTORED_OFFSETS_TASK: &str = "RestoreGroupOffsets";
+pub const ACLS_TASK: &str = "AclSync";
+pub const LOG_STARTS_TASK: &str = "LogStartSync";
+pub const SCHEMAS_TASK: &str = "SchemaSync";
+
 /// The name of the topic config sync. Its row also shows why partitions cannot be added to a mirror topic.
 pub const TOPIC_CONFIGS_TASK: &str = "TopicConfigsSync";
 /// The name of the task that has a row while the node may change nothing for a link (ADR 31).

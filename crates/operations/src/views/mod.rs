@@ -27,7 +27,6 @@ pub(crate) mod topics;
 use std::collections::BTreeMap;
 
 use access_rules::settings::AclSettings;
-use actors::sync::log_starts;
 use api_model::states::{
     self, ClusterState, LinkError, LinkState, MirrorTopicError, PartitionState, TaskState,
 };
@@ -43,6 +42,7 @@ use catalog::model::MirrorPartition;
 use catalog::{
     Capabilities, Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions,
 };
+use data_path::config::log_starts;
 use offset_rules::settings::OffsetSettings;
 
 use self::partitions::unobserved;
@@ -109,7 +109,7 @@ const TOPIC_CONFIGS_SYNC: &str = actors::sync::topic_configs::TASK;
 const CONSUMER_OFFSET_SYNC: &str = actors::sync::group_offsets::TASK;
 const ACL_SYNC: &str = actors::sync::acls::TASK;
 const SCHEMA_SYNC: &str = actors::schemas::TASK;
-const LOG_START_SYNC: &str = log_starts::TASK;
+const LOG_START_SYNC: &str = actors::sync::log_starts::TASK;
 const AUTO_CREATE_MIRROR: &str = actors::lifecycle::auto_create::TASK;
 
 pub fn resource<T>(kind: &str, path: String, body: T) -> Resource<T> {

@@ -13,6 +13,7 @@ use catalog::{Action, Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
 use data_path::clusters::log::topic_partition;
 use data_path::status::problem::{Problem, ProblemKind, Subject};
+use data_path::status::registry::RESTORED_OFFSETS_TASK;
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
@@ -30,7 +31,7 @@ use crate::sync::side::Side;
 use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see while offsets are pending.
-pub const TASK: &str = "RestoreGroupOffsets";
+pub const TASK: &str = RESTORED_OFFSETS_TASK;
 
 /// The pause between rounds, which is the offset sync's default interval.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);

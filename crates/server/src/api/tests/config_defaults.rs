@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use access_rules::settings::AclSettings;
-use actors::sync::log_starts;
 use api_model::ConfigEntry;
 use catalog::{Cluster, Link};
 use data_path::clusters::temporary_cleanup_policy;
 use data_path::config::link::LinkSettings;
+use data_path::config::log_starts;
 use data_path::support::fixture;
 use kafka::ClientConfig;
 use offset_rules::settings::OffsetSettings;
