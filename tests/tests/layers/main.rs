@@ -116,6 +116,12 @@ fn the_modules_of_a_partition_have_no_cycle() {
 }
 
 #[test]
+fn the_set_up_and_the_plan_of_a_failback_have_no_cycle() {
+    assert_no_cycle("actors/src", &["lifecycle", "create"]);
+    assert_no_cycle("actors/src", &["lifecycle", "preflight", "failback"]);
+}
+
+#[test]
 fn the_syncs_have_no_cycle() {
     assert_no_cycle("actors/src", &["sync"]);
     for parent in ["acls", "group_offsets", "topic_configs"] {

@@ -4,7 +4,6 @@
 //! or no record in either. The check reads all these offsets, because a matching last batch proves nothing
 //! about earlier batches (ADR 17).
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -16,10 +15,9 @@ use data_path::config::topic;
 use data_path::partition::keyless;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::concurrency;
-use parking_lot::Mutex;
 
 use super::SetupError;
-use super::state::{Readings, SetUp};
+use super::state::{AdoptionProgress, Readings, SetUp};
 use crate::sync::context::LinkContext;
 use crate::sync::locks::CONCURRENT_ADOPTION_CHECKS;
 use crate::sync::set_up_wait::SetUpWait;
@@ -49,23 +47,6 @@ pub(crate) fn comparable_offsets(
         ));
     }
     Ok(shared)
-}
-
-/// The progress of an adoption check. It is kept across retries, so a short broker outage loses no work. A
-/// new owner starts from the beginning.
-pub(super) struct AdoptionProgress {
-    /// The offset below which the logs are known to match, indexed by partition.
-    reached: Vec<AtomicI64>,
-    /// The source's records without a key that the topic lacks, by partition.
-    keyless: Mutex<BTreeMap<i32, Option<KeylessRecords>>>,
-}
-
-impl AdoptionProgress {
-    pub fn new(mirror: &MirrorTopic) -> Self {
-        let reached =
-            mirror.adopted.iter().flat_map(|adopted| &adopted.ends).map(|_| AtomicI64::new(0)).collect();
-        Self { reached, keyless: Mutex::default() }
-    }
 }
 
 pub(super) async fn run(context: &LinkContext, set_up: &SetUp) -> Result<(), SetupError> {

@@ -17,8 +17,8 @@ use settings::topic::{ALWAYS, SYNCED};
 
 use super::SetupError;
 use super::error::check_source_id;
+use super::set::{SetResult, source_metadata};
 use super::state::SetUp;
-use super::steps::{SetResult, source_metadata};
 use crate::lifecycle::start_offset;
 use crate::sync::context::LinkContext;
 use crate::sync::set_up_wait::SetUpWait;

@@ -3,6 +3,7 @@
 //! Every step is idempotent. A node that dies during the set-up leaves an empty topic, which the next attempt uses.
 //!
 //! - `set_ups` is the link's loop. It takes sets of topics through the `steps`, in the order that `state` decides.
+//! - `set` reads the metadata of a set for those steps.
 //! - `new_topic` creates topics, with the factor from `replicas`, and `configs` gives topics their configs.
 //! - `upstream` waits for a source topic that is itself a new mirror.
 //! - `empty_starts` accepts empty logs that start above offset 0.
@@ -16,6 +17,7 @@ mod error;
 mod new_topic;
 mod preparation;
 pub(crate) mod replicas;
+mod set;
 pub(crate) mod set_ups;
 mod state;
 mod steps;

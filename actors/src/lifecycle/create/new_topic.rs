@@ -10,8 +10,8 @@ use kafka::api::topics::{TopicAdminError, topic_configs};
 use kafka::{Client, Error, ErrorCode};
 
 use super::replicas::FactorRule;
+use super::set::{SetResult, destination_metadata};
 use super::state::SetUp;
-use super::steps::{SetResult, destination_metadata};
 use super::{SetupError, configs, take_over};
 use crate::lifecycle::empty_logs;
 use crate::lifecycle::start_offset::CleanupPolicyMode;
@@ -77,7 +77,7 @@ pub(super) async fn check(context: &LinkContext, set_up: &mut SetUp) -> Result<(
         return Err(SetUpWait::Log(why.to_owned()).into());
     }
     readings.logs = logs;
-    check_empty(mirror, &readings.logs)
+    take_over::check_empty(mirror, &readings.logs)
 }
 
 /// Returns true if some logs do not look empty, and each of those ends where its directory was prepared.
@@ -111,27 +111,6 @@ fn on_create_refused(code: ErrorCode, message: &str, topic: &str) -> Result<(), 
         // A missing controller or grant, too few brokers for the replicas and an exceeded quota are all temporary.
         _ => Err(wait.into()),
     }
-}
-
-/// Checks that the topic has as many partitions as the mirror and that every log is empty, wherever it starts.
-pub(super) fn check_empty(mirror: &MirrorTopic, logs: &BTreeMap<i32, LogEnds>) -> Result<(), SetupError> {
-    let wanted = mirror.partitions.len();
-    if logs.len() != wanted {
-        let message = format!(
-            "topic '{}' exists at the destination with {} partitions, but the source has {wanted}",
-            mirror.name,
-            logs.len()
-        );
-        return Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message));
-    }
-    if let Some((index, log)) = logs.iter().find(|(_, log)| !empty_logs::is_empty(log)) {
-        let message = format!(
-            "topic '{}' exists at the destination and is not empty: partition {index} ends at offset {}",
-            mirror.name, log.end_offset
-        );
-        return Err(SetupError::Fatal(MirrorError::DestinationLogDiverged, message));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

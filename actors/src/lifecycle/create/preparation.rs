@@ -12,8 +12,8 @@ use data_path::support::concurrency::together;
 use kafka::api::offsets;
 use kafka::{Error, ErrorCode};
 
+use super::set::{SetResult, destination_metadata};
 use super::state::{Kind, SetUp};
-use super::steps::{SetResult, destination_metadata};
 use super::{SetupError, replicas, take_over};
 use crate::lifecycle::preflight::MirrorPlan;
 use crate::lifecycle::start_offset::read_source_logs;

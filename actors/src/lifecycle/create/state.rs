@@ -2,21 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use catalog::preparation::{Preparation, PreparationPhase};
-use catalog::{Action, Failure, MirrorError, MirrorKey, MirrorTopic, ProducerIdentity, TopicId};
+use catalog::{
+    Action, Failure, KeylessRecords, MirrorError, MirrorKey, MirrorTopic, ProducerIdentity, TopicId,
+};
 use data_path::clusters::partition_leaders;
 use data_path::clusters::topic_configs::alter::Altered;
 use data_path::config::topic::Values;
 use kafka::api::offsets::LogEnds;
 use kafka::net::connection::Gate;
 use kafka::{ErrorCode, Metadata, TopicMetadata};
+use parking_lot::Mutex;
 use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::adoption_check::AdoptionProgress;
 use super::error::{SetupError, check_source_id};
 use crate::lifecycle::start_offset::{CleanupPolicyMode, SourceLog, StartOffsets};
 
@@ -161,6 +164,23 @@ pub(super) struct Readings {
     pub measured_logs: Vec<SourceLog>,
     /// The state with which the attempt ends early.
     pub preparation: Option<Preparation>,
+}
+
+/// The progress of an adoption check. It is kept across retries, so a short broker outage loses no work. A
+/// new owner starts from the beginning.
+pub(super) struct AdoptionProgress {
+    /// The offset below which the logs are known to match, indexed by partition.
+    pub reached: Vec<AtomicI64>,
+    /// The source's records without a key that the topic lacks, by partition.
+    pub keyless: Mutex<BTreeMap<i32, Option<KeylessRecords>>>,
+}
+
+impl AdoptionProgress {
+    pub fn new(mirror: &MirrorTopic) -> Self {
+        let reached =
+            mirror.adopted.iter().flat_map(|adopted| &adopted.ends).map(|_| AtomicI64::new(0)).collect();
+        Self { reached, keyless: Mutex::default() }
+    }
 }
 
 pub(super) struct SetUp {

@@ -10,11 +10,12 @@ use data_path::support::concurrency::{Patience, in_groups};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
+use kafka::ErrorCode;
 use kafka::api::producers;
 use kafka::net::connection::all_open;
-use kafka::{Error, ErrorCode, Metadata};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::set::{SetResult, source_metadata};
 use super::state::{Next, SetUp, Step};
 use super::{
     SetupError, adoption_check, configs, empty_starts, new_topic, preparation, take_over, transactional_id,
@@ -37,9 +38,6 @@ const PATIENCE_BEFORE_DELETION: Patience =
 const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 const COORDINATOR_STARTING: [ErrorCode; 2] =
     [ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS];
-
-/// The result for each mirror in the order of the set, or an error that concerns all of them.
-pub(super) type SetResult = Result<Vec<Result<(), SetupError>>, SetupError>;
 
 type SetStep = for<'a> fn(&'a LinkContext, &'a mut [SetUp]) -> BoxFuture<'a, SetResult>;
 type TopicStep = for<'a> fn(&'a LinkContext, &'a mut SetUp) -> BoxFuture<'a, Result<(), SetupError>>;
@@ -131,19 +129,6 @@ async fn pause(step: Step, mut set: Vec<SetUp>) -> Vec<SetUp> {
         set_up.next = Next::Step(step);
     }
     set
-}
-
-pub(super) async fn source_metadata(context: &LinkContext, set: &[SetUp]) -> Result<Metadata, SetupError> {
-    let mut names: Vec<&str> = set.iter().map(|set_up| &*set_up.mirror.source_topic).collect();
-    // Several mirrors can have the same source.
-    names.sort_unstable();
-    names.dedup();
-    context.clusters.source().metadata(Some(&names)).await.map_err(SetupError::at_source)
-}
-
-pub(super) async fn destination_metadata(context: &LinkContext, set: &[SetUp]) -> Result<Metadata, Error> {
-    let names: Vec<&str> = set.iter().map(|set_up| &*set_up.mirror.name).collect();
-    context.clusters.destination().metadata(Some(&names)).await
 }
 
 async fn check_source(context: &LinkContext, mut set: Vec<SetUp>) -> Vec<SetUp> {

@@ -28,9 +28,9 @@ use kafka::{Client, ErrorCode, Metadata, TopicMetadata};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::error::{SetupError, check_source_id};
-use super::new_topic::check_empty;
+use super::set::{SetResult, destination_metadata, source_metadata};
 use super::state::{Kind, Readings, SetUp};
-use super::steps::{SetResult, destination_metadata, source_metadata};
+use crate::lifecycle::empty_logs;
 use crate::sync::context::LinkContext;
 use crate::sync::set_up_wait::SetUpWait;
 use crate::sync::wait::Wait;
@@ -315,4 +315,25 @@ async fn check_tail(
         return Ok(());
     }
     Ok(checked?)
+}
+
+/// Checks that the topic has as many partitions as the mirror and that every log is empty, wherever it starts.
+pub(super) fn check_empty(mirror: &MirrorTopic, logs: &BTreeMap<i32, LogEnds>) -> Result<(), SetupError> {
+    let wanted = mirror.partitions.len();
+    if logs.len() != wanted {
+        let message = format!(
+            "topic '{}' exists at the destination with {} partitions, but the source has {wanted}",
+            mirror.name,
+            logs.len()
+        );
+        return Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message));
+    }
+    if let Some((index, log)) = logs.iter().find(|(_, log)| !empty_logs::is_empty(log)) {
+        let message = format!(
+            "topic '{}' exists at the destination and is not empty: partition {index} ends at offset {}",
+            mirror.name, log.end_offset
+        );
+        return Err(SetupError::Fatal(MirrorError::DestinationLogDiverged, message));
+    }
+    Ok(())
 }

@@ -2,11 +2,12 @@
 //!
 //! - `divergence_point` finds where two logs part, and [`divergent`] reads the records that only the former source has.
 //! - [`whole_link`] has the planner and submits the plans of a whole link, and `writers` names the producers that remain.
-//! - [`revert`] presents a revert to the other modules as a failback.
+//! - `inverted_link` presents a revert to the other modules as a failback, and [`revert`] has the rules that differ.
 
 mod divergence_point;
 pub mod divergent;
 mod draft;
+mod inverted_link;
 mod overlaps;
 pub mod revert;
 mod set;
@@ -26,7 +27,6 @@ use kafka::{Client, ConfigError};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use self::set::FailbackSet;
 use super::MirrorPlan;
 use super::deleted_offsets::{self, GroupsByTopic, OffsetsPlan};
 
@@ -106,6 +106,18 @@ impl FailbackClients {
         };
         self.groups.get_or_init(read).await
     }
+}
+
+/// What the failbacks of one link's mirrors over one reverse link have in common.
+#[derive(Clone, Copy)]
+struct FailbackSet<'a> {
+    clients: &'a FailbackClients,
+    link: &'a Link,
+    back: &'a Link,
+    /// These two fields are those of [`FailbackOptions`].
+    compare_logs: bool,
+    allows_writers: bool,
+    deadline: Option<Instant>,
 }
 
 /// The user's options for a failback.

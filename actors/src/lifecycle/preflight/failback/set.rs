@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use catalog::failback::FailbackMode;
-use catalog::{Link, MirrorTopic, TopicId};
+use catalog::{MirrorTopic, TopicId};
 use data_path::clusters::partition_leaders;
 use data_path::config::link::GapFill;
 use data_path::config::topic;
@@ -14,12 +14,11 @@ use kafka::api::offsets::{self, LogEnds};
 use kafka::{Client, TopicMetadata};
 use settings::link_keys::LOG_START_SYNC_ENABLE;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 
 use super::divergence_point::has_left_out;
 use super::draft::Draft;
 use super::overlaps;
-use super::{FailbackClients, FailbackPlan, FailbackRoute};
+use super::{FailbackClients, FailbackPlan, FailbackRoute, FailbackSet};
 use crate::lifecycle::preflight::capabilities::Destination;
 use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{
@@ -33,18 +32,6 @@ const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of topics whose logs are compared concurrently.
 const COMPARED_TOPICS_MAX: usize = 32;
-
-/// What the failbacks of one link's mirrors over one reverse link have in common.
-#[derive(Clone, Copy)]
-pub struct FailbackSet<'a> {
-    pub clients: &'a FailbackClients,
-    pub link: &'a Link,
-    pub back: &'a Link,
-    /// These two fields are those of [`FailbackOptions`](super::FailbackOptions).
-    pub compare_logs: bool,
-    pub allows_writers: bool,
-    pub deadline: Option<Instant>,
-}
 
 impl FailbackSet<'_> {
     /// Returns each mirror's plan, or why it cannot fail back. A plan is valid only while the former source's log end

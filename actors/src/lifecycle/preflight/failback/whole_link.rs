@@ -22,7 +22,7 @@ use kafka::client::Dial;
 use kafka::client::confirm::topics::{Presence, Quorum, presence};
 use tokio::time::Instant;
 
-use super::revert::InvertedLink;
+use super::inverted_link::InvertedLink;
 use super::{FailbackClients, FailbackOptions, FailbackPlan, FailbackSet, writers};
 use crate::lifecycle::auto_create::forecast::{NewTopic, new_topics};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
