@@ -29,6 +29,7 @@ use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
+use data_path::status::registry::AUTO_CREATE_TASK;
 use data_path::support::concurrency::together;
 use kafka::{Client, Metadata};
 use settings::filters::{EVERY_TOPIC, Filters};
@@ -42,12 +43,12 @@ use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
 
 /// The task name that users see.
-pub const TASK: &str = "AutoCreateMirror";
+pub const TASK: &str = AUTO_CREATE_TASK;
 
 /// The interval at which the task repeats the removal of its risk.
 const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::at_stop::consumers_among;
+use crate::sync::group_offsets::stops::consumers_among;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// The task is listed only while it cannot read the source.

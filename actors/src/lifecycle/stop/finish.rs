@@ -16,8 +16,8 @@ use tokio::time::Instant;
 use super::fence::GONE_AFTER;
 use super::{configs, record, request_limit};
 use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
 use crate::sync::stop_set::FinishSet;
 use crate::sync::wait::Wait;
 use crate::sync::{acls, group_offsets};
@@ -70,7 +70,7 @@ impl LinkTask for StopFinisher {
         if set.topics.iter().all(|(topic, steps)| *steps == pending[topic].steps) {
             tokio::select! {
                 biased;
-                result = Box::pin(group_offsets::at_stop::finish(&mut set, &mut repaired)) => results.push(result),
+                result = Box::pin(group_offsets::stops::finish(&mut set, &mut repaired)) => results.push(result),
                 true = records_change(context, &applied.catalog) => {}
             }
         }
