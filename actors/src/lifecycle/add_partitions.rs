@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Feature, Link, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Action, Link, MirrorKey, MirrorTopic, NodeId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::partition_leaders;
 use data_path::status::problem::{Problem, ProblemKind};
@@ -15,9 +15,9 @@ use kafka::{ErrorCode, Metadata};
 
 use super::empty_logs::{self, EmptyStarts};
 use crate::sync::SyncWriter;
-use crate::sync::context::LinkContext;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::context::{LinkContext, manages_mirror};
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 use crate::sync::topic_configs::ConfigSync;
 
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
@@ -33,7 +33,7 @@ pub struct PartitionIncrease {
 
 /// Returns the mirrors to which `node` must add partitions. The link's manager adds them.
 pub fn pending_increases(link: &Link, node: NodeId, source: &Metadata) -> Vec<PartitionIncrease> {
-    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && m.is_managed_by(node));
+    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && manages_mirror(m, node));
     mirrors
         .filter_map(|m| {
             Some(PartitionIncrease { topic: m.name.clone(), partitions: target_partition_count(m, source)? })
@@ -113,9 +113,9 @@ pub async fn add_partitions(context: &LinkContext, mirror: MirrorKey, partitions
     };
     tracing::trace!(mark = "partitions-added");
     tracing::info!(topic, partitions, "added partitions to the mirror topic to match its source");
-    let action = match !starts.is_empty() && applied.catalog.supports(Feature::EmptyLogs) {
-        true => Action::AddPartitionsAt { mirror, partitions, starts },
-        false => Action::AddPartitions { mirror, partitions },
+    let action = match starts.is_empty() {
+        true => Action::AddPartitions { mirror, partitions },
+        false => Action::AddPartitionsAt { mirror, partitions, starts },
     };
     if let Err(refusal) = catalog.submit_with_retry(action).await {
         tracing::info!(%refusal, "the catalog rejected the added partitions");
@@ -173,7 +173,7 @@ mod tests {
             destination_topic_id: TopicId::NONE,
             ..fixture::mirror("orders", vec![partition; partitions])
         };
-        Link { mirrors: [("orders".into(), Arc::new(mirror))].into(), ..fixture::link(&[]) }
+        fixture::managed(Link { mirrors: [("orders".into(), Arc::new(mirror))].into(), ..fixture::link(&[]) })
     }
 
     fn source(partitions: i32, topic_id: u8) -> Metadata {

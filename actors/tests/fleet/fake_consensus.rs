@@ -12,6 +12,7 @@ use catalog::voters::{MembershipChange, RaftMembers};
 use catalog::{Action, Command, NodeId};
 use consensus::{Applied, Status, SubmitError};
 use data_path::support::catalog_port::{CatalogPort, ChangeFuture, ReadFuture, SubmitFuture};
+use data_path::support::fixture::FakeCatalog;
 use peers::{Call, CallError, CallFuture, Service};
 use runtime::batch::{Batched, Batcher};
 use runtime::clock::WallClock;
@@ -136,6 +137,14 @@ impl FakeConsensus {
         outcome
     }
 
+    /// Changes the catalog without a command, to make it look as an older release has stored it.
+    pub fn rewrite(&self, change: impl FnOnce(&mut catalog::Catalog)) {
+        let mut inner = self.lock();
+        inner.applied.index += 1;
+        change(&mut inner.applied.catalog);
+        inner.publish();
+    }
+
     pub fn catalog(&self) -> catalog::Catalog {
         self.lock().applied.catalog.clone()
     }
@@ -191,6 +200,11 @@ impl FakeConsensus {
         inner.leader = node;
         inner.term += 1;
     }
+}
+
+/// Returns the port of a node that has applied this catalog, and gets no further entries.
+pub fn fixed_port(catalog: &catalog::Catalog) -> FakeCatalog {
+    FakeCatalog(watch::Sender::new(Arc::new(Applied { index: 0, catalog: catalog.clone() })))
 }
 
 #[derive(Clone)]

@@ -24,7 +24,7 @@ use settings::filters::Filters;
 use super::{HeldPartition, HeldPartitions, Term, held_partitions};
 use crate::cuts::context::Context;
 use crate::cuts::plan::{Commit, Planner};
-use crate::sync::group_offsets::cut::stable_offsets;
+use crate::sync::group_offsets::stops::cut::stable_offsets;
 
 impl HeldPartition {
     fn sealed(&self) -> Option<&SealedPartition> {
@@ -80,7 +80,6 @@ pub(super) async fn start<'a>(
     context: &'a Context,
     link: &Link,
     source: Leaders,
-    seals_outcomes: bool,
 ) -> Result<Term<'a>, String> {
     let (number, held) = (link.cuts.term, held_partitions(link));
     if link.held_mirrors().any(|mirror| mirror.cut.sealed.is_none()) {
@@ -145,18 +144,7 @@ pub(super) async fn start<'a>(
         }
     }
     let planner = Mutex::new(planner);
-    Ok(Term {
-        context,
-        number,
-        seals_outcomes,
-        held,
-        groups,
-        source,
-        writer,
-        planner,
-        terms,
-        connections: Mutex::default(),
-    })
+    Ok(Term { context, number, held, groups, source, writer, planner, terms, connections: Mutex::default() })
 }
 
 /// Such a mirror must catch up outside the cut, because the check for missed tombstones needs the source.

@@ -3,9 +3,8 @@
 //! A mirror that a user has stopped or deleted is never created again, because the catalog remembers it and
 //! rejects the command.
 //!
-//! One node runs the task for each link ([`Duty::AutoCreate`]). During a handover two nodes may submit the same
-//! mirror, and the catalog accepts it once. The task only submits the command. The normal set-up creates the
-//! topic.
+//! The link's manager runs the task. Around a handover two nodes may submit the same mirror, and the catalog accepts it
+//! once. The task only submits the command. The normal set-up creates the topic.
 //!
 //! - `topic_list` lists the source's topics, from which `config::auto_create` selects.
 //! - `loop_check` skips a topic that comes from the destination. `sample` reads its records, and `origin` decides.
@@ -23,13 +22,14 @@ mod unmirrored;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, CommandError, Feature, Link};
+use catalog::{Action, Catalog, CommandError, Link};
 use consensus::Applied;
 use consensus::SubmitError;
 use data_path::clusters::capabilities::prepare_destination;
 use data_path::config::auto_create::{AutoCreatePlan, filters_of, select_topics};
 use data_path::status::problem::{Problem, ProblemKind};
 use data_path::status::readings::{Check, Reading};
+use data_path::status::registry::AUTO_CREATE_TASK;
 use data_path::support::concurrency::together;
 use kafka::{Client, Metadata};
 use settings::filters::{EVERY_TOPIC, Filters};
@@ -43,16 +43,15 @@ use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::lifecycle::preflight::drafts::Drafts;
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::{Duty, first_owner};
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
 use crate::sync::runner::{LinkTask, Schedule};
+use crate::sync::side::Side;
 
 /// The task name that users see.
-pub const TASK: &str = "AutoCreateMirror";
+pub const TASK: &str = AUTO_CREATE_TASK;
 
-/// The interval at which the task checks whether this node has become the Raft leader, and repeats the removal of its risk.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval at which the task repeats the removal of its risk.
+const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 /// The time for which an empty topic waits for the records that would show it to be a copy, if nothing else suggests that.
 const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(5);
 /// The time limit for one request to either cluster.
@@ -76,9 +75,9 @@ impl LinkTask for AutoCreate {
     const NAME: &'static str = TASK;
     const LISTED_MAX: usize = 200;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
-        let is_owner = context.has_duty(Duty::AutoCreate, catalog, link);
-        let filters = if is_owner && !link.is_paused() { filters_of(link) } else { None };
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
+        let is_manager = context.manages(link);
+        let filters = if is_manager && !link.is_paused() { filters_of(link) } else { None };
         if filters != self.filters {
             self.filters = filters;
             self.attempts.clear();
@@ -88,10 +87,8 @@ impl LinkTask for AutoCreate {
         if self.filters.is_some() {
             return Schedule::Every(self.interval);
         }
-        let follows_raft_leader =
-            link.auto_creates_mirrors() && link.manager.assignment.is_none() && first_owner(link).is_none();
-        match follows_raft_leader || (is_owner && has_obsolete_risk(link)) {
-            true => Schedule::CleanUp(CHECK_INTERVAL),
+        match is_manager && has_obsolete_risk(link) {
+            true => Schedule::CleanUp(CLEAN_UP_INTERVAL),
             false => Schedule::Off,
         }
     }
@@ -128,9 +125,7 @@ async fn record_risk(
     reserved: Option<&[String]>,
 ) {
     let mut changes = vec![unmirrored::risk(attempts, later)];
-    if context.catalog.applied().catalog.supports(Feature::SkippedTopics) {
-        changes.extend(reserved.map(unmirrored::reserved_risk));
-    }
+    changes.extend(reserved.map(unmirrored::reserved_risk));
     // The task reports the same topics, and the next round records them again.
     if let Err(error) = context.catalog.record_risks(&context.link, changes).await {
         tracing::debug!(%error, "{TASK}: the topics without a mirror are not recorded yet");

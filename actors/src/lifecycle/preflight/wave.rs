@@ -13,9 +13,10 @@ use kafka::Client;
 use kafka::api::acls::{self, AclQuery, ResourceType};
 use tokio::time::timeout;
 
-use crate::sync::group_offsets::at_stop::consumers_among;
-use crate::sync::group_offsets::read::{self, Side};
+use crate::sync::group_offsets::requests::read;
+use crate::sync::group_offsets::stops::consumers_among;
 use crate::sync::problems;
+use crate::sync::side::Side;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 

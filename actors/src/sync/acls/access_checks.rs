@@ -5,7 +5,6 @@ use access_rules::findings::AccessFindings;
 use access_rules::plan::AclPlan;
 use access_rules::record::{self, RecordedAcls};
 use access_rules::settings::AclSettings;
-use catalog::Feature;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Error;
@@ -15,9 +14,8 @@ use kafka::net::connection::Gate;
 use super::AclSync;
 use super::authorizers::{Clusters, probe_acl};
 use super::read::{AclSnapshot, plan_with_local};
-use crate::sync::duty::Duty;
-use crate::sync::group_offsets::read::Side;
 use crate::sync::problems::{self, Request};
+use crate::sync::side::Side;
 
 impl AclSync {
     pub(super) fn both(&self) -> Clusters<'_> {
@@ -51,9 +49,7 @@ impl AclSync {
 
     /// Reports the findings, if this node runs the link-wide tasks. Every node finds the same ones.
     pub(super) async fn report_access(&self, findings: &AccessFindings, found: &mut Vec<Problem>) {
-        let applied = self.context.catalog.applied();
-        let link = applied.catalog.links.get(&self.context.link);
-        if !link.is_some_and(|link| self.context.has_duty(Duty::LinkTasks, &applied.catalog, link)) {
+        if !self.context.applied_link().is_some_and(|link| self.context.manages(&link)) {
             return;
         }
         found.extend(findings.errors());
@@ -62,16 +58,12 @@ impl AclSync {
             not_copied.extend(findings.grants_message());
         }
         found.extend(findings.unchecked.iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
-        if !applied.catalog.supports(Feature::AccessChecks) {
-            found.extend(not_copied.into_iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
-            return;
-        }
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
-        let mut changes = vec![RiskChange::of_link(RiskKind::AccessNotCopied, risk)];
-        if applied.catalog.supports(Feature::OutdatedAcls) {
-            let risk = findings.outdated.as_ref().map(ObservedRisk::new);
-            changes.push(RiskChange::of_link(RiskKind::OutdatedAcls, risk));
-        }
+        let outdated = findings.outdated.as_ref().map(ObservedRisk::new);
+        let changes = vec![
+            RiskChange::of_link(RiskKind::AccessNotCopied, risk),
+            RiskChange::of_link(RiskKind::OutdatedAcls, outdated),
+        ];
         if let Err(error) = self.context.catalog.record_risks(&self.context.link, changes).await {
             found.push(Problem::of_link(
                 ProblemKind::Failed,

@@ -1,8 +1,8 @@
 //! The ACL sync (task `AclSync`) copies the source's ACLs that match the link's filters to the destination.
 //! ACLs that would allow writes to a mirror topic are withheld until the mirror stops.
 //!
-//! The node that stops a mirror also syncs its literal ACLs, and the node that runs the link's tasks syncs all others.
-//! Both are the link's manager, except during a rolling upgrade. The sync follows these rules:
+//! The link's manager runs the sync and also stops the mirrors, so no write of the sync can follow STOPPED. The sync
+//! follows these rules:
 //!
 //! - A node writes only while it holds a lease, and never changes the access to a mirror that has stopped.
 //! - Each ACL is recorded in the catalog before it is written, so that in mode `owned` any node can tell
@@ -34,7 +34,7 @@ mod access_checks;
 pub mod after_move;
 pub mod at_stop;
 mod attempt;
-pub(crate) mod authorizers;
+mod authorizers;
 pub mod denied_writes;
 #[cfg(test)]
 mod fake_kafka;
@@ -57,12 +57,13 @@ mod writer;
 use std::time::Duration;
 
 use data_path::status::problem::Subject;
+use data_path::status::registry::ACLS_TASK;
 use kafka::api::acls::Acl;
 
 use super::context::LinkContext;
 
 /// The task name that users see.
-pub const TASK: &str = "AclSync";
+pub const TASK: &str = ACLS_TASK;
 
 /// The maximum number of ACLs in one request. The controller writes one record per ACL, and writes all
 /// records of a request at once.

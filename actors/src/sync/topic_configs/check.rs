@@ -5,19 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::risks::RiskKind;
-use catalog::topic_checks::TopicCheck;
-use catalog::{Action, Catalog, Feature, Link, LinkId, MirrorTopic};
+use catalog::topic_checks::{TopicCheck, TopicLayout};
+use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind};
 use data_path::config::topic::{self, explicit_held_values, overrides};
 use data_path::support::catalog_port::CatalogPort;
 
+use super::Configs;
 use super::findings::{self, NextStep, Reading};
-use super::read::TopicState;
 
 /// The time limit for reading log starts. A failover can wait for it, and a later check tries again.
 const LOG_STARTS_LIMIT: Duration = Duration::from_secs(2);
+
+pub(super) type TopicState = (Configs, TopicLayout);
 
 /// The topics of one mirror, as they were read.
 pub(super) struct ReadTopics<'a> {
@@ -87,8 +89,7 @@ impl TopicChecker<'_> {
             tokio::time::timeout(LOG_STARTS_LIMIT, self.intact_starts(topics)).await.unwrap_or_default();
         let (mut checks, mut unrecorded) = (Vec::new(), BTreeSet::new());
         let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(self.link).filter(|_| applied.catalog.supports(Feature::Risks));
-        let Some(link) = link else { return unrecorded };
+        let Some(link) = applied.catalog.links.get(self.link) else { return unrecorded };
         for read in topics {
             let version = |mirror: &MirrorTopic| (mirror.producer, mirror.facts.revision, mirror.is_fenced());
             let name = &read.mirror.name;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{Catalog, Feature, Link, MirrorStatus};
+use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Applied;
 use data_path::config::auto_create::filters_of;
 use data_path::status::problem::Problem;
@@ -23,10 +23,9 @@ use settings::filters::Filters;
 use tokio::time::{Instant, timeout_at};
 
 use self::probe::Probe;
-pub(crate) use self::probe::ProbeMemory;
 pub use self::probe::refused_groups;
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
+use crate::sync::known_rules::ProbeMemory;
 use crate::sync::runner::{LinkTask, Schedule};
 
 /// With this pause, a revoked grant shows about as soon as the risks of the other tasks.
@@ -131,9 +130,6 @@ impl List {
             true => context.registry.readings.set(&link.id, self.check(), Reading::new(began, pause)),
             false => context.registry.readings.withdraw(&link.id, self.check()),
         }
-        if !context.catalog.applied().catalog.supports(Feature::Routes) {
-            return describe(&probed.hidden).map_or(Ok(pause), Err);
-        }
         let risks = vec![self.risk(&probed.hidden)];
         context.catalog.record_risks(&link.id, risks).await.map_err(|error| error.to_string())?;
         Ok(pause)
@@ -167,12 +163,12 @@ impl LinkTask for ListProbe {
     const NAME: &'static str = "ListProbe";
     const IS_LISTED: bool = false;
 
-    fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {
+    fn schedule(&mut self, context: &LinkContext, _: &Catalog, link: &Link) -> Schedule {
         let is_needed = match self.list {
             List::Topics => true,
             List::Groups => link.mirrors.values().any(|mirror| mirror.status != MirrorStatus::Stopped),
         };
-        let is_due = is_needed && !link.is_paused() && context.has_duty(Duty::LinkTasks, catalog, link);
+        let is_due = is_needed && !link.is_paused() && context.manages(link);
         let Some(filters) = is_due.then(|| self.list.filters(link)).flatten() else {
             self.pause = Duration::ZERO;
             return Schedule::Off;

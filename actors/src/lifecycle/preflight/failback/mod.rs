@@ -2,11 +2,12 @@
 //!
 //! - `divergence_point` finds where two logs part, and [`divergent`] reads the records that only the former source has.
 //! - [`whole_link`] has the planner and submits the plans of a whole link, and `writers` names the producers that remain.
-//! - [`revert`] presents a revert to the other modules as a failback.
+//! - `inverted_link` presents a revert to the other modules as a failback, and [`revert`] has the rules that differ.
 
 mod divergence_point;
 pub mod divergent;
 mod draft;
+mod inverted_link;
 mod overlaps;
 pub mod revert;
 mod set;
@@ -18,7 +19,7 @@ use std::ops::Range;
 
 use api_model::DivergentPartition;
 use catalog::failback::{Failback, FailbackMode};
-use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic};
+use catalog::{Capabilities, Catalog, Link, MirrorStatus, MirrorTopic};
 use data_path::clusters::link_clients::LinkClients;
 use data_path::config::fill_rates::FillWork;
 use data_path::status::problem::Problem;
@@ -26,7 +27,6 @@ use kafka::{Client, ConfigError};
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use self::set::FailbackSet;
 use super::MirrorPlan;
 use super::deleted_offsets::{self, GroupsByTopic, OffsetsPlan};
 
@@ -70,8 +70,6 @@ pub struct FailbackClients {
     pub(crate) source: Client,
     pub(crate) destination: Client,
     pub(super) destination_capabilities: Capabilities,
-    pub(super) can_save_offsets: bool,
-    pub(super) fleet_level: u32,
     pub(super) keeps_registry_topics: bool,
     /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
     groups: OnceCell<Result<GroupsByTopic, Problem>>,
@@ -85,13 +83,10 @@ impl FailbackClients {
     pub fn new(clients: &LinkClients, catalog: &Catalog, back: &Link) -> Result<Self, ConfigError> {
         let (source, destination) = clients.both(catalog, back)?;
         let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
-        let can_save_offsets = catalog.supports(Feature::RestoredOffsets);
         Ok(Self {
             source,
             destination,
             destination_capabilities,
-            can_save_offsets,
-            fleet_level: catalog.level(),
             keeps_registry_topics: catalog.keeps_registry_topics(back),
             groups: OnceCell::new(),
         })
@@ -106,6 +101,18 @@ impl FailbackClients {
         };
         self.groups.get_or_init(read).await
     }
+}
+
+/// What the failbacks of one link's mirrors over one reverse link have in common.
+#[derive(Clone, Copy)]
+struct FailbackSet<'a> {
+    clients: &'a FailbackClients,
+    link: &'a Link,
+    back: &'a Link,
+    /// These two fields are those of [`FailbackOptions`].
+    compare_logs: bool,
+    allows_writers: bool,
+    deadline: Option<Instant>,
 }
 
 /// The user's options for a failback.

@@ -25,10 +25,8 @@ use tokio::time::Instant;
 
 use super::attempt::{Attempt, Failure, within};
 use crate::sync::context::LinkContext;
-use crate::sync::duty::Duty;
-use crate::sync::group_offsets::read::Side;
+use crate::sync::side::Side;
 
-pub(crate) use self::arrival::ReadyMirrors;
 pub use self::arrival::forecast;
 pub(super) use self::arrival::{Arrival, Wanted, create_at_stop, failover_remarks};
 pub(super) use self::withdrawal::withdraw_for_all_links;
@@ -170,7 +168,5 @@ impl PatternUpkeep {
 /// Returns a gate that is open while this node runs the link's tasks under its current lease and ACL settings.
 fn owner_gate(context: &LinkContext) -> Gate {
     let settings = context.applied_link().and_then(|link| AclSettings::of(&link.configs));
-    context.permit([Duty::LinkTasks], move |_, link| {
-        !link.is_paused() && AclSettings::of(&link.configs) == settings
-    })
+    context.permit(move |_, link| !link.is_paused() && AclSettings::of(&link.configs) == settings)
 }

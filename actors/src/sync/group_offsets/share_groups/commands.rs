@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api_model::ResetResult;
 use catalog::positions::PositionUpdate;
-use catalog::{Catalog, Link, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use data_path::clusters::preflight_error::PreflightError;
 use data_path::status::group_states::GroupStates;
 use futures_util::future::BoxFuture;
@@ -17,10 +17,10 @@ use offset_rules::share::Progress;
 
 use super::cluster::Cluster;
 use super::unsynced::{self, Reason, Unsynced};
-use crate::sync::group_offsets::read;
-use crate::sync::group_offsets::report::{
+use crate::sync::group_offsets::comparison::{
     IN_SYNC_MAX, InSyncOffset, OffsetReport, OffsetState, OutOfSyncOffset, ROWS_MAX, unreachable,
 };
+use crate::sync::group_offsets::requests::read;
 use crate::sync::problems;
 
 /// The source's share groups in both clusters.
@@ -137,7 +137,6 @@ type Reset = (Vec<PositionUpdate>, ResetResult);
 /// Lockstep's own. Returns `None` unless the destination has a share group with this id.
 pub fn reset<'a>(
     (source, destination): (&'a Client, &'a Client),
-    catalog: &'a Catalog,
     link: &'a Link,
     mirrors: &'a [Arc<MirrorTopic>],
     group: &'a str,
@@ -172,7 +171,7 @@ pub fn reset<'a>(
             starts.insert(at, GroupOffset::new(found.position.min(limit), ""));
         }
         let result = ResetResult { found_offsets: starts.len(), removed_offsets: absent.len() };
-        let plan = offset_rules::reset::plan(catalog, link, group, starts, absent);
+        let plan = offset_rules::reset::plan(link, group, starts, absent);
         destination
             .set_starts(group, &plan.commits, None)
             .await
