@@ -1,8 +1,8 @@
 //! The node that manages a link (ADR 28). It sets up, syncs and stops all the link's mirrors, and runs its operations.
 //!
 //! The coordinator names a successor, and the catalog waits until the former manager has released the link or is lost.
-//! No node manages the link in between. A link has no manager while the fleet has an older node. The owner of a mirror's
-//! partition 0 then manages that mirror, so the first handover waits for every node.
+//! No node manages the link in between. A link has no manager at first, and had none before 0.3.0. A released node then lets
+//! the owner of a mirror's partition 0 manage that mirror, so the first handover waits for every node.
 
 use std::collections::BTreeSet;
 

@@ -100,22 +100,22 @@ pub enum RiskKind {
     SchemaRegistryNotWritable,
     /// Clients will lack permissions after a move, because copying them would do harm at the destination.
     AccessNotCopied,
-    /// Selected share groups are not synced. Only [`crate::Feature::ShareGroupRisks`] allows this kind.
+    /// Selected share groups are not synced.
     ShareGroupsNotSynced,
-    /// Auto-create skips a topic because of its name. Only [`crate::Feature::SkippedTopics`] allows this kind.
+    /// Auto-create skips a topic because of its name.
     TopicSkipped,
-    /// A former source keeps ACLs that the new source lacks. Only [`crate::Feature::OutdatedAcls`] allows this kind.
+    /// A former source keeps ACLs that the new source lacks.
     OutdatedAcls,
-    /// The link cannot write its recovery record. Only [`crate::Feature::Ownership`] allows this kind.
+    /// The link cannot write its recovery record.
     RecoveryRecordNotWritten,
-    /// A revert has kept offsets that a test may have committed. Only [`crate::Feature::Routes`] allows this kind.
+    /// A revert has kept offsets that a test may have committed.
     GroupOffsetNotReverted,
     /// A source topic is itself a mirror, whose link is not protected.
     /// An upstream link records it for the topics that its syncs have not read, so that a stop downstream knows them.
     UpstreamRisk,
-    /// The source may leave selected topics out of its list. Only [`crate::Feature::Routes`] allows this kind.
+    /// The source may leave selected topics out of its list.
     TopicsHidden,
-    /// The source may leave selected groups out of its list. Only [`crate::Feature::Routes`] allows this kind.
+    /// The source may leave selected groups out of its list.
     GroupsHidden,
 }
 

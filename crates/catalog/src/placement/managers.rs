@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{MOVE_COOLDOWN, MoveReason, NodeLiveness, PlacementInput};
-use crate::Feature;
 use crate::fleet::NodeState;
 use crate::model::{Catalog, Link, LinkId, MirrorStatus, NodeId};
 
@@ -19,9 +18,6 @@ pub struct ManagerMove {
 
 /// Plans the next moves from the liveness, the reachability and the slow nodes in `input`.
 pub fn plan(catalog: &Catalog, input: &PlacementInput) -> Vec<ManagerMove> {
-    if !catalog.supports(Feature::Managers) {
-        return Vec::new();
-    }
     let mut planner = Planner { catalog, input, links: BTreeMap::new() };
     for node in catalog.links.values().filter_map(|link| link.manager.named()) {
         *planner.links.entry(node).or_default() += 1;
