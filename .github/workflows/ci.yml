@@ -19,6 +19,7 @@ jobs:
     container:
       image: rust:1.95-bookworm
       options: --init --shm-size=1g
+    # GitHub's own runners allow 360 minutes. The nightly run has every test, and probably needs a runner without that limit.
     timeout-minutes: ${{ github.event_name == 'schedule' && 360 || 90 }}
     steps:
       - uses: actions/checkout@v7

@@ -18,8 +18,6 @@ use crate::support::process::log_tail;
 pub const SEED_VARIABLE: &str = "LOCKSTEP_TEST_SEED";
 /// If this variable is 1, tests that normally choose one variant at random run all variants.
 pub const ALL_VARIANTS_VARIABLE: &str = "LOCKSTEP_TEST_ALL_CELLS";
-/// If this variable is 1, tests that normally choose one Kafka version run on both.
-pub const BOTH_VERSIONS_VARIABLE: &str = "LOCKSTEP_TEST_BOTH_VERSIONS";
 /// Overrides the number of node kills in tests that kill repeatedly.
 pub const KILLS_VARIABLE: &str = "LOCKSTEP_TEST_KILLS";
 /// Names the steps of its script that the company plays, such as `1-4,9`.
@@ -96,13 +94,13 @@ impl Scenario {
         self.seed
     }
 
-    /// Runs `body` with one of [`OLDEST_AND_NEWEST`], or with both in the full check and the nightly run. Each
+    /// Runs `body` with one of [`OLDEST_AND_NEWEST`], or with both if all variants run. Each
     /// version gets its own directory.
     ///
     /// # Errors
     /// Returns the error of `body`, with the version as context.
     pub fn sampled_versions(&self, body: impl Fn(&str, &Path) -> Result<()>) -> Result<()> {
-        if all_variants() || is_on(BOTH_VERSIONS_VARIABLE) {
+        if all_variants() {
             return self.every_version(body);
         }
         self.with_version(sample_version(&self.name, self.seed), body)
@@ -154,11 +152,7 @@ impl Drop for Scenario {
 
 /// Returns whether all variants of a test should run.
 pub fn all_variants() -> bool {
-    is_on(ALL_VARIANTS_VARIABLE)
-}
-
-fn is_on(variable: &str) -> bool {
-    std::env::var(variable).is_ok_and(|text| text == "1")
+    std::env::var(ALL_VARIANTS_VARIABLE).is_ok_and(|text| text == "1")
 }
 
 /// Chooses a test's Kafka version. All tests of a run have the same seed, so the name must enter the choice.

@@ -20,11 +20,16 @@ pub fn format() -> Result<()> {
     exec::run(&mut cargo(&["fmt", "--all", "--check"]))
 }
 
-/// Runs clippy on all code. A newer toolchain has new lints, so warnings are errors only if `CI` is set.
+/// A newer toolchain has new lints, so clippy's warnings are errors only if `CI` is set.
+pub fn denies_warnings() -> bool {
+    std::env::var_os("CI").is_some()
+}
+
+/// Runs clippy on all code.
 pub fn lints(features: Features) -> Result<()> {
     let mut clippy = cargo(&["clippy", "--workspace", "--all-targets"]);
     clippy.args(features.flags());
-    if std::env::var_os("CI").is_some() {
+    if denies_warnings() {
         clippy.args(["--", "-D", "warnings"]);
     }
     exec::run(&mut clippy)

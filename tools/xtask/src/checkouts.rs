@@ -28,6 +28,18 @@ pub fn describe_head() -> Result<String> {
     Ok(head()? + if changes.is_empty() { "" } else { " with local changes" })
 }
 
+/// Returns the short hash of the commit whose files are in `checkout`. It returns `None` if a file is changed or
+/// untracked, or if the folder is no git checkout.
+pub fn clean_commit(checkout: &Path) -> Option<String> {
+    // git would describe a repository around an unpacked source archive.
+    if !checkout.join(".git").exists() {
+        return None;
+    }
+    let status = ["--no-optional-locks", "status", "--porcelain", "--untracked-files=normal"];
+    git(checkout, &status).ok().filter(String::is_empty)?;
+    git(checkout, &["rev-parse", "--short=12", "HEAD"]).ok()
+}
+
 /// Checks a commit out into `folder/workspace` and returns that path.
 pub fn check_out(revision: &str, folder: &Path) -> Result<PathBuf> {
     let root = workspace_root();

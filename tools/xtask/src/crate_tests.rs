@@ -22,8 +22,7 @@ pub enum Selection {
     Tools,
     /// The other crates' tests, without the long ones and the budgets of requests.
     Quick,
-    /// The other crates' tests, without the budgets of requests.
-    Unoptimised,
+    Long,
     RequestBudgets,
 }
 
@@ -31,18 +30,17 @@ impl Selection {
     /// Returns the filters for a test binary, or `None` if none of its tests is selected.
     fn filters(self, tests: &TestBinary) -> Option<Vec<&'static str>> {
         let is_fleet = tests.is_in("actors") && tests.name == "fleet";
-        let mut skipped = Vec::from_iter(is_fleet.then_some(REQUEST_BUDGETS));
+        let long = long_tests().filter(|(package, _)| tests.is_in(package)).map(|(_, name)| name);
         match self {
-            Selection::Tools => return tests.is_of_tool().then(Vec::new),
-            Selection::RequestBudgets => return is_fleet.then(|| vec![REQUEST_BUDGETS]),
-            Selection::Quick | Selection::Unoptimised if tests.is_of_tool() => return None,
+            Selection::Tools => tests.is_of_tool().then(Vec::new),
+            Selection::Quick | Selection::Long if tests.is_of_tool() => None,
             Selection::Quick => {
-                let own = long_tests().filter(|(package, _)| tests.is_in(package));
-                skipped.extend(own.map(|(_, name)| name));
+                let skipped = long.chain(is_fleet.then_some(REQUEST_BUDGETS));
+                Some(skipped.flat_map(|name| ["--skip", name]).collect())
             }
-            Selection::Unoptimised => {}
+            Selection::Long => Some(Vec::from_iter(long)).filter(|names| !names.is_empty()),
+            Selection::RequestBudgets => is_fleet.then(|| vec![REQUEST_BUDGETS]),
         }
-        Some(skipped.into_iter().flat_map(|name| ["--skip", name]).collect())
     }
 }
 
@@ -53,8 +51,7 @@ fn long_tests() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// Runs one test binary at a time, because some tests have deadlines. Each binary uses all cores.
 ///
-/// Each binary has its own pass. Its file name has Cargo's hash of its features and dependencies, so the two feature
-/// sets share the passes of the binaries that they have in common.
+/// Each binary has its own pass, under its file name.
 pub fn run(
     binaries: &[TestBinary],
     selection: Selection,
@@ -66,16 +63,14 @@ pub fn run(
     ensure!(!selected.is_empty(), "the build produced no tests");
     let mut failures = Vec::new();
     for (tests, filters) in selected {
-        let file_name = tests.path.file_name().unwrap_or_default().display();
-        let pass = [file_name.to_string(), filters.join(" ")].join(" ");
-        if has_passed(&pass) {
-            eprintln!("> {file_name}: passed earlier with the same sources");
+        let file_name = tests.path.file_name().unwrap_or_default().to_string_lossy();
+        if has_passed(&file_name) {
             continue;
         }
         let mut command = Command::new(&tests.path);
         command.arg("--quiet").args(filters).current_dir(&tests.folder);
         match exec::run_within(&mut command, TEST_BINARY_LIMIT) {
-            Ok(()) => record(&pass)?,
+            Ok(()) => record(&file_name)?,
             Err(error) => {
                 failures.push(format!("the tests '{}' of {}: {error:#}", tests.name, tests.folder.display()));
             }
@@ -100,21 +95,25 @@ mod tests {
 
     #[test]
     fn the_full_check_runs_what_the_quick_selection_skips() {
-        let fleet = binary("actors", "fleet");
-        assert!(Selection::Quick.filters(&fleet).unwrap().len() > 2);
-        assert_eq!(Selection::Unoptimised.filters(&fleet).unwrap(), ["--skip", REQUEST_BUDGETS]);
-        assert_eq!(Selection::RequestBudgets.filters(&fleet).unwrap(), [REQUEST_BUDGETS]);
-        let consensus = binary("consensus", "it");
-        assert!(Selection::Quick.filters(&consensus).unwrap().contains(&"--skip"));
-        assert_eq!(Selection::Unoptimised.filters(&consensus), Some(Vec::new()));
-        assert_eq!(Selection::RequestBudgets.filters(&consensus), None);
+        for tests in
+            [binary("actors", "fleet"), binary("consensus", "it"), binary("crates/runtime", "runtime")]
+        {
+            let mut skipped = Selection::Quick.filters(&tests).unwrap();
+            skipped.retain(|word| *word != "--skip");
+            let later =
+                [Selection::Long, Selection::RequestBudgets].map(|selection| selection.filters(&tests));
+            assert!(!later.contains(&Some(Vec::new())), "an empty filter would select every test");
+            assert_eq!(Vec::from_iter(later.into_iter().flatten().flatten()), skipped);
+            assert_eq!(skipped.is_empty(), tests.name == "runtime");
+            assert_eq!(skipped.contains(&REQUEST_BUDGETS), tests.name == "fleet");
+        }
         assert!(
             workspace_root().join("actors/tests/fleet").join(REQUEST_BUDGETS.trim_end_matches(':')).is_dir()
         );
     }
 
     #[test]
-    fn a_binary_runs_again_only_after_a_failure_or_with_other_filters() {
+    fn a_binary_runs_again_only_after_a_failure() {
         let binaries =
             ["true", "false"].map(|path| TestBinary { path: path.into(), ..binary("consensus", "it") });
         let passes = RefCell::new(Vec::new());
@@ -123,10 +122,9 @@ mod tests {
             passes.borrow_mut().push(name.to_owned());
             Ok(())
         };
-        for (selection, count) in [(Selection::Quick, 1), (Selection::Quick, 1), (Selection::Unoptimised, 2)]
-        {
-            assert!(run(&binaries, selection, has_passed, record).is_err());
-            assert_eq!(passes.borrow().len(), count);
+        for _ in 0..2 {
+            assert!(run(&binaries, Selection::Quick, has_passed, record).is_err());
+            assert_eq!(*passes.borrow(), ["true"]);
         }
     }
 

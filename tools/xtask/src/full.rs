@@ -1,10 +1,9 @@
-//! Runs the parts of the full check, and lists those that the current sources still need.
+//! Runs the parts of the full check, and shows the commits at which they have passed.
 
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 
-use crate::inputs::Snapshot;
 use crate::progress::Progress;
 use crate::runner::Runner;
 use crate::suite::{self, Tier};
@@ -24,29 +23,33 @@ pub fn current_progress() -> Result<Progress> {
     Ok(Progress::read(file.clone())?.unwrap_or_else(|| Progress::new(file, fresh_seed())))
 }
 
-/// Runs `cargo xtask parts`. Only the names go to stdout, so that a script can read them.
-pub fn list_needed() -> Result<()> {
+/// Runs `cargo xtask parts`.
+pub fn list() -> Result<()> {
     let progress = current_progress()?;
-    let sources = Snapshot::read()?;
-    let mut parts = parts::all(&sources, progress.seed);
-    let total = parts.len();
-    parts.retain(|part| part.is_needed(&sources, &progress));
-    if parts.is_empty() {
-        eprintln!("All {total} parts have passed with the current sources and seed {}.", progress.seed);
-    } else {
-        let count = parts.len();
-        eprintln!(
-            "The current sources need {count} of {total} parts. `cargo xtask test --part NAME` runs one."
-        );
+    let parts = parts::all()?;
+    let width = parts.iter().map(|part| part.name.len()).max().unwrap_or_default();
+    let mut needed = 0;
+    for part in &parts {
+        let commits = part.passed_at(&progress);
+        needed += usize::from(commits.is_none());
+        let state =
+            commits.map_or("NEEDED".to_owned(), |commits| format!("passed at {}", commits.join(", ")));
+        println!("{:width$}  {state}", part.name);
     }
-    parts.iter().for_each(|part| println!("{}", part.name));
+    eprintln!(
+        "The full check with seed {} still needs {needed} of {} parts. A pass outlasts later commits, so see \
+         \"What a change repeats\" in CONTRIBUTING.md.",
+        progress.seed,
+        parts.len()
+    );
     Ok(())
 }
 
 /// Runs the named parts, or all parts if `names` is empty. The first part that fails ends the run.
-pub fn run(names: &[String], progress: Progress) -> Result<()> {
-    let sources = Snapshot::read()?;
-    let mut parts = parts::all(&sources, progress.seed);
+///
+/// Unless the run `resumes`, it first forgets the passes of these parts, so that a failure leaves no earlier pass behind.
+pub fn run(names: &[String], mut progress: Progress, resumes: bool) -> Result<()> {
+    let mut parts = parts::all()?;
     let known: Vec<_> = parts.iter().map(|part| part.name).collect();
     for name in names {
         ensure!(
@@ -59,7 +62,10 @@ pub fn run(names: &[String], progress: Progress) -> Result<()> {
     setup::require(parts.iter().map(parts::Part::setup).max().unwrap_or(Tier::Full))?;
 
     let seed = progress.seed;
-    let runner = Runner::new(sources, progress)?;
+    if !resumes {
+        parts.iter().flat_map(|part| &part.steps).try_for_each(|step| progress.forget(&step.name(seed)))?;
+    }
+    let runner = Runner::new(progress)?;
     eprintln!(
         "The full check has seed {seed}. `cargo xtask test --full --continue` runs all that it still needs"
     );
@@ -69,12 +75,15 @@ pub fn run(names: &[String], progress: Progress) -> Result<()> {
         let outcome =
             runner.measure(&format!("part {name}"), Some(PART_BUDGET_MINUTES), || runner.run(&part.steps));
         if outcome.is_err() {
-            hint = Some(format!("`cargo xtask test --part {name} --seed {seed}` repeats what has failed."));
+            hint = Some(format!(
+                "`cargo xtask test --part {name} --seed {seed}` repeats this part, and \
+                 `cargo xtask test --part {name} --continue` repeats only what has not passed."
+            ));
         }
         outcome
     });
     eprintln!("\n{}", runner.minutes());
-    list_needed()?;
+    list()?;
     hint.iter().for_each(|hint| eprintln!("{hint}"));
     outcome?;
     suite::print_left_out(Tier::Full, &runner);

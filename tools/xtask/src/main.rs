@@ -7,10 +7,10 @@ mod crate_tests;
 mod deploy;
 mod dist;
 mod full;
-mod inputs;
 mod kafka;
 mod linters;
 mod minutes;
+mod modules;
 mod mutants;
 mod nextest;
 mod nightly;
@@ -58,7 +58,7 @@ enum Command {
     Setup(setup::Arguments),
     /// Run the quick tests of the crates, a short simulation and the demo. Flags add the lints and real Kafka
     Test(suite::Arguments),
-    /// List the parts of the full check that the current sources still need
+    /// List the parts of the full check, each with the commit at which it has passed
     Parts,
     /// Run modules of the tests on real Kafka, and nothing else
     TestKafka {
@@ -90,9 +90,9 @@ enum Command {
     Dist(dist::Arguments),
     /// Write the description of the API to target/reports, and compare it with that of each release
     Openapi(openapi::Arguments),
-    /// Repeat the tests on real Kafka in all variants, with new seeds. The log goes to target/reports
+    /// Run every test, and repeat those on real Kafka in all variants with new seeds. The log goes to target/reports
     Nightly {
-        /// No round starts after this time
+        /// No round on Kafka starts later than this after the first one
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         minutes: u64,
         /// How often the kill test kills the node. A normal run has 20 kills
@@ -113,7 +113,7 @@ fn main() -> ExitCode {
         Command::Check => check::run(),
         Command::Setup(arguments) => setup::run(&arguments),
         Command::Test(arguments) => suite::run(&arguments),
-        Command::Parts => full::list_needed(),
+        Command::Parts => full::list(),
         Command::TestKafka { modules, seed, optimised, unoptimised: _ } => suite::run_kafka_modules(
             &modules,
             seed,

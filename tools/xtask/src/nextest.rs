@@ -11,8 +11,7 @@ use harness::support::sandbox::{PACKAGE_VARIABLE, Sandbox};
 use harness::support::scenario::SEED_VARIABLE;
 
 use crate::build::{Features, Profile};
-use crate::inputs::Snapshot;
-use crate::{dist, exec, released, setup};
+use crate::{dist, exec, modules, released, setup};
 
 /// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
@@ -132,8 +131,8 @@ pub fn unavailable() -> Option<String> {
 
 /// Refuses a name that is no module. nextest would ignore it if another name matched.
 pub fn check_modules(names: &[impl AsRef<str>]) -> Result<()> {
-    let sources = Snapshot::read()?;
-    let mut known: Vec<_> = sources.modules().into_iter().map(short_name).collect();
+    let modules = modules::list()?;
+    let mut known: Vec<_> = modules.iter().map(|module| short_name(module)).collect();
     known.sort();
     for name in names.iter().map(AsRef::as_ref) {
         ensure!(

@@ -1,9 +1,9 @@
-//! `cargo xtask nightly`: the search for new failures.
+//! `cargo xtask nightly`: every test, and the search for new failures.
 //!
-//! It repeats the tests on real Kafka, in all variants and with new seeds, until the time is up. The simulation then
-//! runs for half as long. It also runs the soak and the company, and checks the planted bugs, the dependency rules and
-//! the container image. A failure does not end the run. The log in `target/reports/` has each outcome and the output
-//! of the tests on Kafka.
+//! It first runs the [steps](single_steps) that need one run. It then repeats the tests on real Kafka, in all variants
+//! and with new seeds, until the time is up. The simulation then runs for half as long. It also runs the soak and the
+//! company, and checks the planted bugs, the dependency rules and the container image. A failure does not end the run.
+//! The log in `target/reports/` has each outcome and the output of the repeated tests.
 
 use std::fs::File;
 use std::io::Write;
@@ -13,11 +13,15 @@ use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use harness::support::scenario::{ALL_VARIANTS_VARIABLE, KILLS_VARIABLE};
 
+use crate::build::Features::{Librdkafka, Plain};
 use crate::build::{self, Profile};
 use crate::nextest::{self, Run, Tests};
+use crate::progress::Progress;
 use crate::reports::{self, utc};
+use crate::runner::Runner;
+use crate::step::{Build, Step, simulations};
 use crate::suite::Tier;
-use crate::{checkouts, company, deploy, exec, fresh_seed, mutants, released, setup, sim};
+use crate::{checkouts, company, deploy, exec, fresh_seed, mutants, parts, released, setup, sim};
 
 /// Runs `modules` on the test build, or everything on the release build if `modules` is empty.
 pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Result<()> {
@@ -49,6 +53,19 @@ pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Re
         command.env(ALL_VARIANTS_VARIABLE, "1").env(KILLS_VARIABLE, kills.to_string());
         anyhow::Ok(exec::follow(&mut command, append)?.then_some("passed").context("see the log"))
     };
+    if is_whole {
+        let seed = fresh_seed();
+        let runner = Runner::new(Progress::new(reports::folder()?.join("nightly-progress.json"), seed))?;
+        for step in single_steps(seed)? {
+            let earlier = runner.left_out().len();
+            let outcome = runner.run(std::slice::from_ref(&step));
+            let word = match &runner.left_out()[earlier..] {
+                [] => "passed".to_owned(),
+                left_out => format!("NOT CHECKED: {}", left_out.join("; ")),
+            };
+            note(&step.name(seed), outcome.map(|()| word.as_str()))?;
+        }
+    }
     let started = Instant::now();
     while started.elapsed() < Duration::from_secs(minutes * 60) {
         let seed = fresh_seed();
@@ -72,4 +89,65 @@ pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Re
     eprintln!("\n{}\nlog: {}", summary.join("\n"), path.display());
     ensure!(failures == 0, "{failures} steps failed");
     Ok(())
+}
+
+/// Returns the steps of all tiers that the rounds on Kafka do not cover, and the steps that no tier has. Steps of the
+/// same build are next to each other.
+fn single_steps(seed: u64) -> Result<Vec<Step>> {
+    let mut steps = vec![
+        Step::Format,
+        Step::Clippy(Librdkafka),
+        Step::Clippy(Plain),
+        Step::ApiDocumentation,
+        Step::OtherLinters,
+        Step::LinterSamples,
+        Step::ReleaseArchive,
+        Step::LongCrateTests(Plain),
+    ];
+    for features in [Plain, Librdkafka] {
+        steps.extend([Step::ToolTests(features), Step::QuickCrateTests(features), Step::Demo(features)]);
+    }
+    steps.extend([Step::DeployFiles, Step::ApiCompatibility]);
+    for mut step in parts::all()?.into_iter().flat_map(|part| part.steps) {
+        if let Step::Modules { modules, .. } = &mut step {
+            // The rounds have all other modules.
+            modules.retain(|module| nextest::needs_sandbox(module));
+            if modules.is_empty() {
+                continue;
+            }
+        }
+        steps.push(step);
+    }
+    steps.extend(simulations(Build::Optimised, &[sim::SHORT, sim::BESIDE_KAFKA].concat()));
+    steps.extend(simulations(Build::Optimised, &sim::search(seed)));
+    Ok(steps)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nightly_run_has_the_full_check_and_all_that_it_leaves_out() {
+        let mut wanted = vec![Step::ApiDocumentation, Step::LinterSamples, Step::ReleaseArchive];
+        wanted.extend([Step::OtherLinters, Step::DeployFiles, Step::ApiCompatibility]);
+        for features in [Plain, Librdkafka] {
+            let kinds = [Step::ToolTests, Step::QuickCrateTests, Step::LongCrateTests, Step::Demo];
+            wanted.extend(kinds.map(|step| step(features)));
+        }
+        wanted.extend(simulations(Build::Optimised, &sim::search(7)));
+        wanted.extend(parts::all().unwrap().into_iter().flat_map(|part| part.steps));
+
+        let steps = single_steps(7).unwrap();
+        let is_in_rounds = |module: &String| !nextest::needs_sandbox(module);
+        for step in wanted {
+            let is_repeated =
+                matches!(&step, Step::Modules { modules, .. } if modules.iter().all(is_in_rounds));
+            assert_eq!(
+                steps.iter().filter(|found| **found == step).count(),
+                usize::from(!is_repeated),
+                "{step:?}"
+            );
+        }
+    }
 }

@@ -1,12 +1,17 @@
 //! The parts of the full check. Each part builds what it lacks, so the parts can run in any order. The long builds
 //! are parts of their own, and come before the parts that use them.
+//!
+//! The full check is the check of a release, and follows `.ci/run`. The [nightly run](crate::nightly) has what both leave out.
 
-use crate::build::Features::{Librdkafka, Plain};
-use crate::inputs::Snapshot;
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+
+use crate::build::Features::Librdkafka;
 use crate::progress::Progress;
 use crate::step::{Build, Step, simulations};
 use crate::suite::Tier;
-use crate::{nextest, sim};
+use crate::{modules, nextest, sim};
 
 /// The parts with end-to-end tests, each with the beginnings of its modules' names. A module belongs to the part with
 /// the longest match, so a new module joins the part of its folder.
@@ -44,44 +49,37 @@ impl Part {
         if FULL_SETUP_MODULES.map(part_of).contains(&Some(self.name)) { Tier::Full } else { Tier::Kafka }
     }
 
-    pub fn is_needed(&self, sources: &Snapshot, progress: &Progress) -> bool {
-        self.steps.iter().any(|step| !progress.has_passed(&step.name(progress.seed), step.checksum(sources)))
+    /// Returns the commits at which the part's steps and tests have passed, or `None` if a step has not passed. A part
+    /// has several commits if it was continued after a change.
+    pub fn passed_at<'a>(&self, progress: &'a Progress) -> Option<Vec<&'a str>> {
+        let mut commits = BTreeSet::new();
+        for step in &self.steps {
+            let name = step.name(progress.seed);
+            commits.insert(progress.passed_at(&name)?);
+            commits.extend(progress.passed_tests(&name).into_iter().map(|(_, commit)| commit));
+        }
+        Some(commits.into_iter().collect())
     }
 }
 
 /// Returns all parts, with the cheap ones first.
-pub fn all(sources: &Snapshot, seed: u64) -> Vec<Part> {
-    let lints = vec![
-        Step::Format,
-        Step::Clippy(Librdkafka),
-        Step::Clippy(Plain),
-        Step::ApiDocumentation,
-        Step::OtherLinters,
-        Step::LinterSamples,
-        Step::ToolTests(Librdkafka),
-    ];
-    let crates =
-        vec![Step::CrateTests(Librdkafka), Step::BrokerTests, Step::DeployFiles, Step::ApiCompatibility];
+pub fn all() -> Result<Vec<Part>> {
     let mut parts = vec![
-        Part { name: "lints", steps: lints },
-        Part { name: "crates", steps: crates },
-        Part { name: "plain", steps: vec![Step::CrateTests(Plain), Step::Demo(Plain)] },
+        Part { name: "crates", steps: vec![Step::LongCrateTests(Librdkafka), Step::BrokerTests] },
         Part { name: "build-optimised", steps: vec![Step::OptimisedBinaries] },
         Part { name: "budgets", steps: vec![Step::RequestBudgets] },
         Part { name: "build-released", steps: vec![Step::ReleasedBinaries] },
     ];
+    let all_modules = modules::list()?;
     for (name, _) in END_TO_END_PARTS {
-        let modules = sources.modules().into_iter().filter(|module| part_of(module) == Some(name));
-        let modules = modules.map(str::to_owned).collect();
+        let modules = all_modules.iter().filter(|module| part_of(module) == Some(name)).cloned().collect();
         parts.push(Part { name, steps: vec![Step::Modules { part: name, modules }] });
     }
     parts.extend([
         Part { name: "sim-seeds", steps: simulations(Build::Optimised, &sim::FULL_SEEDS) },
         Part { name: "sim-features", steps: simulations(Build::Optimised, &sim::FULL_FEATURES) },
-        Part { name: "sim-search", steps: simulations(Build::Optimised, &sim::full_search(seed)) },
-        Part { name: "dist", steps: vec![Step::ReleaseArchive] },
     ]);
-    parts
+    Ok(parts)
 }
 
 /// Returns the part of a module. The soak has none, because it belongs to the nightly run.
@@ -103,12 +101,12 @@ mod tests {
     use harness::workspace_root;
 
     use super::*;
-    use crate::inputs::{END_TO_END, module_of_file};
+    use crate::modules::END_TO_END;
 
     #[test]
     fn every_end_to_end_test_but_the_soak_is_in_exactly_one_part() {
         let mut listed = Vec::new();
-        for step in all(&Snapshot::read().unwrap(), 1).into_iter().flat_map(|part| part.steps) {
+        for step in all().unwrap().into_iter().flat_map(|part| part.steps) {
             if let Step::Modules { modules, .. } = step {
                 listed.extend(modules);
             }
@@ -119,7 +117,7 @@ mod tests {
         files.retain(|path| fs::read_to_string(workspace_root().join(path)).unwrap().contains("test]"));
         assert!(files.len() > 100);
         for path in files {
-            let module = module_of_file(&path);
+            let module = modules::of_file(&path);
             let count = listed.iter().filter(|listed| Some(*listed) == module.as_ref()).count();
             let is_soak = path.starts_with(Path::new(END_TO_END).join("fleet/soak"));
             assert_eq!(count, usize::from(!is_soak), "{}", path.display());
@@ -130,45 +128,17 @@ mod tests {
     }
 
     #[test]
-    fn a_change_makes_only_the_parts_needed_that_it_can_affect() {
+    fn a_part_has_passed_with_all_its_steps_and_shows_every_commit() {
         let folder = tempfile::tempdir().unwrap();
         let mut progress = Progress::new(folder.path().join("progress.json"), 1);
-        let before = Snapshot::read().unwrap();
-        let names = |sources: &Snapshot, progress: &Progress, is_needed: bool| {
-            let mut parts = all(sources, progress.seed);
-            parts.retain(|part| part.is_needed(sources, progress) == is_needed);
-            parts.iter().map(|part| part.name).collect::<Vec<_>>().join(" ")
-        };
-        let changed = |path: &str| {
-            let mut after = before.clone();
-            after.insert(path.into(), b"changed");
-            after
-        };
-        assert_eq!(names(&before, &progress, false), "");
-        for step in all(&before, 1).into_iter().flat_map(|part| part.steps) {
-            progress.record(&step.name(1), step.checksum(&before)).unwrap();
-        }
-        assert_eq!(names(&before, &progress, true), "");
-        for (path, needed) in [
-            ("tests/tests/kafka/data/topic_matrix.rs", "lints data"),
-            ("tests/tests/kafka/fleet/fleet_founding.rs", "lints fleet upgrades"),
-            ("tools/xtask/src/sim.rs", "lints"),
-            ("actors/tests/fleet/budgets/acls.rs", "lints crates plain budgets"),
-            ("docs/performance.md", "lints crates plain"),
-            ("docs/connect.md", "lints crates plain core-and-auth"),
-            ("docs/migrate.md", "lints crates plain docs"),
-            ("deploy/helm/lockstep/values.yaml", "lints crates plain fleet deployments dist"),
-            ("deploy/debian/postinst", "lints crates plain deployments dist"),
-            ("tests/deployments/machine.sh", "lints crates plain deployments"),
-            ("docs/internals/mirror-states.md", "lints crates plain sim-seeds sim-features sim-search"),
-        ] {
-            assert_eq!(names(&changed(path), &progress, true), needed, "{path}");
-        }
-        assert_eq!(names(&changed("actors/src/lib.rs"), &progress, false), "build-released");
+        let part = Part { name: "crates", steps: vec![Step::RequestBudgets, Step::BrokerTests] };
+        let [first, second] = [0, 1].map(|index| part.steps[index].name(1));
+        progress.record(&first, "c2").unwrap();
+        progress.record(&format!("{second}/test"), "c1").unwrap();
+        assert_eq!(part.passed_at(&progress), None);
+        progress.record(&second, "c2").unwrap();
+        assert_eq!(part.passed_at(&progress).unwrap(), ["c1", "c2"]);
         progress.seed = 2;
-        assert_eq!(
-            names(&before, &progress, false),
-            "lints plain build-optimised budgets build-released sim-seeds sim-features dist"
-        );
+        assert_eq!(part.passed_at(&progress), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Records the steps and tests that have passed, each with the checksum of its inputs.
+//! Records the steps and tests that have passed, each with the commit at which it passed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -16,8 +16,9 @@ pub struct Progress {
     #[serde(skip)]
     is_new: bool,
     pub seed: u64,
-    /// The name of a step or a test includes the seed if the result depends on it.
-    passed: BTreeMap<String, u32>,
+    /// The commit of each pass. The name of a step includes the seed if the result depends on it, and the name of a
+    /// test is `STEP/TEST`.
+    passed: BTreeMap<String, String>,
 }
 
 impl Progress {
@@ -36,20 +37,39 @@ impl Progress {
         Ok(Some(Progress { file, ..recorded }))
     }
 
-    pub fn has_passed(&self, name: &str, checksum: u32) -> bool {
-        self.passed.get(name) == Some(&checksum)
+    /// Returns the commit at which the step or the test has passed.
+    pub fn passed_at(&self, name: &str) -> Option<&str> {
+        self.passed.get(name).map(String::as_str)
     }
 
-    pub fn record(&mut self, name: &str, checksum: u32) -> Result<()> {
-        self.save_with(Some((name.to_owned(), checksum)))
+    /// Returns the tests of the step that have passed, each with its commit.
+    pub fn passed_tests(&self, step: &str) -> Vec<(&str, &str)> {
+        self.passed
+            .iter()
+            .filter_map(|(name, commit)| Some((test_of(step, name)?, commit.as_str())))
+            .collect()
+    }
+
+    pub fn record(&mut self, name: &str, commit: &str) -> Result<()> {
+        self.change(|passed| drop(passed.insert(name.to_owned(), commit.to_owned())))
+    }
+
+    /// Forgets the passes of the step and of its tests.
+    pub fn forget(&mut self, step: &str) -> Result<()> {
+        self.change(|passed| passed.retain(|name, _| name != step && test_of(step, name).is_none()))
+    }
+
+    /// Forgets the passes of all other commits. Without a commit, it forgets all passes.
+    pub fn keep_only(&mut self, commit: Option<&str>) -> Result<()> {
+        self.change(|passed| passed.retain(|_, recorded| Some(recorded.as_str()) == commit))
     }
 
     pub fn save(&mut self) -> Result<()> {
-        self.save_with(None)
+        self.change(|_| {})
     }
 
     /// Reads the file again first, because another run may have recorded passes meanwhile.
-    fn save_with(&mut self, pass: Option<(String, u32)>) -> Result<()> {
+    fn change(&mut self, change: impl FnOnce(&mut BTreeMap<String, String>)) -> Result<()> {
         let lock_path = self.file.with_extension("lock");
         let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
         lock.lock().with_context(|| format!("lock {}", lock_path.display()))?;
@@ -59,16 +79,8 @@ impl Progress {
             self.passed = recorded.passed;
         }
         self.is_new = false;
-        self.passed.extend(pass);
+        change(&mut self.passed);
         self.write()
-    }
-
-    /// Returns the tests that are recorded under `prefix` with the checksum that they have now.
-    pub fn passed_tests(&self, prefix: &str, checksum: impl Fn(&str) -> u32) -> Vec<String> {
-        let still_valid = self.passed.iter().filter_map(|(name, recorded)| {
-            name.strip_prefix(prefix).filter(|test| checksum(test) == *recorded)
-        });
-        still_valid.map(str::to_owned).collect()
     }
 
     /// The rename keeps the file whole if the run is killed.
@@ -80,31 +92,61 @@ impl Progress {
     }
 }
 
+/// Returns the test that `name` stands for, if it is a test of `step`.
+fn test_of<'a>(step: &str, name: &'a str) -> Option<&'a str> {
+    name.strip_prefix(step)?.strip_prefix('/')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn with_passes(file: PathBuf) -> Progress {
+        let mut progress = Progress::new(file, 77);
+        for (name, commit) in [("data/a", "c1"), ("data/b", "c2"), ("data", "c2"), ("data-gaps", "c1")] {
+            progress.record(name, commit).unwrap();
+        }
+        progress
+    }
+
+    fn recorded_names(progress: &Progress) -> Vec<String> {
+        Progress::read(progress.file.clone()).unwrap().unwrap().passed.into_keys().collect()
+    }
+
     #[test]
-    fn a_pass_counts_only_while_its_inputs_are_unchanged() {
+    fn a_pass_keeps_its_commit_until_a_new_check_starts() {
         let folder = tempfile::tempdir().unwrap();
         let file = || folder.path().join("progress.json");
         assert!(Progress::read(file()).unwrap().is_none());
-        let mut first = Progress::new(file(), 77);
-        first.record("lints", 1).unwrap();
-        first.record("kafka/a", 1).unwrap();
-        first.record("kafka/b", 2).unwrap();
+        with_passes(file());
 
         let second = Progress::read(file()).unwrap().unwrap();
         assert_eq!(second.seed, 77);
-        assert!(second.has_passed("lints", 1));
-        assert!(!second.has_passed("lints", 2));
-        assert!(!second.has_passed("kafka", 1));
-        assert_eq!(second.passed_tests("kafka/", |_| 1), ["a"]);
+        assert_eq!((second.passed_at("data-gaps"), second.passed_at("sync")), (Some("c1"), None));
+        assert_eq!(second.passed_tests("data"), [("a", "c1"), ("b", "c2")]);
 
         Progress::new(file(), 78).save().unwrap();
-        assert!(!Progress::read(file()).unwrap().unwrap().has_passed("lints", 1));
+        assert!(recorded_names(&second).is_empty());
         fs::write(file(), "{").unwrap();
         assert!(Progress::read(file()).is_err());
+    }
+
+    #[test]
+    fn a_step_is_forgotten_with_its_tests() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut progress = with_passes(folder.path().join("progress.json"));
+        progress.forget("data").unwrap();
+        assert_eq!(recorded_names(&progress), ["data-gaps"]);
+    }
+
+    #[test]
+    fn a_short_tier_keeps_no_pass_of_other_sources() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut progress = with_passes(folder.path().join("progress.json"));
+        progress.keep_only(Some("c1")).unwrap();
+        assert_eq!(recorded_names(&progress), ["data-gaps", "data/a"]);
+        progress.keep_only(None).unwrap();
+        assert!(recorded_names(&progress).is_empty());
     }
 
     #[test]
@@ -112,14 +154,13 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = || folder.path().join("progress.json");
         let mut first = Progress::new(file(), 77);
-        first.record("lints", 1).unwrap();
+        first.record("crates", "c1").unwrap();
         let mut second = Progress::read(file()).unwrap().unwrap();
-        first.record("lints", 2).unwrap();
+        first.record("crates", "c2").unwrap();
         second.save().unwrap();
-        second.record("data", 3).unwrap();
+        second.record("data", "c3").unwrap();
 
         let both = Progress::read(file()).unwrap().unwrap();
-        assert!(both.has_passed("lints", 2));
-        assert!(both.has_passed("data", 3));
+        assert_eq!((both.passed_at("crates"), both.passed_at("data")), (Some("c2"), Some("c3")));
     }
 }

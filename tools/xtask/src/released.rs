@@ -5,15 +5,19 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
+use harness::support::scenario::all_variants;
 use harness::workspace_root;
 
 use crate::{checkouts, exec, nextest};
 
 /// The commits of all releases, oldest first.
 pub const COMMITS: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
-/// The release from which the package and the pods are upgraded, which is 0.3.0.
-const DEPLOYED_COMMIT: &str = COMMITS[3];
-/// The test module that needs all released binaries.
+/// The previous release, which is the only one from which a running fleet, the package and the pods are upgraded.
+const PREVIOUS: &str = COMMITS[COMMITS.len() - 1];
+/// The releases that the upgrade tests need unless they run all variants. They open the data of the oldest and of the
+/// previous release, and try 0.3.0 as a member that this build does not run beside.
+const USUAL_COMMITS: [&str; 3] = [COMMITS[0], "fffe1ffb", PREVIOUS];
+/// The module of the upgrade tests.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
 /// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
@@ -22,11 +26,16 @@ pub fn are_needed_by(modules: &[String]) -> bool {
     !commits_for(modules).is_empty()
 }
 
+/// Returns the commits from which the upgrade tests start.
+pub fn for_upgrades() -> &'static [&'static str] {
+    if all_variants() { &COMMITS } else { &USUAL_COMMITS }
+}
+
 fn commits_for(modules: &[String]) -> &'static [&'static str] {
     if modules.iter().any(|module| nextest::short_name(module) == UPGRADE_MODULE) {
-        &COMMITS
+        for_upgrades()
     } else if modules.iter().any(|module| nextest::needs_sandbox(module)) {
-        &[DEPLOYED_COMMIT]
+        &[PREVIOUS]
     } else {
         &[]
     }
@@ -39,7 +48,8 @@ pub fn binaries_for(modules: &[String]) -> Result<Option<OsString>> {
 
 /// Names the builds from which the full check upgrades.
 pub fn describe() -> String {
-    std::env::var_os(BINARY_VARIABLE).map_or_else(|| COMMITS.join(" "), |paths| paths.display().to_string())
+    std::env::var_os(BINARY_VARIABLE)
+        .map_or_else(|| for_upgrades().join(" "), |paths| paths.display().to_string())
 }
 
 /// Returns the value of [`BINARY_VARIABLE`] for these revisions.

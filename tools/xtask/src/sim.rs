@@ -50,8 +50,8 @@ pub const FULL_FEATURES: [&str; 13] = [
     "cuts --first=48 --count=1 --twice",
 ];
 
-/// Returns the full check's runs that depend on its seed.
-pub fn full_search(seed: u64) -> [String; 3] {
+/// Returns the nightly runs that repeat a fresh seed, play its scenes, and sample its transitions.
+pub fn search(seed: u64) -> [String; 3] {
     [
         format!("replay {seed}"),
         format!("scenes --seed={seed}"),

@@ -1,15 +1,11 @@
-//! The steps of which the tiers and the parts of the full check consist: their names, builds, inputs and budgets.
+//! The steps of which the tiers and the parts of the full check consist: their names, builds and budgets.
 
 use std::collections::BTreeMap;
 
 use harness::support::scenario::SEED_VARIABLE;
 
 use crate::build::Features;
-use crate::inputs::{Inputs, Snapshot};
-use crate::{openapi, released};
-
-/// The files that the checks of the packaging read, including the code of those checks.
-const PACKAGING: [&str; 4] = ["LICENSE", "deploy", "tools/xtask/src/deploy", "tools/xtask/src/dist"];
+use crate::{check, released};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Build {
@@ -48,8 +44,7 @@ pub enum Step {
     ToolTests(Features),
     /// The crates' tests without the [long ones](crate::crate_tests).
     QuickCrateTests(Features),
-    /// All tests of the crates except those of [`Step::RequestBudgets`].
-    CrateTests(Features),
+    LongCrateTests(Features),
     /// The tests that count the requests of large links, which are slow without optimisation.
     RequestBudgets,
     /// The crates' tests that start a real broker.
@@ -65,7 +60,7 @@ pub enum Step {
         arguments: String,
     },
     EveryFeature,
-    /// All tests of these modules, on both Kafka versions.
+    /// All tests of these modules, each in the variant and on the Kafka version that the seed chooses.
     Modules {
         part: &'static str,
         modules: Vec<String>,
@@ -77,13 +72,14 @@ impl Step {
     pub fn name(&self, seed: u64) -> String {
         match self {
             Step::Format => "format".into(),
+            Step::Clippy(features) if check::denies_warnings() => format!("strict clippy {features}"),
             Step::Clippy(features) => format!("clippy {features}"),
             Step::ApiDocumentation => "API documentation".into(),
             Step::OtherLinters => "other linters".into(),
             Step::LinterSamples => "linters find mistakes".into(),
             Step::ToolTests(features) => format!("tests of xtask and the harness {features}"),
             Step::QuickCrateTests(features) => format!("quick crate tests {features}"),
-            Step::CrateTests(features) => format!("crate tests {features}"),
+            Step::LongCrateTests(features) => format!("long crate tests {features}"),
             Step::RequestBudgets => "budgets of requests".into(),
             Step::BrokerTests => format!("crate tests on a real broker, seed {seed}"),
             Step::Demo(features) => format!("demo {features}"),
@@ -113,7 +109,7 @@ impl Step {
             | Step::ReleasedBinaries => None,
             Step::ToolTests(features)
             | Step::QuickCrateTests(features)
-            | Step::CrateTests(features)
+            | Step::LongCrateTests(features)
             | Step::Demo(features) => Some(Build::Dev(*features)),
             Step::BrokerTests | Step::DeployFiles | Step::ApiCompatibility | Step::EveryFeature => {
                 Some(Build::Dev(Features::Librdkafka))
@@ -135,7 +131,7 @@ impl Step {
             Step::Clippy(_) | Step::EveryFeature => Some(10.0),
             Step::ApiDocumentation
             | Step::LinterSamples
-            | Step::CrateTests(_)
+            | Step::LongCrateTests(_)
             | Step::RequestBudgets
             | Step::ReleaseArchive
             | Step::OptimisedBinaries
@@ -143,30 +139,6 @@ impl Step {
             | Step::Simulation { build: Build::Optimised, .. }
             | Step::Modules { .. } => None,
         }
-    }
-
-    /// Returns the checksum of the files that can change the step's result.
-    pub fn checksum(&self, sources: &Snapshot) -> u32 {
-        let inputs = match self {
-            Step::Format
-            | Step::Clippy(_)
-            | Step::ApiDocumentation
-            | Step::OtherLinters
-            | Step::LinterSamples
-            | Step::ToolTests(_)
-            | Step::QuickCrateTests(_)
-            | Step::EveryFeature => Inputs::Everything,
-            Step::CrateTests(_) | Step::BrokerTests => Inputs::Crates,
-            Step::RequestBudgets => Inputs::ProductAnd(&["actors/tests/fleet"]),
-            Step::Demo(_) | Step::OptimisedBinaries => Inputs::ProductAnd(&[]),
-            Step::DeployFiles | Step::ReleaseArchive => Inputs::ProductAnd(&PACKAGING),
-            Step::ApiCompatibility => Inputs::ProductAnd(&[openapi::RELEASED, "tools/xtask/src/openapi.rs"]),
-            Step::Simulation { .. } => Inputs::Simulation,
-            Step::Modules { modules, .. } => Inputs::Modules(modules),
-            // The commits in the step's name are its only input.
-            Step::ReleasedBinaries => return 0,
-        };
-        sources.checksum(inputs)
     }
 }
 

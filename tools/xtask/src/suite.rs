@@ -3,20 +3,20 @@
 //!
 //! The first step that fails ends the run. The first two tiers use fixed seeds, so their result depends only on the
 //! sources. Each of them builds one feature set, and has a budget of minutes. The third tier consists of
-//! [parts](crate::parts), and also searches with a fresh seed.
+//! [parts](crate::parts), and draws a fresh seed for its tests on Kafka.
 
 use std::thread;
 
 use anyhow::{Context, Result};
 use clap::builder::FalseyValueParser;
+use harness::workspace_root;
 
 use crate::build::{self, Features, Profile};
-use crate::inputs::Snapshot;
 use crate::nextest::{self, Run, Tests};
 use crate::progress::Progress;
 use crate::runner::Runner;
 use crate::step::{Build, Step, simulations};
-use crate::{exec, fresh_seed, full, released, reports, setup, sim};
+use crate::{checkouts, exec, fresh_seed, full, released, reports, setup, sim};
 
 /// The seed of the first two tiers.
 const FIXED_SEED: u64 = 1;
@@ -25,7 +25,7 @@ const LOCAL_BUDGET_MINUTES: f32 = 10.0;
 /// The second tier should take this long on two cores, in a fresh clone.
 const KAFKA_BUDGET_MINUTES: f32 = 35.0;
 
-/// Each tier includes the checks of those before it.
+/// Each tier needs the programs of those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tier {
     Local,
@@ -44,12 +44,13 @@ const ADDITIONS: [(Tier, &str); 3] = [
     (
         Tier::Full,
         "the long tests of the crates and on Kafka, upgrades from the releases, other brokers, systemd and \
-         Kubernetes, the long simulation, the packages, the tests of the other feature set and the API \
-         documentation: cargo xtask test --full",
+         Kubernetes, and the long simulation: cargo xtask test --full",
     ),
     (
         Tier::Nightly,
-        "the soak, planted bugs, coverage marks, dependency rules and the container image: cargo xtask nightly",
+        "all variants of the tests on Kafka, fresh seeds of the simulation, the tests of the other feature set, the API \
+         documentation, the packages, the soak, planted bugs, coverage marks, dependency rules and the container image: \
+         cargo xtask nightly",
     ),
 ];
 
@@ -61,13 +62,14 @@ pub struct Arguments {
     /// First install what the tests need, like `cargo xtask setup`. With --kafka, that runs beside the compiler
     #[arg(long, env = "XTASK_SETUP", value_parser = FalseyValueParser::new())]
     setup: bool,
-    /// Start a new full check, and run all its parts. This takes hours on two cores
+    /// Start a new full check, which follows --kafka before a release. This takes hours on two cores
     #[arg(long)]
     full: bool,
-    /// Run what these parts of the full check still need. `cargo xtask parts` lists them
+    /// Run these parts of the full check, also if they have passed before. `cargo xtask parts` lists them
     #[arg(long = "part", value_name = "NAME", num_args = 1..)]
     parts: Vec<String>,
-    /// Keep the previous run's seed, and skip the steps and tests that have passed with the same sources
+    /// Keep the previous run's seed, and skip what has passed. The full check accepts the passes of earlier commits. The
+    /// other tiers accept only those of the current commit, and none if a file is changed
     #[arg(long = "continue", conflicts_with = "seed")]
     resume: bool,
     /// The seed of the tests [default: 1, a random one with --full, and that of the full check with --part]
@@ -91,7 +93,11 @@ impl Arguments {
         }
         let file = reports::folder()?.join("test-progress.json");
         if self.resume {
-            return Progress::read(file)?.context("no run is recorded. Start one without --continue");
+            let mut progress =
+                Progress::read(file)?.context("no run is recorded. Start one without --continue")?;
+            // These tiers decide whether a change is sound, so no pass of other sources may count.
+            progress.keep_only(checkouts::clean_commit(&workspace_root()).as_deref())?;
+            return Ok(progress);
         }
         Ok(Progress::new(file, self.seed.unwrap_or(FIXED_SEED)))
     }
@@ -103,7 +109,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         if arguments.setup {
             setup::install(Tier::Full)?;
         }
-        return full::run(&arguments.parts, progress);
+        return full::run(&arguments.parts, progress, arguments.resume);
     }
     let tier = if arguments.kafka { Tier::Kafka } else { Tier::Local };
     let command = if arguments.kafka { "cargo xtask test --kafka" } else { "cargo xtask test" };
@@ -112,7 +118,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         progress.seed
     );
     eprintln!("{hint}");
-    let runner = Runner::new(Snapshot::read()?, progress)?;
+    let runner = Runner::new(progress)?;
     let outcome = match arguments.kafka {
         true => runner.measure(command, Some(KAFKA_BUDGET_MINUTES), || run_kafka(&runner, arguments.setup)),
         false => runner.measure(command, Some(LOCAL_BUDGET_MINUTES), || run_local(&runner)),
@@ -127,6 +133,10 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 pub fn print_left_out(tier: Tier, runner: &Runner) {
     let mut left_out = runner.left_out();
     left_out.dedup();
+    if tier == Tier::Full {
+        left_out
+            .push("the lints, the quick tests, the demo and deploy/: cargo xtask test --kafka".to_owned());
+    }
     left_out.extend(ADDITIONS.iter().filter(|(from, _)| *from > tier).map(|(_, text)| (*text).to_owned()));
     eprintln!("No step of this run failed. It left out:\n- {}", left_out.join("\n- "));
 }
