@@ -41,6 +41,8 @@ pub struct Fleet {
     /// The address on which all nodes listen for relays, if they do.
     relay_host: Option<IpAddr>,
     relay_ports: BTreeMap<String, PortLease>,
+    /// The flags that every node gets.
+    flags: Vec<String>,
 }
 
 /// One row of the list of members.
@@ -63,12 +65,23 @@ impl Fleet {
 
     /// Like `bootstrap`, with the binary at this path.
     pub fn bootstrap_binary(binary: PathBuf, parent: &Path, count: usize, gated: bool) -> Result<Fleet> {
-        Fleet::start(binary, parent, count, gated, None)
+        Fleet::start(binary, parent, count, gated, None, Vec::new())
     }
 
     /// Like `bootstrap`, with nodes that listen for relays on `host`.
     pub fn bootstrap_for_relays(parent: &Path, count: usize, host: IpAddr) -> Result<Fleet> {
-        Fleet::start(find_binary()?, parent, count, false, Some(host))
+        Fleet::bootstrap_with(find_binary()?, parent, count, host, Vec::new())
+    }
+
+    /// Like `bootstrap_for_relays`, with the binary at this path and further flags for every node.
+    pub fn bootstrap_with(
+        binary: PathBuf,
+        parent: &Path,
+        count: usize,
+        relay_host: IpAddr,
+        flags: Vec<String>,
+    ) -> Result<Fleet> {
+        Fleet::start(binary, parent, count, false, Some(relay_host), flags)
     }
 
     fn start(
@@ -77,12 +90,13 @@ impl Fleet {
         count: usize,
         gated: bool,
         relay_host: Option<IpAddr>,
+        flags: Vec<String>,
     ) -> Result<Fleet> {
         eprintln!("a fleet of {}", binary.display());
         let gates = gated.then(BTreeMap::new);
         let parent = parent.to_path_buf();
         let (nodes, paused, relay_ports) = Default::default();
-        let mut fleet = Fleet { binary, parent, nodes, gates, paused, relay_host, relay_ports };
+        let mut fleet = Fleet { binary, parent, nodes, gates, paused, relay_host, relay_ports, flags };
         let mut first = fleet.prepare("node-1")?;
         first.start(&["--bootstrap"])?;
         fleet.nodes.insert("node-1".to_owned(), first);
@@ -107,6 +121,7 @@ impl Fleet {
     fn prepare(&mut self, name: &str) -> Result<Node> {
         let mut node = Node::prepare(self.binary.clone(), name, &self.parent)?;
         let mut settings = vec!["--node-name".to_owned(), name.to_owned()];
+        settings.extend(self.flags.iter().cloned());
         if let Some(gates) = &mut self.gates {
             let gate = CuttableProxy::open()?;
             gate.set_target(node.peer_address());

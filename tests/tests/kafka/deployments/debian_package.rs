@@ -53,7 +53,7 @@ fn three_new_machines_form_one_fleet_and_survive_restarts() {
 
 #[test]
 #[ignore = "needs root, the package in LOCKSTEP_PACKAGE and the released binaries in LOCKSTEP_OLDER_BIN"]
-fn an_upgrade_keeps_edited_and_unedited_settings() {
+fn an_upgrade_keeps_the_settings() {
     with_machines("package-upgrade", |scenario, machines| {
         let [first, second, third] = machines;
         unpack_release(&scenario.directory().join("released"))?;
@@ -61,10 +61,11 @@ fn an_upgrade_keeps_edited_and_unedited_settings() {
         for machine in machines {
             machine.run("apt-get install --yes /shared/released.deb")?;
         }
-        // The released file fits the first machine as it is.
+        // The first machine has no `bootstrap_peers`, so the upgrade must warn about it.
+        first.edit("s/^# bootstrap = /bootstrap = /")?;
         for machine in [second, third] {
             machine.set_address()?;
-            machine.edit("/^bootstrap = /d; s/^# join = /join = /")?;
+            machine.edit("s/^# join = /join = /")?;
         }
         create_secrets(machines)?;
         machines.iter().try_for_each(Machine::enable)?;

@@ -20,9 +20,9 @@ use tests::verify::settled::compare_topics;
 use tests::verify::wire::RawReader;
 use tests::{wait_until, workspace_root};
 
-/// The release from which both deployments are upgraded.
-const RELEASED: &str = "0.3.0";
-const RELEASED_COMMIT: &str = "fffe1ffb";
+/// The previous release, from which both deployments are upgraded.
+const RELEASED: &str = "0.4.0";
+const RELEASED_COMMIT: &str = "e34b0233";
 const CURRENT: &str = env!("CARGO_PKG_VERSION");
 
 /// The longest wait, for a node that gets its partitions back, takes about a minute.

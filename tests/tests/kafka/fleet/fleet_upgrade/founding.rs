@@ -1,26 +1,21 @@
-//! Tests `--bootstrap-peers` on a node whose peers run a release.
+//! Tests `--bootstrap-peers` on a node whose peers run the previous release.
 
 use anyhow::ensure;
 use tests::lockstep::node::find_binary;
 use tests::wait_until;
 
-use super::{LIMIT, from_each_release};
+use super::{LIMIT, PREVIOUS_LEVEL, from_release};
 use crate::fleet::fleet_founding::{lose_volume, prepare, replace_first, start_waiting, wait_for_one_fleet};
 
 #[test]
 #[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
 fn an_empty_node_creates_no_fleet_beside_released_peers() {
-    from_each_release("released-peers", |scenario, release| {
+    from_release(PREVIOUS_LEVEL, "released-peers", |scenario, release| {
         let mut nodes = prepare(scenario.directory(), 1)?;
         start_waiting(&mut nodes[0], "cannot reach a node")?;
         nodes.iter_mut().for_each(|node| node.replace_binary(release.binary.clone()));
         nodes[1].restart()?;
-        // A release below level 19 does not know the response, and takes it for a temporary rejection.
-        let expected = if release.level < 19 {
-            "at the moment: the called node has no fleet yet".to_owned()
-        } else {
-            format!("{} has no fleet yet", nodes[0].peer_address())
-        };
+        let expected = format!("{} has no fleet yet", nodes[0].peer_address());
         wait_until("the release logs the response of the waiting node", LIMIT, || {
             ensure!(nodes[1].log_text()?.contains(&expected));
             Ok(())

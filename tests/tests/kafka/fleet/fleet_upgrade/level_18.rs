@@ -1,6 +1,7 @@
 //! The state that releases store from command level 18 on: a secret, a relay, the audit trail and saved positions.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,14 +9,14 @@ use anyhow::{Result, ensure};
 use tests::kafka::cluster::KafkaCluster;
 use tests::kafka::groups::{commit_offsets, committed_offsets};
 use tests::kafka::secured::{SCRAM_USER, SecuredKafka};
-use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
-use tests::lockstep::node::Node;
+use tests::lockstep::fleet::Fleet;
+use tests::lockstep::link_fixture::{LINK, WEST};
 use tests::lockstep::relay::Relay;
-use tests::support::ports::PortLease;
 use tests::support::process::Process;
 use tests::wait_until;
 
-use super::LIMIT;
+use super::fixture::{FIRST_NODE, Fixture};
+use super::{LIMIT, Release};
 
 const RELAY: &str = "site";
 const GROUP: &str = "app";
@@ -23,29 +24,29 @@ const EVERY_GROUP: &str = r#"consumer.offset.group.filters={"groupFilters":[{"na
 /// A released node saves a position that has not changed for 6 s, and looks for such positions every 5 s.
 const SAVE_WAIT: Duration = Duration::from_secs(15);
 
-/// The relay's process keeps running the released build after the node's upgrade.
+/// Starts a fleet of the release whose nodes listen for relays and wrap their fleet keys.
+pub fn bootstrap(release: &Release, parent: &Path, nodes: usize) -> Result<Fleet> {
+    let wrapping = parent.join("wrapping-key");
+    fs::write(&wrapping, "a-wrapping-key-of-more-than-32-characters\n")?;
+    let flags = vec![format!("--secret-key-file={}", wrapping.display())];
+    Fleet::bootstrap_with(release.binary.clone(), parent, nodes, Ipv4Addr::LOCALHOST.into(), flags)
+}
+
+/// The relay's process keeps running the released build after the fleet's upgrade.
 pub struct State {
     relay: Relay,
     _process: Process,
-    _listen: PortLease,
 }
 
 impl State {
-    /// Starts the node and creates the link. The link reads its source through a relay, and logs in with a stored
-    /// password whose fleet key is wrapped. It therefore mirrors only while the node can read all of these.
-    pub fn create(node: &mut Node, east: &SecuredKafka, west: &KafkaCluster, parent: &Path) -> Result<State> {
-        let (listen, wrapping) = (PortLease::take()?, parent.join("wrapping-key"));
-        fs::write(&wrapping, "a-wrapping-key-of-more-than-32-characters\n")?;
-        node.set_flags(vec![
-            format!("--relay-listen={}", listen.address()),
-            format!("--secret-key-file={}", wrapping.display()),
-        ]);
-        node.start(&["--bootstrap"])?;
+    /// Creates the link in a fleet from [`bootstrap`]. The link reads its source through a relay, and logs in with a
+    /// stored password whose fleet key is wrapped. It therefore mirrors only while the nodes can read all of these.
+    pub fn create(fleet: &Fleet, east: &SecuredKafka, west: &KafkaCluster, parent: &Path) -> Result<State> {
+        let node = fleet.any()?;
         let relay = Relay::create(node, RELAY, &parent.join("relay"))?;
-        let source = east.address("LOGIN");
-        let process =
-            relay.spawn("relay", &["--connect", &listen.address().to_string(), "--allow", &source])?;
-        relay.wait_connected(&[node], 1)?;
+        let (connect, source) = (fleet.relay_address(FIRST_NODE)?.to_string(), east.address("LOGIN"));
+        let process = relay.spawn("relay", &["--connect", &connect, "--allow", &source])?;
+        relay.wait_connected(&Vec::from_iter(fleet.running()), 1)?;
 
         let (user, password) = SCRAM_USER;
         let configs = format!(
@@ -64,38 +65,38 @@ impl State {
             "--config=consumer.offset.sync.enable=true",
         ])?;
         ensure!(node.data().join("secret-keys.json").is_file(), "the node stored no fleet key");
-        Ok(State { relay, _process: process, _listen: listen })
+        Ok(State { relay, _process: process })
     }
 
     /// Checks that the relay has reconnected, and that the events hold changes that only the audit trail records.
-    pub fn check(&self, node: &Node) -> Result<()> {
-        self.relay.wait_connected(&[node], 1)?;
-        let events = node.get_text("/lockstep/v1/events")?;
+    pub fn check(&self, fleet: &Fleet) -> Result<()> {
+        self.relay.wait_connected(&Vec::from_iter(fleet.running()), 1)?;
+        let events = fleet.any()?.get_text("/lockstep/v1/events")?;
         ensure!(["RELAY_CREATED", "CLUSTER_CREATED"].iter().all(|kind| events.contains(kind)), "{events}");
         Ok(())
     }
 }
 
-/// Lets the node sync an offset, and save it as its own commit.
-pub fn save_position(fixture: &LinkFixture, topic: &str) -> Result<()> {
+/// Lets the fleet sync an offset, and save it as its own commit.
+pub fn save_position(fixture: &Fixture, topic: &str) -> Result<()> {
     commit_offsets(&fixture.east.bootstrap(), GROUP, topic, &[(0, 1)])?;
     wait_synced(fixture, topic, 1)?;
     std::thread::sleep(SAVE_WAIT);
     Ok(())
 }
 
-/// Resets the group at the source. The node must be stopped, so that the next process knows the synced offset
+/// Resets the group at the source. The fleet must be stopped, so that the next processes know the synced offset
 /// only from the catalog.
-pub fn rewind_at_source(fixture: &LinkFixture, topic: &str) -> Result<()> {
+pub fn rewind_at_source(fixture: &Fixture, topic: &str) -> Result<()> {
     commit_offsets(&fixture.east.bootstrap(), GROUP, topic, &[(0, 0)])
 }
 
 /// The sync rewinds only an offset that it knows as its own commit.
-pub fn check_position_rewinds(fixture: &LinkFixture, topic: &str) -> Result<()> {
+pub fn check_position_rewinds(fixture: &Fixture, topic: &str) -> Result<()> {
     wait_synced(fixture, topic, 0)
 }
 
-fn wait_synced(fixture: &LinkFixture, topic: &str, offset: i64) -> Result<()> {
+fn wait_synced(fixture: &Fixture, topic: &str, offset: i64) -> Result<()> {
     wait_until(&format!("the group has offset {offset} at the destination"), LIMIT, || {
         let found = committed_offsets(&fixture.west.bootstrap(), GROUP, topic, 1)?;
         ensure!(found.get(&0) == Some(&offset), "it has {found:?}");

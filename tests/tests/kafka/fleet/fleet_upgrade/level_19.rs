@@ -1,5 +1,6 @@
 //! Upgrades a link with `--all`, which releases have from command level 19 on. Its state includes copied ACLs, a
-//! schema sync, and ordered offsets or consistent cuts.
+//! schema sync, and ordered offsets or consistent cuts. A fleet of the previous release is upgraded node by node, and an
+//! older one is stopped.
 
 use anyhow::{Context, Result, ensure};
 use test_registry::Flavor;
@@ -10,13 +11,12 @@ use tests::kafka::groups::{Member, commit_offsets, committed_offsets};
 use tests::load::create_topic;
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::{LINK, WEST};
-use tests::lockstep::node::find_binary;
 use tests::support::scenario::Scenario;
 use tests::verify::compare::{self, Side};
 use tests::wait_until;
 
-use super::directory::cause_snapshot;
-use super::{LIMIT, Release, from_releases_since};
+use super::stopped::cause_snapshot;
+use super::{LIMIT, PREVIOUS_LEVEL, Release, from_release, from_releases_since, start_upgraded, stop};
 use crate::schemas::registry::TestRegistry;
 
 const GROUP: &str = "app";
@@ -29,12 +29,12 @@ const SHORT_INTERVALS: &str =
 
 #[test]
 #[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
-fn a_link_with_everything_stays_protected_through_a_rolling_upgrade() {
+fn a_link_with_everything_is_protected_after_each_step_of_an_upgrade() {
     from_releases_since(19, "whole-link-upgrade", |scenario, release| {
         let mut fixture = Fixture::start(scenario, release, 3, &[])?;
-        for name in fixture.fleet.names() {
-            fixture.upgrade(&name).with_context(|| format!("the upgrade of {name}"))?;
-            scenario.note(&format!("{name} was upgraded"));
+        for names in release.upgrade_groups(&fixture.fleet.names()) {
+            fixture.upgrade(names).with_context(|| format!("the upgrade of {names:?}"))?;
+            scenario.note(&format!("the upgrade of {names:?} has ended"));
         }
         release.check_fleet_level(fixture.fleet.any()?, scenario.directory())?;
         fixture.fail_over_and_back()
@@ -48,7 +48,7 @@ fn a_snapshot_with_consistent_cuts_opens() {
         let mut fixture =
             Fixture::start(scenario, release, 1, &["--config=failover.consistency=transactional"])?;
         cause_snapshot(fixture.fleet.any()?)?;
-        fixture.upgrade("node-1")?;
+        fixture.upgrade(&fixture.fleet.names())?;
         release.check_fleet_level(fixture.fleet.any()?, scenario.directory())?;
         wait_until("the link has a consistent cut", LIMIT, || {
             let protection = fixture.protection()?;
@@ -59,43 +59,49 @@ fn a_snapshot_with_consistent_cuts_opens() {
     });
 }
 
-/// The promotion ends once in a fleet of both versions, and once after the last node is upgraded.
 #[test]
 #[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
-fn a_running_promotion_survives_a_rolling_upgrade() {
-    for upgraded in [2, 3] {
-        from_releases_since(19, "promotion-upgrade", |scenario, release| {
-            let mut fixture = Fixture::start(scenario, release, 3, &[])?;
-            fixture.change_source()?;
-            fixture.wait_protected()?;
-            let east = fixture.east.kafka.bootstrap();
-            let west = fixture.west.kafka.bootstrap();
-            // The member holds the promotion until it has committed this record.
-            write_keyed(&east, "topic-1", 0, 1)?;
-            let member = Member::join(&east, GROUP, "topic-1", &[])?;
-            fixture.fleet.any()?.cli(&PROMOTE)?;
-            for name in fixture.fleet.names().iter().take(upgraded) {
-                fixture.fleet.stop(name)?;
-                fixture.start_upgraded(name)?;
-            }
-            wait_until("the promotion still waits for the group", LIMIT, || {
-                let row = fixture
-                    .fleet
-                    .any()?
-                    .get_json(&format!("/lockstep/v1/clusters/{WEST}/links/{LINK}/operation"))?;
-                ensure!(row["waiting_for"].to_string().contains("group 'app'"), "{row:#}");
-                Ok(())
-            })?;
-            ensure!(acls::acls(&east)?.contains(BLOCK), "the upgrade has lifted the block");
-            member.start_committing();
-            fixture.fleet.any()?.cli(&[&PROMOTE[..], &["--wait"]].concat())?;
-            member.leave()?;
-            let found = acls::acls(&west)?;
-            ensure!(found.contains(WRITE_GRANT) && !found.contains(BLOCK), "west has the ACLs {found:?}");
-            fixture.check_topics_equal()?;
-            fixture.fleet.shut_down()
-        });
+fn a_running_promotion_survives_an_upgrade() {
+    from_releases_since(19, "promotion-upgrade", |scenario, release| check_promotion(scenario, release, 3));
+}
+
+#[test]
+#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+fn a_running_promotion_ends_in_a_fleet_of_both_versions() {
+    from_release(PREVIOUS_LEVEL, "mixed-promotion", |scenario, release| {
+        check_promotion(scenario, release, 2)
+    });
+}
+
+/// Starts a promotion on three nodes of the release, and lets it end after `upgraded` of them were upgraded.
+fn check_promotion(scenario: &Scenario, release: &Release, upgraded: usize) -> Result<()> {
+    let mut fixture = Fixture::start(scenario, release, 3, &[])?;
+    fixture.change_source()?;
+    fixture.wait_protected()?;
+    let east = fixture.east.kafka.bootstrap();
+    let west = fixture.west.kafka.bootstrap();
+    // The member holds the promotion until it has committed this record.
+    write_keyed(&east, "topic-1", 0, 1)?;
+    let member = Member::join(&east, GROUP, "topic-1", &[])?;
+    fixture.fleet.any()?.cli(&PROMOTE)?;
+    for names in release.upgrade_groups(&fixture.fleet.names()[..upgraded]) {
+        stop(&mut fixture.fleet, names)?;
+        fixture.start_upgraded(names)?;
     }
+    wait_until("the promotion still waits for the group", LIMIT, || {
+        let row =
+            fixture.fleet.any()?.get_json(&format!("/lockstep/v1/clusters/{WEST}/links/{LINK}/operation"))?;
+        ensure!(row["waiting_for"].to_string().contains("group 'app'"), "{row:#}");
+        Ok(())
+    })?;
+    ensure!(acls::acls(&east)?.contains(BLOCK), "the upgrade has lifted the block");
+    member.start_committing();
+    fixture.fleet.any()?.cli(&[&PROMOTE[..], &["--wait"]].concat())?;
+    member.leave()?;
+    let found = acls::acls(&west)?;
+    ensure!(found.contains(WRITE_GRANT) && !found.contains(BLOCK), "west has the ACLs {found:?}");
+    fixture.check_topics_equal()?;
+    fixture.fleet.shut_down()
 }
 
 struct Site {
@@ -151,17 +157,16 @@ impl Fixture {
         Ok(fixture)
     }
 
-    /// The source changes while the node is down, so the new process must know from the catalog what the link copied.
-    fn upgrade(&mut self, name: &str) -> Result<()> {
-        self.fleet.stop(name)?;
+    /// The source changes while the nodes are down, so the new processes must know from the catalog what the link copied.
+    fn upgrade(&mut self, names: &[String]) -> Result<()> {
+        stop(&mut self.fleet, names)?;
         self.change_source()?;
-        self.start_upgraded(name)?;
+        self.start_upgraded(names)?;
         self.wait_protected()
     }
 
-    fn start_upgraded(&mut self, name: &str) -> Result<()> {
-        self.fleet.node(name)?.replace_binary(find_binary()?);
-        self.fleet.restart(name)?;
+    fn start_upgraded(&mut self, names: &[String]) -> Result<()> {
+        start_upgraded(&mut self.fleet, names)?;
         self.fleet.wait_settled(self.fleet.names().len()).map(drop)
     }
 

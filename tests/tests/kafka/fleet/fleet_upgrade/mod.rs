@@ -1,50 +1,79 @@
-//! Tests the upgrade of a running fleet and of a data directory, from each released build.
+//! Tests the upgrade of a running fleet from the previous release, and of a stopped fleet from each release.
 //! `cargo xtask test-kafka fleet_upgrade` builds the released binaries.
 
-mod directory;
+mod fixture;
 mod founding;
 mod level_18;
 mod level_19;
+mod outdated_members;
 mod rolling;
+mod stopped;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::LINK;
-use tests::lockstep::node::Node;
-use tests::support::scenario::Scenario;
+use tests::lockstep::node::{Node, find_binary};
+use tests::support::scenario::{Scenario, all_variants};
 use tests::wait_until;
 
 /// Lists the released binaries, separated as in `PATH`.
 const OLDER_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 /// The command level of the build under test.
 const LEVEL: u32 = 21;
+/// The command level of the previous release, which is the only one that runs beside this build.
+const PREVIOUS_LEVEL: u32 = 21;
+/// The command level of the first release.
+const FIRST_LEVEL: u32 = 17;
 const LIMIT: Duration = Duration::from_secs(90);
 
-/// Runs `body` in a scenario of its own for each released binary.
-fn from_each_release(name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
-    from_releases_since(0, name, body);
+/// Runs `body` for the release with this command level.
+fn from_release(level: u32, name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
+    from_releases(|found| found == level, name, body);
 }
 
-/// Runs `body` for each released binary that has at least this command level.
+/// Runs `body` for each release that has at least this command level. Unless all variants run, it leaves out the releases
+/// between the first and the previous one.
 fn from_releases_since(level: u32, name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
+    let is_chosen = |found| all_variants() || [FIRST_LEVEL, PREVIOUS_LEVEL].contains(&found);
+    from_releases(|found| found >= level && is_chosen(found), name, body);
+}
+
+/// Runs `body` in a scenario of its own for each listed binary whose command level is wanted.
+fn from_releases(
+    is_wanted: impl Fn(u32) -> bool,
+    name: &str,
+    body: impl Fn(&Scenario, &Release) -> Result<()>,
+) {
     let binaries = std::env::var_os(OLDER_VARIABLE).unwrap_or_else(|| panic!("{OLDER_VARIABLE} is not set"));
-    for binary in std::env::split_paths(&binaries) {
+    let releases: Result<Vec<_>> = std::env::split_paths(&binaries).map(Release::new).collect();
+    let mut releases = releases.unwrap_or_else(|error| panic!("{OLDER_VARIABLE}: {error:#}"));
+    releases.retain(|release| is_wanted(release.level));
+    assert!(!releases.is_empty(), "{OLDER_VARIABLE} lists no release from which {name} can start");
+    for release in releases {
         Scenario::share(name, |scenario| {
-            let context = format!("upgrade from {}", binary.display());
+            let context =
+                format!("upgrade from command level {}, {}", release.level, release.binary.display());
             eprintln!("{context}");
-            let release = Release::new(binary).context(context.clone())?;
-            if release.level < level {
-                eprintln!(
-                    "This release cannot create the state of command level {level}, so nothing is checked."
-                );
-                return Ok(());
-            }
             body(scenario, &release).context(context)
         });
     }
+}
+
+fn stop(fleet: &mut Fleet, names: &[String]) -> Result<()> {
+    names.iter().try_for_each(|name| fleet.stop(name))
+}
+
+/// Starts these stopped nodes with the build under test. Their APIs respond afterwards, but they may still be STARTING.
+fn start_upgraded(fleet: &mut Fleet, names: &[String]) -> Result<()> {
+    for name in names {
+        fleet.node(name)?.replace_binary(find_binary()?);
+        fleet.restart(name)?;
+    }
+    Ok(())
 }
 
 struct Release {
@@ -68,6 +97,12 @@ impl Release {
             _ => bail!("the command level of {version:?} is unknown. Add it to `Release::new`"),
         };
         Ok(Release { binary, level })
+    }
+
+    /// Divides the nodes into the groups that the manual upgrades together: single nodes from the previous release, and
+    /// all nodes from an older one.
+    fn upgrade_groups<'a>(&self, names: &'a [String]) -> impl Iterator<Item = &'a [String]> {
+        names.chunks(if self.level >= PREVIOUS_LEVEL { 1 } else { names.len() })
     }
 
     /// Checks that the member's fleet has reached [`LEVEL`], and therefore refuses a new node of an older level.

@@ -11,6 +11,8 @@ use super::control_plane::ControlPlane;
 use super::{LIMIT, list, text, with_kubernetes};
 
 const UPGRADE: &str = "helm upgrade --install lockstep helm/lockstep --values=helm/example-values.yaml";
+/// The commits of all releases, oldest first.
+const RELEASES: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
 
 fn bootstraps(plane: &ControlPlane) -> Result<bool> {
     Ok(text(&plane.get("configmap/lockstep-first-start")?["data"]["lockstep-0.toml"]).contains("bootstrap"))
@@ -59,10 +61,11 @@ fn upgrades_keep_the_fleet() {
     });
 }
 
+/// The previous release is upgraded while it runs, and an older one after the manual's steps have stopped it.
 #[test]
 fn the_released_charts_upgrade_with_their_values() {
     with_kubernetes("chart-releases", |plane| {
-        for commit in ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"] {
+        for commit in RELEASES {
             let mut archive = Command::new("git");
             archive.current_dir(workspace_root()).args(["archive", "--prefix=lockstep/", "--output"]);
             stdout(
@@ -73,8 +76,15 @@ fn the_released_charts_upgrade_with_their_values() {
             plane
                 .run("helm install lockstep ./released.tgz --set=fleet.bootstrap=false,credentials={east}")?;
             let (secret, before) = (plane.get("secret/lockstep-join")?, plane.get("statefulset/lockstep")?);
-            plane.run("helm upgrade lockstep helm/lockstep --reuse-values")?;
+            let upgrade = "helm upgrade lockstep helm/lockstep --reuse-values";
+            if RELEASES.last() == Some(&commit) {
+                plane.run(upgrade)?;
+            } else {
+                plane.run("kubectl scale statefulset lockstep --replicas=0")?;
+                plane.run(&format!("{upgrade} --force-conflicts"))?;
+            }
             let after = plane.get("statefulset/lockstep")?;
+            ensure!(after["spec"]["replicas"] == 3, "{commit}: the upgrade does not start all pods");
             for field in ["securityContext", "serviceAccountName", "volumes", "containers/0/securityContext"]
             {
                 let pointer = format!("/spec/template/spec/{field}");
