@@ -16,9 +16,9 @@ use xtask::checkouts::describe_head;
 use xtask::reports::utc;
 
 use super::clusters::BenchClusters;
+use super::free_space::ensure_free_space;
 use super::goals::{Goal, at_least, at_most};
-use super::impact::ensure_free_space;
-use super::impact::reserve::MemoryReserve;
+use super::impact::cpu::reserve::MemoryReserve;
 use super::options::CommonOptions;
 use super::plan::Shape;
 use super::report::{goals_table, number, table};

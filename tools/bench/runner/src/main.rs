@@ -3,12 +3,14 @@
 //! does not fail the command. Only `--quick` fails when Lockstep is too slow.
 
 mod backlog;
+mod capped;
 mod chart;
 mod client;
 mod clusters;
 mod cuts;
 mod fillers;
 mod fills;
+mod free_space;
 mod goals;
 mod impact;
 mod measure;
@@ -208,7 +210,7 @@ fn run(arguments: &Arguments) -> Result<()> {
     // JSON is stored compressed, and then takes less space than the large batches beside it.
     let sizes =
         scenarios.iter().filter(|scenario| scenario.shape != Shape::Json).map(|scenario| scenario.bytes);
-    impact::ensure_free_space(
+    free_space::ensure_free_space(
         &logs.path,
         sizes.max().unwrap_or(0) as f64 * (LOGS_PER_BACKLOG + f64::from(arguments.replicas() - 1)) / 1e9,
     )?;

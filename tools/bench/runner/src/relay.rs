@@ -17,9 +17,9 @@ use xtask::reports::utc;
 
 use super::backlog::{self, LoadSummary};
 use super::clusters::BenchClusters;
+use super::free_space::ensure_free_space;
 use super::goals::{Goal, at_least, at_most};
-use super::impact::ensure_free_space;
-use super::impact::reserve::MemoryReserve;
+use super::impact::cpu::reserve::MemoryReserve;
 use super::measure::{self, Pids};
 use super::options::CommonOptions;
 use super::outcome::CopyResult;

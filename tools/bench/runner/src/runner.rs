@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::backlog::{self, LoadSummary, run_for_json};
 use super::clusters::BenchClusters;
 use super::fillers;
-use super::impact::reserve::MemoryReserve;
+use super::impact::cpu::reserve::MemoryReserve;
 use super::measure::{self, Pids};
 use super::mirror::{MirrorTask, Programs, RunningMirror};
 use super::mirror_maker::Worker;

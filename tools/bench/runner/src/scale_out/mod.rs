@@ -1,9 +1,7 @@
 //! `cargo xtask bench scale-out` caps the network of each node, so that one machine can show what more nodes achieve.
 //! Every measurement has a new fleet and a new topic.
 
-mod fleet;
 mod live_topic;
-mod network;
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -19,8 +17,8 @@ use test_client::batch::Record;
 use xtask::checkouts::describe_head;
 use xtask::reports::utc;
 
-use self::fleet::CappedFleet;
-use self::network::{BROKER_HOST, Network};
+use crate::capped::fleet::CappedFleet;
+use crate::capped::network::{BROKER_HOST, Network};
 use crate::client::Client;
 use crate::options::CommonOptions;
 use crate::{BenchDirectory, load_average, machine_line, save_and_print_report};

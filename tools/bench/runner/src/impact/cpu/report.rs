@@ -1,10 +1,10 @@
 //! Formats the results of the impact benchmark as Markdown.
 
-use super::super::report::{goals_table, json, number, table};
-use super::super::stats::median;
 use super::figures::{
     CompetingLoad, ImpactOutcome, ImpactRun, KINDS, Measured, goals, median_for, ratio, values,
 };
+use crate::report::{goals_table, json, number, table};
+use crate::stats::median;
 
 const EXPLANATION: &str = "\
 The destination's broker and the client share one core; the source's broker, the mirror and the bench \

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::super::backlog::LoadSummary;
-use super::super::clusters::BenchClusters;
-use super::super::mirror::{MirrorTask, Programs, RunningMirror};
-use super::super::plan::{MeasurementKind as TaskKind, NetworkPath, Shape, System};
-use super::super::proc::{self, Cpu};
-use super::super::runner::error_without_workspace_path;
 use super::client::{self, ProducerKind, TotalSummary};
 use super::cores;
 use super::figures::{CompetingLoad, ImpactOutcome, ImpactRun, ImpactSample, Measured, rate, rates};
 use super::pauses;
 use super::reserve::MemoryReserve;
+use crate::backlog::LoadSummary;
+use crate::clusters::BenchClusters;
+use crate::mirror::{MirrorTask, Programs, RunningMirror};
+use crate::plan::{MeasurementKind as TaskKind, NetworkPath, Shape, System};
+use crate::proc::{self, Cpu};
+use crate::runner::error_without_workspace_path;
 
 pub const CLIENT_CORE: usize = 0;
 pub const OTHERS_CORE: usize = 1;

@@ -6,9 +6,9 @@ use std::time::Instant;
 use clap::ValueEnum;
 use serde::Serialize;
 
-use super::super::goals::{Goal, at_least, at_most};
-use super::super::proc::Cpu;
-use super::super::stats::median;
+use crate::goals::{Goal, at_least, at_most};
+use crate::proc::Cpu;
+use crate::stats::median;
 
 /// The maximum ratio of the client's p99 with a mirror to its p99 alone.
 pub const P99_RATIO_MAX: f64 = 1.25;
@@ -235,8 +235,8 @@ pub fn goals(runs: &[ImpactRun]) -> Vec<Goal> {
 pub mod tests {
     use std::time::Duration;
 
-    use super::super::super::goals::GoalStatus;
     use super::*;
+    use crate::goals::GoalStatus;
 
     pub fn run(kind: CompetingLoad, round: u32, p99_ms: f64, rate: f64, after: &[f64]) -> ImpactRun {
         let measured = Measured {

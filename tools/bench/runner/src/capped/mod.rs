@@ -1,0 +1,4 @@
+//! Runs brokers and nodes in a private network whose links can be capped. It needs root.
+
+pub mod fleet;
+pub mod network;
