@@ -1,10 +1,11 @@
-//! A small Kafka client for the benchmarks. It manages topics and quotas, reads log end offsets and writes single
-//! batches.
+//! A small Kafka client for the benchmarks. It manages topics and quotas, reads log end offsets and writes and
+//! fetches single batches.
 
+mod fetch;
 mod transactions;
 
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -23,7 +24,7 @@ use kafka_protocol::protocol::StrBytes;
 use test_client::BlockingConnection;
 use test_client::batch::{self, BatchIdentity, Record};
 
-const PRODUCE_VERSION: i16 = 7;
+pub const PRODUCE_VERSION: i16 = 7;
 const METADATA_VERSION: i16 = 4;
 const LIST_OFFSETS_VERSION: i16 = 2;
 const CREATE_TOPICS_VERSION: i16 = 4;
@@ -33,7 +34,7 @@ const DELETE_TOPICS_VERSION: i16 = 1;
 
 const CLIENT_ID: &str = "lockstep-bench";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const BROKER_TIMEOUT_MS: i32 = 20_000;
+pub const BROKER_TIMEOUT_MS: i32 = 20_000;
 /// The time limit for a deleted topic's name to become free, which usually takes only a moment.
 const RECREATE_TIMEOUT: Duration = Duration::from_secs(10);
 const RECREATE_INTERVAL: Duration = Duration::from_millis(100);
@@ -125,16 +126,15 @@ impl Client {
         Ok(())
     }
 
-    /// Sets a client id's quota `key`, such as `producer_byte_rate`.
-    pub fn set_quota(&mut self, client_id: &str, key: &str, bytes_per_second: u64) -> Result<()> {
-        let entity =
-            EntityData::default().with_entity_type(text("client-id")).with_entity_name(Some(text(client_id)));
+    /// Sets a quota `key`, such as `producer_byte_rate`. The `kind` of its owner is `client-id` or `user`.
+    pub fn set_quota(&mut self, (kind, name): (&str, &str), key: &str, bytes_per_second: u64) -> Result<()> {
+        let entity = EntityData::default().with_entity_type(text(kind)).with_entity_name(Some(text(name)));
         let change = OpData::default().with_key(text(key)).with_value(bytes_per_second as f64);
         let entry = EntryData::default().with_entity(vec![entity]).with_ops(vec![change]);
         let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
         let response = self.0.call(ALTER_QUOTAS_VERSION, &request).context("alter a client quota")?;
         let result = response.entries.first().context("the AlterClientQuotas response is empty")?;
-        ensure!(result.error_code == 0, "set {key} of {client_id}: error {}", result.error_code);
+        ensure!(result.error_code == 0, "set {key} of {name}: error {}", result.error_code);
         Ok(())
     }
 
@@ -230,6 +230,12 @@ impl Client {
         let ends = response.topics.iter().flat_map(|topic| &topic.partitions);
         Ok(ends.filter(|end| end.error_code == 0).map(|end| end.offset).collect())
     }
+}
+
+/// Returns a record of the current time whose value has this many zeros.
+pub fn zeroed_record(bytes: usize) -> Result<Record> {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
+    Ok(Record::new(now_ms, vec![0; bytes]))
 }
 
 pub fn text(text: &str) -> StrBytes {

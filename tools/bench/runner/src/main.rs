@@ -138,7 +138,7 @@ enum Benchmark {
     Fills(fills::Arguments),
     /// Measure how soon the committed offsets of a thousand groups are synced to the destination
     Groups(timing_tests::Arguments),
-    /// Measure how catching up affects a client of the destination, with and without the governor
+    /// Measure how a first copy affects a client that needs the same network, disk, quota or CPU
     Impact(impact::Arguments),
     /// Measure how much of a network of 1 or 10 Mbit/s to either cluster is used for mirrored records
     Networks(timing_tests::Arguments),

@@ -1,12 +1,15 @@
 //! A fleet with one link, whose nodes each run in a network namespace.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 use harness::lockstep::node::Node;
 
 use super::network::{Network, node_host};
+
+const LOG_VARIABLE: &str = "LOCKSTEP_LOG";
 
 pub struct CappedFleet<'a> {
     network: &'a Network,
@@ -18,13 +21,15 @@ impl<'a> CappedFleet<'a> {
         Self { network, nodes: Vec::new() }
     }
 
-    pub fn add_node(&mut self, lockstep: &Path, directory: &Path, cap: u64) -> Result<()> {
+    pub fn add_node(&mut self, lockstep: &Path, directory: &Path) -> Result<()> {
         let index = self.nodes.len();
         let name = format!("node-{index}");
         let mut node = Node::prepare(lockstep.to_owned(), &name, directory)?;
         node.set_peer_host(node_host(index).into());
         node.set_flags(vec!["--node-name".to_owned(), name]);
-        self.network.cap(index, cap)?;
+        if let (Err(_), Ok(filter)) = (env::var(LOG_VARIABLE), env::var("RUST_LOG")) {
+            node.set_variable(LOG_VARIABLE, &filter);
+        }
         self.network.nodes[index].run(|| {
             let Some(first) = self.nodes.first() else { return node.start(&["--bootstrap"]) };
             let token = self.cli(&["node", "token"])?;
@@ -32,6 +37,13 @@ impl<'a> CappedFleet<'a> {
         })?;
         self.nodes.push(node);
         Ok(())
+    }
+
+    /// Registers both clusters by their addresses, and links them.
+    pub fn create_link(&self, link: &str, source: &str, destination: &str) -> Result<()> {
+        self.cli(&["cluster", "create", "source", "--bootstrap-server", source])?;
+        self.cli(&["cluster", "create", "destination", "--bootstrap-server", destination])?;
+        self.cli(&["link", "create", link, "--source", "source", "--destination", "destination"]).map(drop)
     }
 
     pub fn cli(&self, arguments: &[&str]) -> Result<String> {

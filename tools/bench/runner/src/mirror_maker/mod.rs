@@ -45,6 +45,28 @@ fn java(artifacts: &Artifacts, class: &str, properties: &[String], directory: &P
     Ok(command)
 }
 
+/// Returns the least that copies a topic between clusters of one broker.
+pub fn default_properties(alias: &str, topic: &str, source: &str, destination: &str) -> Vec<String> {
+    let mut lines = vec![
+        format!("clusters={alias},{DESTINATION}"),
+        format!("{alias}.bootstrap.servers={source}"),
+        format!("{DESTINATION}.bootstrap.servers={destination}"),
+        format!("{alias}->{DESTINATION}.enabled=true"),
+        format!("{alias}->{DESTINATION}.topics={topic}"),
+    ];
+    let single_copies = [
+        "replication.factor",
+        "checkpoints.topic.replication.factor",
+        "heartbeats.topic.replication.factor",
+        "offset-syncs.topic.replication.factor",
+        "offset.storage.replication.factor",
+        "status.storage.replication.factor",
+        "config.storage.replication.factor",
+    ];
+    lines.extend(single_copies.map(|key| format!("{key}=1")));
+    lines
+}
+
 /// Returns properties for large fetches and batches with several requests in flight. Latency runs do not linger.
 pub fn properties(
     task: &MirrorTask,
@@ -53,13 +75,8 @@ pub fn properties(
     destination: &str,
 ) -> Vec<String> {
     let alias = task.alias();
-    let flow = format!("{alias}->{DESTINATION}");
-    let mut lines = vec![
-        format!("clusters={alias},{DESTINATION}"),
-        format!("{alias}.bootstrap.servers={source}"),
-        format!("{DESTINATION}.bootstrap.servers={destination}"),
-        format!("{flow}.enabled=true"),
-        format!("{flow}.topics={}", task.topic),
+    let mut lines = default_properties(&alias, task.topic, source, destination);
+    lines.extend([
         format!("{DESTINATION}->{alias}.enabled=false"),
         "tasks.max=2".to_owned(),
         "emit.heartbeats.enabled=false".to_owned(),
@@ -69,15 +86,7 @@ pub fn properties(
         "refresh.groups.enabled=false".to_owned(),
         format!("{DESTINATION}.offset.storage.partitions=1"),
         format!("{DESTINATION}.status.storage.partitions=1"),
-    ];
-    let single_copies = [
-        "replication.factor",
-        "offset-syncs.topic.replication.factor",
-        "offset.storage.replication.factor",
-        "status.storage.replication.factor",
-        "config.storage.replication.factor",
-    ];
-    lines.extend(single_copies.map(|key| format!("{key}=1")));
+    ]);
     lines.extend(prefixed(&format!("{alias}.consumer"), consumer_settings(task)));
     lines.extend(prefixed(&format!("{DESTINATION}.producer"), producer_settings(task)));
     lines.extend(prefixed(&alias, security_settings(task, &clusters.source.ca)));

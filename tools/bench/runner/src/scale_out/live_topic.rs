@@ -5,10 +5,9 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use test_client::batch::Record;
 
-use super::{PARTITIONS, RECORD_BYTES, ScaleOutBench, record};
-use crate::client::Client;
+use super::{PARTITIONS, RECORD_BYTES, ScaleOutBench};
+use crate::client::{Client, zeroed_record};
 
 const NODES: usize = 3;
 /// Neither a network nor a quota of this rate limits anything.
@@ -24,14 +23,14 @@ const LAG_GOAL: Duration = Duration::from_secs(5);
 impl ScaleOutBench<'_> {
     pub(super) fn live_topic(&mut self, quota: u64) -> Result<()> {
         let quotas = [
-            ("consumer_byte_rate", self.source.address.clone()),
-            ("producer_byte_rate", self.destination.address.clone()),
+            ("consumer_byte_rate", self.source.address().to_owned()),
+            ("producer_byte_rate", self.destination.address().to_owned()),
         ];
         for (key, address) in quotas {
             let mut admin = Client::open(&address)?;
-            admin.set_quota("lockstep", key, quota)?;
+            admin.set_quota(("client-id", "lockstep"), key, quota)?;
             let (lag, backlog_rate) = self.copy_beside_live_topic(&key.replace('_', "-"))?;
-            admin.set_quota("lockstep", key, UNLIMITED_BYTES_PER_SECOND)?;
+            admin.set_quota(("client-id", "lockstep"), key, UNLIMITED_BYTES_PER_SECOND)?;
             let what = format!("Worst lag of a live topic under `{key}`");
             let share = backlog_rate / quota as f64;
             let result = format!("{:.1} s, and the backlog gets {share:.2} of the quota", lag.as_secs_f64());
@@ -45,13 +44,13 @@ impl ScaleOutBench<'_> {
         let backlog = format!("{live}-backlog");
         let fleet = self.mirror(live, 1, NODES, UNLIMITED_BYTES_PER_SECOND)?;
         let mut source = self.fill_topic(&backlog, BACKLOG_BATCHES)?;
-        let mut destination = Client::open(&self.destination.address)?;
+        let mut destination = Client::open(self.destination.address())?;
         fleet.cli(&["mirror", "create", &backlog, "--link", live])?;
         let mut written = VecDeque::new();
         let mut worst_lag = Duration::ZERO;
         let begun = Instant::now();
         for end in 2.. {
-            let small = Record::new(record()?.timestamp_ms, vec![0; LIVE_RECORD_BYTES]);
+            let small = zeroed_record(LIVE_RECORD_BYTES)?;
             source.produce_to_each(live, 0..PARTITIONS, &[small])?;
             written.push_back((end, Instant::now()));
             sleep(WRITE_INTERVAL);

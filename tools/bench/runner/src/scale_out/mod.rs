@@ -6,20 +6,19 @@ mod live_topic;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread::sleep;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, ensure};
 use clap::ValueEnum;
 use harness::kafka::artifacts::Artifacts;
-use harness::kafka::cluster::{KafkaCluster, KafkaConfig};
-use harness::support::ports::PortLease;
-use test_client::batch::Record;
+use harness::kafka::cluster::KafkaConfig;
 use xtask::checkouts::describe_head;
 use xtask::reports::utc;
 
+use crate::capped::brokers::{Brokers, FIRST_PORT};
 use crate::capped::fleet::CappedFleet;
-use crate::capped::network::{BROKER_HOST, Network};
-use crate::client::Client;
+use crate::capped::network::{HUB_HOST, Network};
+use crate::client::{Client, zeroed_record};
 use crate::options::CommonOptions;
 use crate::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
@@ -64,19 +63,12 @@ enum Row {
     LiveTopic,
 }
 
-/// A cluster of one broker, which the nodes reach over the bridge.
-struct Broker {
-    address: String,
-    _cluster: KafkaCluster,
-    _ports: [PortLease; 3],
-}
-
 struct ScaleOutBench<'a> {
     network: &'a Network,
     lockstep: PathBuf,
     directory: &'a Path,
-    source: Broker,
-    destination: Broker,
+    source: Brokers,
+    destination: Brokers,
     table: String,
 }
 
@@ -92,10 +84,13 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let directory = BenchDirectory::make()?;
     let started = utc("%FT%TZ")?;
     let cap_or = |kilobytes: u64| arguments.cap.unwrap_or(kilobytes) * 1_000;
-    network.brokers.run(|| {
+    network.hub.run(|| {
         let directory = directory.path.as_path();
-        let source = Broker::start("source", version, directory)?;
-        let destination = Broker::start("destination", version, directory)?;
+        let start = |name, first_port| {
+            let config = KafkaConfig { first_port: Some(first_port), ..KafkaConfig::single(name, directory) };
+            Brokers::start(config.version(version), &[HUB_HOST], None)
+        };
+        let (source, destination) = (start("source", FIRST_PORT)?, start("destination", FIRST_PORT + 2)?);
         let mut bench = ScaleOutBench { network: &network, lockstep, directory, source, destination, table: String::new() };
         let outcome = rows.iter().try_for_each(|row| match row {
             Row::Backlog => FLEET_SIZES.into_iter().try_for_each(|nodes| bench.backlog(nodes, cap_or(1_500))),
@@ -116,34 +111,13 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     })
 }
 
-impl Broker {
-    fn start(name: &str, version: &str, directory: &Path) -> Result<Self> {
-        let ports = PortLease::take_consecutive::<3>()?;
-        let [first, controller, bridged] = ports.each_ref().map(PortLease::port);
-        let address = format!("{BROKER_HOST}:{bridged}");
-        let advertised = format!("PLAINTEXT://127.0.0.1:{first},BRIDGED://{address}");
-        let config = KafkaConfig {
-            first_port: Some(first),
-            version: version.to_owned(),
-            ..KafkaConfig::single(name, directory)
-        }
-        .property("listeners", &format!("{advertised},CONTROLLER://127.0.0.1:{controller}"))
-        .property("advertised.listeners", &advertised)
-        .property(
-            "listener.security.protocol.map",
-            "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,BRIDGED:PLAINTEXT",
-        );
-        Ok(Self { address, _cluster: KafkaCluster::start(config)?, _ports: ports })
-    }
-}
-
 impl<'a> ScaleOutBench<'a> {
     fn backlog(&mut self, nodes: usize, cap: u64) -> Result<()> {
         let topic = format!("backlog-{nodes}");
         let total_cap = cap * nodes as u64;
         let batches = (total_cap * BACKLOG_SECONDS).div_ceil(RECORD_BYTES * PARTITIONS as u64);
         let fleet = self.mirror(&topic, batches, nodes, cap)?;
-        let mut destination = Client::open(&self.destination.address)?;
+        let mut destination = Client::open(self.destination.address())?;
         let before = destination.end_offset_sum(&topic, PARTITIONS)?;
         let begun = Instant::now();
         sleep(MEASURE_TIME);
@@ -193,13 +167,14 @@ impl<'a> ScaleOutBench<'a> {
     /// Creates a topic with `batches` in each partition. Returns a new fleet that has mirrored it for the warm-up.
     fn mirror(&self, topic: &str, batches: u64, nodes: usize, cap: u64) -> Result<CappedFleet<'a>> {
         let mut fleet = CappedFleet::new(self.network);
-        (0..nodes).try_for_each(|_| fleet.add_node(&self.lockstep, &self.directory.join(topic), cap))?;
+        for index in 0..nodes {
+            self.network.cap(index, cap)?;
+            fleet.add_node(&self.lockstep, &self.directory.join(topic))?;
+        }
         self.fill_topic(topic, batches)?;
-        fleet.cli(&["cluster", "create", "source", "--bootstrap-server", &self.source.address])?;
-        fleet.cli(&["cluster", "create", "destination", "--bootstrap-server", &self.destination.address])?;
-        fleet.cli(&["link", "create", topic, "--source", "source", "--destination", "destination"])?;
+        fleet.create_link(topic, self.source.address(), self.destination.address())?;
         fleet.cli(&["mirror", "create", topic, "--link", topic])?;
-        let mut destination = Client::open(&self.destination.address)?;
+        let mut destination = Client::open(self.destination.address())?;
         let first = time_until(|| Ok(destination.end_offset_sum(topic, PARTITIONS)? > 0))?;
         ensure!(first.is_some(), "the mirror of {topic} has no record after {WAIT_LIMIT:?}");
         sleep(WARM_UP);
@@ -207,10 +182,12 @@ impl<'a> ScaleOutBench<'a> {
     }
 
     fn fill_topic(&self, topic: &str, batches: u64) -> Result<Client> {
-        let mut source = Client::open(&self.source.address)?;
+        let mut source = Client::open(self.source.address())?;
         source.create_topic(topic, PARTITIONS)?;
         source.await_leaders(topic, PARTITIONS)?;
-        (0..batches).try_for_each(|_| source.produce_to_each(topic, 0..PARTITIONS, &[record()?]))?;
+        (0..batches).try_for_each(|_| {
+            source.produce_to_each(topic, 0..PARTITIONS, &[zeroed_record(RECORD_BYTES as usize)?])
+        })?;
         Ok(source)
     }
 
@@ -222,7 +199,7 @@ impl<'a> ScaleOutBench<'a> {
         bytes_per_second: u64,
         measure: impl FnOnce() -> Result<T>,
     ) -> Result<T> {
-        let mut source = Client::open(&self.source.address)?;
+        let mut source = Client::open(self.source.address())?;
         let interval = Duration::from_secs_f64(RECORD_BYTES as f64 / bytes_per_second as f64);
         let (running, ended) = channel::<()>();
         let produce = move || {
@@ -231,7 +208,11 @@ impl<'a> ScaleOutBench<'a> {
             while ended.recv_timeout(due.saturating_duration_since(Instant::now()))
                 == Err(RecvTimeoutError::Timeout)
             {
-                source.produce_to_each(topic, partitions.iter().copied(), &[record()?])?;
+                source.produce_to_each(
+                    topic,
+                    partitions.iter().copied(),
+                    &[zeroed_record(RECORD_BYTES as usize)?],
+                )?;
                 due += interval;
             }
             ensure!(
@@ -267,11 +248,6 @@ impl<'a> ScaleOutBench<'a> {
         eprint!("{line}");
         self.table.push_str(&line);
     }
-}
-
-fn record() -> Result<Record> {
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
-    Ok(Record::new(now_ms, vec![0; RECORD_BYTES as usize]))
 }
 
 /// Returns the time until the condition holds, or `None` if that exceeds the limit.

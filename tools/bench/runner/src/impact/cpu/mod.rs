@@ -14,7 +14,7 @@ mod report;
 pub mod reserve;
 mod single_run;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -27,11 +27,11 @@ use self::figures::{CompetingLoad, ImpactRun, KINDS};
 use self::single_run::{
     BACKLOG, CLIENT_CORE, CLIENT_PARTITIONS, ImpactBench, OTHERS_CORE, PARTITIONS, SHAPE, WARM_UP_SECONDS,
 };
+use super::Arguments;
 use crate::backlog;
 use crate::clusters::BenchClusters;
 use crate::free_space::ensure_free_space;
 use crate::mirror::Programs;
-use crate::options::CommonOptions;
 use crate::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
 /// The garbage collector options of Kafka's start scripts. On one core, a JVM would choose another collector.
@@ -51,14 +51,18 @@ const LOGS_PERCENT: u64 = 125;
 /// The round number of warm-up runs.
 const WARM_UP_ROUND: u32 = 0;
 
+const SECONDS_DEFAULT: u64 = 10;
+
 #[derive(Clone, Debug, clap::Args)]
-pub struct Arguments {
+#[command(next_help_heading = "A limited CPU")]
+#[group(conflicts_with = "Selection")]
+pub struct CpuOptions {
+    /// Measure the set-up in which the destination's CPU is the limit. Each flag of this section selects it too
+    #[arg(long)]
+    cpu: bool,
     /// Number of rounds. Each round runs every kind of workload once
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// Seconds for which the client is measured in each run
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=600))]
-    seconds: u64,
     /// Measure only this kind of workload. May be repeated
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
     only: Vec<CompetingLoad>,
@@ -71,35 +75,29 @@ pub struct Arguments {
     /// Java heap of the destination broker, in GiB
     #[arg(long, value_name = "N", default_value_t = HEAP_GIB, value_parser = clap::value_parser!(u32).range(1..=64))]
     heap: u32,
-    /// Directory for both brokers' logs. The default is in memory, so that the bottleneck is the
-    /// destination's core and not a disk or its cache
-    #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
-    logs: PathBuf,
-    #[command(flatten)]
-    ground: CommonOptions,
 }
 
-pub fn run(arguments: &Arguments) -> Result<()> {
+pub fn run(arguments: &Arguments, options: &CpuOptions) -> Result<()> {
     let (load, machine) = (load_average()?, machine_line()?);
     let cores = std::thread::available_parallelism().context("count the cores")?.get();
     ensure!(cores > OTHERS_CORE, "{cores} core: client and mirror need one each");
-    let backlog_gb = arguments.megabytes as f64 / 1e3;
+    let backlog_gb = options.megabytes as f64 / 1e3;
     let logs_gb = backlog_gb * LOGS_PERCENT as f64 / 100.0;
-    let heap_gb = (u64::from(arguments.heap) << 30) as f64 / 1e9;
+    let heap_gb = (u64::from(options.heap) << 30) as f64 / 1e9;
     ensure_free_space(&arguments.logs, backlog_gb + logs_gb + heap_gb + HEADROOM_GB)?;
-    let programs = programs(arguments)?;
+    let programs = programs(arguments, options)?;
     let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
     // Child processes inherit this core until they are pinned to another.
     cores::pin(std::process::id(), OTHERS_CORE)?;
     let directory = BenchDirectory::make()?;
     let logs = BenchDirectory::make_in(&arguments.logs.join("lockstep"))?;
-    let mut bench = start(arguments, programs, &directory.path, &logs.path)?;
+    let mut bench = start(arguments, options, programs, &directory.path, &logs.path)?;
     let capacity = warm_up(&mut bench)?;
     eprintln!("the client alone: {:.1} MB/s; its pace: {:.1} MB/s", capacity / 1e6, bench.pace as f64 / 1e6);
     let kinds: Vec<CompetingLoad> =
-        KINDS.into_iter().filter(|kind| arguments.only.is_empty() || arguments.only.contains(kind)).collect();
-    let runs = all_rounds(&mut bench, &kinds, arguments.runs)?;
+        KINDS.into_iter().filter(|kind| options.only.is_empty() || options.only.contains(kind)).collect();
+    let runs = all_rounds(&mut bench, &kinds, options.runs)?;
     let setting = format!(
         "Commit {}, `{}`, started {started}, {:.0} minutes, seed {}.\n\n{machine}, load average before {load}. Apache Kafka \
          {}, one broker a cluster, the destination with a heap of {} GiB, all logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
@@ -110,23 +108,23 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         begun.elapsed().as_secs_f64() / 60.0,
         bench.seed,
         arguments.ground.kafka,
-        arguments.heap,
+        options.heap,
         arguments.logs.display(),
         bench.backlog.raw_bytes / 1e9,
         SHAPE.label(),
-        arguments.client.label(),
+        options.client.label(),
         capacity / 1e6,
         bench.pace as f64 / 1e6,
-        arguments.seconds,
+        bench.seconds,
     );
     save_and_print_report("impact", &started, &report::markdown(&setting, &runs))?;
     ensure!(runs.iter().any(|run| run.measured().is_some()), "no run gave a figure");
     Ok(())
 }
 
-fn programs(arguments: &Arguments) -> Result<Programs> {
+fn programs(arguments: &Arguments, options: &CpuOptions) -> Result<Programs> {
     let lockstep = arguments.ground.lockstep()?;
-    let is_wanted = arguments.only.is_empty() || arguments.only.contains(&CompetingLoad::MirrorMaker);
+    let is_wanted = options.only.is_empty() || options.only.contains(&CompetingLoad::MirrorMaker);
     let mirror_maker = if is_wanted {
         Artifacts::ensure_mirror_maker(MIRROR_MAKER_DEFAULT)
     } else {
@@ -136,14 +134,20 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
 }
 
 /// Starts the brokers, pins them to their cores and loads the backlog.
-fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<ImpactBench> {
+fn start(
+    arguments: &Arguments,
+    options: &CpuOptions,
+    programs: Programs,
+    directory: &Path,
+    logs: &Path,
+) -> Result<ImpactBench> {
     let reserve = reserve::MemoryReserve::new(
         logs.to_owned(),
-        arguments.megabytes * LOGS_PERCENT * 10_000,
+        options.megabytes * LOGS_PERCENT * 10_000,
         Some(CLIENT_CORE),
     );
     let pauses = pauses::jvm_option(directory);
-    let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", arguments.heap));
+    let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", options.heap));
     let java = [&COLLECTOR[..], &HEAP, &[least.as_str(), most.as_str(), pauses.as_str()]].concat();
     let version = &arguments.ground.kafka;
     let stage = BenchClusters::start_with_options(version, [logs, logs], [&COLLECTOR, &java])?;
@@ -154,10 +158,10 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
     }
     stage.source.client()?.create_topic(BACKLOG, PARTITIONS)?;
     let seed = arguments.ground.seed();
-    let bytes = arguments.megabytes * 1_000_000;
+    let bytes = options.megabytes * 1_000_000;
     let source = stage.source.plain();
     let backlog = backlog::load(&programs.raw_path, source, BACKLOG, PARTITIONS, SHAPE, bytes, seed)?;
-    let (directory, seconds) = (directory.to_path_buf(), arguments.seconds);
+    let (directory, seconds) = (directory.to_path_buf(), arguments.seconds.unwrap_or(SECONDS_DEFAULT));
     Ok(ImpactBench {
         clusters: stage,
         programs,
@@ -166,7 +170,7 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
         backlog,
         seed,
         seconds,
-        producer: arguments.client,
+        producer: options.client,
         pace: 0,
         writer_pace: 0,
         count: 0,
