@@ -11,7 +11,7 @@
 //! Guardian
 //! └─ Reconciler                      follows the applied catalog
 //!    ├─ node tasks                   catalog watch, partition release, lag recorder
-//!    ├─ governors                    one for each destination cluster
+//!    ├─ governors                    one for each source and each destination cluster
 //!    └─ LinkSupervisor               one for each link; owns LinkClusters, Pipeline and SyncLocks
 //!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create, link operations, cuts
 //!       ├─ set loops                 set-up, catch-up, landing and final stops

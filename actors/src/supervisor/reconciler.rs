@@ -9,6 +9,7 @@ use catalog::{Catalog, Link, LinkId, NodeId, NodeState};
 use data_path::config::client;
 use data_path::status::registry::LinkView;
 use data_path::support::supervision::{Backoff, TaskLabel, TaskSpec, Tasks, describe_failure, named};
+use data_path::throttle::governor::GovernorKey;
 use kafka::ClientConfig;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use settings::link_keys;
@@ -60,8 +61,7 @@ pub struct ReconcilerState {
     /// The links whose supervisors have failed recently.
     backoffs: BTreeMap<LinkId, Backoff>,
     tasks: Tasks<&'static str>,
-    /// The tasks of the governors, by cluster id.
-    governors: Tasks<Arc<str>>,
+    governors: Tasks<GovernorKey>,
     managers: ManagerChanges,
     stop: Option<oneshot::Sender<()>>,
 }
@@ -308,8 +308,8 @@ impl ReconcilerState {
             }
             Err(error) => self.restart_later(myself, &link, &error),
         }
-        for (cluster_id, spec) in self.node_context.governors.take_new_tasks() {
-            self.governors.start(cluster_id, spec);
+        for (key, spec) in self.node_context.governors.take_new_tasks() {
+            self.governors.start(key, spec);
         }
     }
 

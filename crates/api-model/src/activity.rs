@@ -107,8 +107,8 @@ pub struct TopicSummary {
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct NodeThrottle {
     pub node: String,
-    /// The limit that has held back a write in the last 10 seconds: `cap`, `clients` or `quota`. It is null while every
-    /// partition on the node is less than a second behind.
+    /// The limit that has held back a request in the last 10 seconds: `cap`, `clients`, `source_clients` or `quota`. It is
+    /// null while every partition on the node is less than a second behind.
     #[schema(required = true)]
     pub throttled_by: Option<String>,
     /// The rate at which the node may write to the destination, over all links. Null if there is no such limit.

@@ -9,8 +9,8 @@ use kafka::config::{kerberos, limits};
 use super::key::ValueType::{AnyText, Integer, SecretReference, Text};
 use super::key::{DefaultValue, Key, Section, declare_keys};
 
-/// The rate that mirroring always gets, regardless of client traffic (LV-3). A capacity cannot be lower.
-pub const FLOOR_BYTES_PER_SECOND: u64 = 1024 * 1024;
+/// A lower capacity is probably a mistake in its unit.
+const CAPACITY_BYTES_PER_SECOND_MIN: i64 = 1024 * 1024;
 
 declare_keys! {
     CLIENT_KEYS: "Client keys" {
@@ -239,7 +239,7 @@ declare_keys! {
         /// leave. Each byte counts once, regardless of the number of replicas. By default there is no limit.
         CAPACITY = Key::new(
             "throttle.capacity.bytes.per.second",
-            Integer { min: FLOOR_BYTES_PER_SECOND as i64, max: i64::MAX },
+            Integer { min: CAPACITY_BYTES_PER_SECOND_MIN, max: i64::MAX },
         )
         .live();
     }

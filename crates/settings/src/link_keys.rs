@@ -111,7 +111,11 @@ declare_keys! {
     THROTTLE_KEYS: "Throttling" {
         /// Slows mirroring down when it would delay the clients that write to the destination.
         CLIENT_WRITES_FIRST = Key::boolean("throttle.client.writes.first", true).live();
-        /// The link's maximum write rate, for all nodes together. By default there is no limit.
+        /// Slows the reading of backlogs down when it would delay the source's clients. A link may always read as fast
+        /// as its topics grow.
+        SOURCE_CLIENTS_FIRST = Key::boolean("throttle.source.clients.first", true).live();
+        /// The link's maximum write rate, for all nodes together. It also paces the reading of backlogs. By default
+        /// there is no limit.
         THROUGHPUT_MAX =
             Key::new("throughput.max.bytes.per.second", ValueType::Integer { min: KIB, max: i64::MAX }).live();
     }

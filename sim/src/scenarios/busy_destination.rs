@@ -24,27 +24,29 @@ pub const HOST: &str = "crowd";
 
 /// The percentage of seeds with this scenario.
 const PERCENT: u64 = 3;
-/// Each node starts above the brokers' capacity, so a larger fleet takes longer to yield.
+/// Each node has partitions on every broker.
 const NODES_MAX: u64 = 3;
-/// The produce throughput of each destination broker. It is several times the guaranteed mirroring rate, and low enough
-/// that a backlog that fits in memory lasts a while.
-pub const BYTES_PER_SECOND: u64 = 3 * 1024 * 1024;
+/// The produce throughput of each destination broker, which the clients and the nodes share. It is low, so that a
+/// backlog that fits in memory lasts a while.
+pub const BYTES_PER_SECOND: u64 = 640 * 1024;
+/// The clients need one of these percentages of each broker.
+const LOADS_PERCENT: [u64; 3] = [30, 70, 90];
+const CLIENT_BATCH_BYTES: u64 = 16 * 1024;
+/// Each broker has this many clients, each with one request in flight. The rest of their backlog waits in their memory.
+const CLIENTS_PER_BROKER: u32 = 8;
 /// The time at which the clients stop. They write from the start, about five seconds before mirrors run.
-const LEAVE_S: RangeInclusive<u64> = 20..=30;
+const LEAVE_S: RangeInclusive<u64> = 30..=40;
 const PAUSE: Duration = Duration::from_millis(50);
-/// The percentage of runs with a quota. Sustained throttling pushes the budget to its floor, which delays rarely do.
-const QUOTA_PERCENT: u64 = 50;
+/// The percentage of runs with a quota. Sustained throttling pushes mirroring to its floor, which delays rarely do.
+const QUOTA_PERCENT: u64 = 33;
 /// The quota starts after Lockstep has estimated the brokers' capacity.
 const QUOTA_FROM: Duration = Duration::from_secs(8);
-/// A node paces its backlogs below a quota, and not by the governor's floor. It pauses them for up to 12 s, and gives the
-/// pacing up after 30 s of further throttling (ADR 34). The clients and the quota stay this much longer.
-const QUOTA_PACING: Duration = Duration::from_secs(12 + 30);
 const THROTTLE_TIME_MS: u16 = 20;
 
-/// The backlog has about 80 MB, in batches that each keep a broker busy for a while.
+/// The backlog has about 45 MB, in batches of about 16 KB.
 const PARTITIONS: i32 = 20;
-const BATCHES_MAX: u64 = 32;
-const LARGE_VALUE_BYTES_MAX: u64 = 32_000;
+const BATCHES_MAX: u64 = 300;
+const LARGE_VALUE_BYTES_MAX: u64 = 2_000;
 
 /// The timeout outlasts a broker's queue even if no node yields, so slowness alone fails no request.
 const REQUEST_TIMEOUT_MS: u64 = 30_000;
@@ -53,6 +55,7 @@ const REQUEST_TIMEOUT_MS: u64 = 30_000;
 pub struct BusyDestination {
     /// The topic that the clients write to.
     topic: SourceTopic,
+    load_percent: u64,
     /// The period in which every mirroring request is throttled, however small it is.
     quota: Option<Range<Duration>>,
 }
@@ -69,11 +72,9 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
         ..SourceTopic::plain("topic-1", PAUSE)
     };
     let partitions = Side::Destination.spec().hosts.len() as i32;
-    let mut busy = Duration::from_secs(rng.between(LEAVE_S));
-    let has_quota = rng.percent(QUOTA_PERCENT);
-    if has_quota {
-        busy += QUOTA_PACING;
-    }
+    let busy = Duration::from_secs(rng.between(LEAVE_S));
+    let quota = rng.percent(QUOTA_PERCENT).then_some(QUOTA_FROM..busy);
+    let load_percent = *rng.pick(&LOADS_PERCENT);
     let topic = SourceTopic { partitions, ..SourceTopic::plain("clients", PAUSE) };
     SimOptions {
         busy,
@@ -83,17 +84,12 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
         },
         topics: vec![backlog],
         request_timeout_ms: REQUEST_TIMEOUT_MS,
-        busy_destination: Some(BusyDestination { topic, quota: has_quota.then_some(QUOTA_FROM..busy) }),
+        busy_destination: Some(BusyDestination { topic, load_percent, quota }),
         ..options.minimal()
     }
 }
 
 impl BusyDestination {
-    /// Returns the only period in which mirroring may stay below its minimum rate.
-    pub fn quota_pacing(&self) -> Option<Range<Duration>> {
-        self.quota.as_ref().map(|quota| quota.start..quota.start + QUOTA_PACING)
-    }
-
     /// Each broker works on one Produce request after the other, whoever sent it.
     pub fn limit_brokers(&self, destination: &SimCluster, time: &SimTime) {
         destination.create_topics(std::slice::from_ref(&self.topic));
@@ -114,17 +110,42 @@ impl BusyDestination {
         });
     }
 
-    /// Runs one client per partition, so that every broker has one. `on_latency` receives the latency of each
-    /// acknowledged batch.
+    /// Runs the clients of each broker's partition. `on_latency` receives the time from when each batch was due until
+    /// its acknowledgement.
     pub async fn run(
         self,
         all: Producers,
         on_latency: impl Fn(Duration) + Clone + 'static,
     ) -> turmoil::Result {
         for partition in 0..self.topic.partitions {
-            tokio::task::spawn_local(write(all.clone(), self.topic.clone(), partition, on_latency.clone()));
+            for number in 0..CLIENTS_PER_BROKER {
+                tokio::task::spawn_local(self.clone().write(
+                    all.clone(),
+                    partition,
+                    number,
+                    on_latency.clone(),
+                ));
+            }
         }
         std::future::pending().await
+    }
+
+    async fn write(self, all: Producers, partition: i32, number: u32, on_latency: impl Fn(Duration)) {
+        let mut client = all.producer(&self.topic, partition);
+        client.side = Side::Destination;
+        let mut record = client.records().remove(0);
+        record.value = Some(vec![b'.'; CLIENT_BATCH_BYTES as usize]);
+        let batch = batch::write(&[record], BatchIdentity::NONE);
+        let bytes_per_second = BYTES_PER_SECOND * self.load_percent / 100;
+        let interval = Duration::from_secs_f64(batch.len() as f64 / bytes_per_second as f64);
+        let mut due_at = all.time.elapsed() + interval * number;
+        while all.time.elapsed() < all.options.busy {
+            tokio::time::sleep(due_at.saturating_sub(all.time.elapsed())).await;
+            if client.send_batch(&batch, 1).await.is_some() {
+                on_latency(all.time.elapsed().saturating_sub(due_at));
+            }
+            due_at += interval * CLIENTS_PER_BROKER;
+        }
     }
 }
 
@@ -134,25 +155,13 @@ fn throttled() -> Fault<ProduceResponse> {
     Fault::Throttle(Duration::from_millis(THROTTLE_TIME_MS.into()), Box::new(add_throttle_time))
 }
 
-async fn write(all: Producers, topic: SourceTopic, partition: i32, on_latency: impl Fn(Duration)) {
-    let mut client = all.producer(&topic, partition);
-    client.side = Side::Destination;
-    while all.time.elapsed() < all.options.busy {
-        tokio::time::sleep(topic.pause).await;
-        let records = client.records();
-        let (sent, batch) = (all.time.elapsed(), batch::write(&records, BatchIdentity::NONE));
-        if client.send_batch(&batch, records.len()).await.is_some() {
-            on_latency(all.time.elapsed() - sent);
-        }
-    }
-}
-
 impl fmt::Display for BusyDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
             "  clients write to the destination while mirrors catch up; its brokers do {BYTES_PER_SECOND} \
-             bytes a second each"
+             bytes a second each, of which the clients need {} %",
+            self.load_percent
         )?;
         self.quota.iter().try_for_each(|quota| writeln!(f, "  mirroring is over a quota there: {quota:?}"))
     }

@@ -35,8 +35,8 @@ use data_path::status::link_metrics::LinkMetrics;
 use data_path::status::registry::{PartitionStats, StatusRegistry};
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::supervision::{Backoff, Tasks, named};
-use data_path::throttle::governor::Governors;
-use data_path::throttle::pacer::LinkPacer;
+use data_path::throttle::governor::{End, Governors};
+use data_path::throttle::link_pacer::{LinkGovernors, LinkPacer};
 use kafka::ClientConfig;
 use kafka::client::{Client, Dial};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -203,9 +203,17 @@ impl Actor for LinkSupervisor {
         let destination = client(destination, destination_id);
         let metrics = LinkMetrics::for_link(&link.name);
         let NodeContext { node, catalog, clock, lease, credit, .. } = node_context.clone();
-        let pacer =
-            LinkPacer::new(Some(node_context.governors.register(destination_id, &destination, &catalog)));
-        pacer.configure(&link, node);
+        let governors = &node_context.governors;
+        let pacer = LinkPacer::new(Some(LinkGovernors {
+            source: governors.register((source_id.clone(), End::Source), &source, &catalog, &clock),
+            destination: governors.register(
+                (destination_id.clone(), End::Destination),
+                &destination,
+                &catalog,
+                &clock,
+            ),
+        }));
+        pacer.configure(&catalog.applied().catalog, &link, node);
         let clusters = LinkClusters::new(metrics, source, destination, settings, clock, lease);
         clusters.adapt_to_size(&link);
         let pipeline = Pipeline::new(clusters.clone(), credit, pacer);
@@ -292,7 +300,8 @@ impl Actor for LinkSupervisor {
                 state.leaving.difference(&leaving).for_each(|(topic, _)| state.worklist.add(topic));
                 state.link = link;
                 state.leaving = leaving;
-                state.pipeline.pace().configure(&state.link, state.node_context.node);
+                let applied = state.node_context.catalog.applied();
+                state.pipeline.pace().configure(&applied.catalog, &state.link, state.node_context.node);
             }
             LinkMessage::MetadataChanged => {
                 state.metadata_changed();

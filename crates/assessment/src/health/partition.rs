@@ -117,14 +117,21 @@ fn wait(view: &PartitionView) -> Option<String> {
         return Some(format!("it waits for a source transaction that is open from offset {offset}"));
     }
     // A limit on writes does not explain a partition whose fetches succeed and return nothing to write.
-    if let Some(limit) = progress.write_throttle
-        && (view.outstanding_bytes > 0 || !progress.is_fetched)
-    {
-        let limit = match limit {
-            ThrottleReason::Cap => "the link's throughput.max.bytes.per.second limits its writes",
-            ThrottleReason::Clients => "its writes give way to the destination's own clients",
-            ThrottleReason::Quota => DESTINATION_QUOTA,
-        };
+    let waits_to_write = view.outstanding_bytes > 0 || !progress.is_fetched;
+    let limit = match progress.write_throttle {
+        Some(ThrottleReason::SourceClients) if progress.idle_ms < STALLED_AFTER_MS => {
+            Some("its reads give way to the source's own clients")
+        }
+        Some(ThrottleReason::Cap) if waits_to_write || progress.idle_ms < STALLED_AFTER_MS => {
+            Some("the link's throughput.max.bytes.per.second limits its writes")
+        }
+        Some(ThrottleReason::Clients) if waits_to_write => {
+            Some("its writes give way to the destination's own clients")
+        }
+        Some(ThrottleReason::Quota) if waits_to_write => Some(DESTINATION_QUOTA),
+        _ => None,
+    };
+    if let Some(limit) = limit {
         return Some(limit.to_owned());
     }
     if progress.idle_ms >= STALLED_AFTER_MS {

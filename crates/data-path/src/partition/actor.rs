@@ -393,6 +393,7 @@ impl PartitionActorState {
             is_requested: false,
             fills_gaps: false,
             catch_up: Default::default(),
+            growth: Default::default(),
         };
         if let Feeder::Fetcher(fetcher) = feeder {
             fetcher.send(FetcherCommand::Assign(Box::new(assignment))).await;

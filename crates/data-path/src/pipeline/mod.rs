@@ -36,7 +36,8 @@ use self::fill_order::FillOrder;
 use self::memory::NodeMemory;
 use self::read_replicas::ReadReplicas;
 use crate::clusters::link_clusters::LinkClusters;
-use crate::throttle::pacer::{LinkPacer, Pacer};
+use crate::throttle::link_pacer::LinkPacer;
+use crate::throttle::pacer::Pacer;
 
 /// The receiver of the reports about a partition's runs. The partition's actor implements it. A method must not
 /// block, because a fetcher or an appender calls it between requests.

@@ -22,6 +22,7 @@ use crate::pipeline::Pipeline;
 use crate::staging::leaders::{Ends, Leaders, refusal};
 use crate::staging::topics::can_trim;
 use crate::support::concurrency::try_join_ordered;
+use crate::throttle::governor::Load;
 use crate::throttle::pacer::Pacer;
 
 const PRODUCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -184,12 +185,13 @@ impl Writer {
                 }
                 !batches.is_empty()
             });
-            pacer.lock().on_request_sent(bytes);
             let connection =
                 self.producer.control(broker).await.map_err(|error| self.leaders.describe(&error))?;
+            let load = Load::new(bytes, parts.len(), bytes_max);
+            pacer.lock().on_request_sent(load, connection.round_trip());
             let sent_at = Instant::now();
             let throttle = self.produce(&connection, &parts).await?;
-            pacer.lock().on_response(Instant::now(), bytes, sent_at.elapsed(), throttle);
+            pacer.lock().on_response(Instant::now(), load, sent_at.elapsed(), throttle);
         }
         Ok(())
     }

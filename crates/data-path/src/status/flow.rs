@@ -34,7 +34,7 @@ pub struct GovernorView {
     pub clients: ClientActivity,
 }
 
-/// The limit that makes an appender wait.
+/// The limit that makes an appender or a fetcher wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleReason {
     /// The link's `throughput.max.bytes.per.second`.
@@ -43,10 +43,12 @@ pub enum ThrottleReason {
     Clients,
     /// A quota's throttle time from a destination broker.
     Quota,
+    /// The governor that gives priority to the source's own clients.
+    SourceClients,
 }
 
 impl ThrottleReason {
-    pub const ALL: [Self; 3] = [Self::Cap, Self::Clients, Self::Quota];
+    pub const ALL: [Self; 4] = [Self::Cap, Self::Clients, Self::Quota, Self::SourceClients];
 
     /// Returns the label value that the metrics use.
     pub fn name(self) -> &'static str {
@@ -54,6 +56,7 @@ impl ThrottleReason {
             Self::Cap => "cap",
             Self::Clients => "clients",
             Self::Quota => "quota",
+            Self::SourceClients => "source_clients",
         }
     }
 }

@@ -18,6 +18,7 @@ pub mod problem;
 pub(crate) mod progress;
 pub mod readings;
 pub mod registry;
+pub mod retention_edge;
 pub(crate) mod source_ends;
 pub mod task_rounds;
 pub mod throttle;

@@ -12,6 +12,7 @@ use crate::status::copy_work::CopyMeter;
 use crate::status::lag::LagHistory;
 use crate::status::load::{BrokerPair, LoadReading};
 use crate::status::progress::{Progress, ProgressView};
+use crate::status::retention_edge::RetentionEdge;
 use crate::status::throttle::QuotaWait;
 use crate::status::transactions::{FetchedRange, SourceTransactions};
 use crate::status::trend::{Sample, TrendHistory};
@@ -134,6 +135,7 @@ pub struct PartitionStats {
     pub slow_chunks: Arc<AtomicUsize>,
     /// True while the partition keeps up with its source, and so goes before backlogs. Its fetcher decides that.
     pub is_live: AtomicBool,
+    pub retention_edge: Mutex<RetentionEdge>,
     /// The bytes appended since this process started.
     pub appended_bytes: AtomicU64,
     /// The offsets filled since this process started, indexed by [`FillerKind`].
@@ -183,6 +185,7 @@ impl Default for PartitionStats {
             outstanding_bytes: Arc::default(),
             slow_chunks: Arc::default(),
             is_live: AtomicBool::default(),
+            retention_edge: Mutex::default(),
             appended_bytes: AtomicU64::new(0),
             filled: Default::default(),
             late_gap: Mutex::default(),

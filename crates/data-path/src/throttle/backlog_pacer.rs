@@ -85,6 +85,11 @@ impl BacklogPacer {
         self.throttled.take_if(|period| now >= period.end + BREAK_MIN);
     }
 
+    /// Ends the pacing until the next throttled response.
+    pub fn stop_pacing(&mut self) {
+        self.pacing = None;
+    }
+
     pub fn has_quota(&self) -> bool {
         self.pacing.is_some() || self.throttled.is_some()
     }

@@ -20,7 +20,7 @@ const TASKS = {
   TopicConfigsSync: 'Topic configs',
   LogStartSync: 'Log start offsets',
 };
-const LIMITS = { cap: "The link's limit", clients: "The destination's clients", quota: 'A quota at the destination' };
+const LIMITS = { cap: "The link's limit", clients: "The destination's clients", source_clients: "The source's clients", quota: 'A quota at the destination' };
 const POSITION_COLUMNS = [
   { title: 'Group', style: 'main', cell: row => row.consumer_group_id, sort: row => row.consumer_group_id },
   { title: 'Topic', cell: row => row.mirror_topic_name, sort: row => row.mirror_topic_name },

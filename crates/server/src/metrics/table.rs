@@ -89,7 +89,8 @@ declare_metrics! {
 
     THROTTLE_SECONDS: Counter("lockstep_throttle_seconds_total", Seconds, [link, cluster, reason])
         "Time that this node's requests waited before they were sent. The reason is clients (the \
-         destination's clients or capacity), cap (the link's limit) or quota (a broker's quota).";
+         destination's clients or capacity), source_clients (the source's clients), cap (the link's limit) or \
+         quota (a broker's quota).";
     THROTTLE_BUDGET: Gauge("lockstep_throttle_budget_bytes_per_second", BytesPerSecond, [link, cluster])
         "Rate at which this node may write to the link's destination, over all links to that cluster. An \
          unlimited budget has no series.";

@@ -1,38 +1,35 @@
-//! LV-3: while mirroring catches up, it and the destination's clients do not starve each other. The check
+//! LV-3: while mirroring catches up, the destination's clients keep their rate, and mirroring keeps its floor. The check
 //! applies only in the busy-destination scenario, because brokers have no throughput limit elsewhere.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use super::Invariant;
 use crate::checks::checker::{ClusterLogs, Observation};
+use crate::env::clusters::Side;
 use crate::scenarios::busy_destination::BYTES_PER_SECOND;
 
-/// The largest mirroring request while clients are active (ADR 11). With the longest round trip, it bounds the latency
-/// of a client that waits behind one such request.
-const YIELDING_REQUEST_BYTES: u64 = 512 * 1024;
-const ROUND_TRIP_MAX: Duration = Duration::from_millis(120);
-/// The share of client requests that must meet the bound. Others precede Lockstep's estimate of broker capacity.
+/// The clients' latencies count from this time after the first mirrored batch.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
+/// This share of the clients' batches must be acknowledged within this time after they were due. The longest round trip
+/// takes 120 ms of it. A client that loses 3 % of its rate misses the limit after ten seconds.
 const SERVED_PERCENT: usize = 90;
+const LATENCY_MAX: Duration = Duration::from_millis(285);
 
-/// The guaranteed mirroring rate (ADR 11), measured over `SPAN`.
-const FLOOR_BYTES_PER_SECOND: u64 = 1024 * 1024;
+/// The part of the brokers' throughput that the whole fleet keeps (ADR 11), measured over `SPAN`.
+const FLOOR_PERCENT: u64 = 5;
 const SPAN: Duration = Duration::from_secs(5);
-/// A margin for the batch, of at most one megabyte, that may be in flight when a span ends.
+/// A margin for the batches that each node has not sent yet when a span ends.
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
-/// The longest pause of a backlog under a quota (ADR 34).
-const PAUSE_MAX: Duration = Duration::from_secs(12);
 
 #[derive(Default)]
 pub struct NoStarvation {
-    /// This period does not count towards the length of a span. It is empty in a run without a quota.
-    quota_pacing: Range<Duration>,
-    /// How long clients' requests took since mirroring began to catch up.
+    has_clients: bool,
+    /// The times of the first mirrored batch and of the last reading of the logs.
+    mirroring: Option<(Duration, Duration)>,
+    /// How long clients' batches took since mirroring has settled.
     latencies: Vec<Duration>,
     /// The start of the current span and the bytes mirrored by then, while mirroring catches up.
     span: Option<(Duration, u64)>,
-    /// The time of the last append, and the bytes mirrored by then.
-    last_append: (Duration, u64),
 }
 
 impl Invariant for NoStarvation {
@@ -42,8 +39,13 @@ impl Invariant for NoStarvation {
 
     fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::ClientLatency(after) => self.latencies.push(after),
-            Observation::Logs(logs) if !self.latencies.is_empty() => return self.check_throughput(logs),
+            Observation::ClientLatency(latency) => {
+                self.has_clients = true;
+                if self.mirroring.is_some_and(|(since, now)| now >= since + SETTLING_TIME) {
+                    self.latencies.push(latency);
+                }
+            }
+            Observation::Logs(logs) if self.has_clients => return self.check_throughput(logs),
             _ => {}
         }
         Ok(())
@@ -51,32 +53,18 @@ impl Invariant for NoStarvation {
 }
 
 impl NoStarvation {
-    pub fn new(quota_pacing: Option<Range<Duration>>) -> Self {
-        Self { quota_pacing: quota_pacing.unwrap_or_default(), ..Self::default() }
-    }
-
-    fn check_pause(&mut self, now: Duration, mirrored_bytes: u64) -> Result<(), String> {
-        let (appended_at, bytes_before) = self.last_append;
-        if mirrored_bytes != bytes_before {
-            self.last_append = (now, mirrored_bytes);
-        } else if now > appended_at + PAUSE_MAX + IN_FLIGHT_MARGIN {
-            return Err(format!("nothing was mirrored to a busy destination for more than {PAUSE_MAX:?}"));
-        }
-        Ok(())
-    }
-
     fn check_throughput(&mut self, logs: &ClusterLogs<'_>) -> Result<(), String> {
         let mirrored_bytes: u64 =
             logs.checked_mirror_logs().map(|mirror_log| mirror_log.partition.log.stored_bytes()).sum();
         let is_behind =
             logs.checked_mirror_logs().any(|image| image.partition.log.end() < image.source.stable_to());
         if mirrored_bytes == 0 || !is_behind {
-            let latencies = std::mem::take(&mut self.latencies);
-            return if self.span.take().is_some() { check_client_latency(latencies) } else { Ok(()) };
+            self.mirroring = None;
+            self.span = None;
+            return check_client_latency(std::mem::take(&mut self.latencies));
         }
-        self.check_pause(logs.at, mirrored_bytes)?;
-        let paced = logs.at.min(self.quota_pacing.end).saturating_sub(self.quota_pacing.start);
-        let now = logs.at - paced;
+        let now = logs.at;
+        self.mirroring = Some((self.mirroring.map_or(now, |(since, _)| since), now));
         let (since, before) = *self.span.get_or_insert((now, mirrored_bytes));
         if now < since + SPAN {
             return Ok(());
@@ -87,39 +75,27 @@ impl NoStarvation {
 }
 
 fn check_client_latency(mut latencies: Vec<Duration>) -> Result<(), String> {
-    let (count, place) = (latencies.len(), (latencies.len() - 1) * SERVED_PERCENT / 100);
-    let most = *latencies.select_nth_unstable(place).1;
-    tracing::trace!(mark = "clients-compete-with-backlog");
-    tracing::info!("busy destination: {SERVED_PERCENT}% of {count} client requests took at most {most:?}");
-    let fair = ROUND_TRIP_MAX + Duration::from_secs(YIELDING_REQUEST_BYTES) / BYTES_PER_SECOND as u32;
-    if most <= fair {
+    let count = latencies.len();
+    if count == 0 {
         return Ok(());
     }
-    Err(format!("{SERVED_PERCENT}% of client requests took up to {most:?}, and the limit is {fair:?}"))
+    let most = *latencies.select_nth_unstable((count - 1) * SERVED_PERCENT / 100).1;
+    tracing::trace!(mark = "clients-compete-with-backlog");
+    tracing::info!("busy destination: {SERVED_PERCENT}% of {count} client batches took at most {most:?}");
+    if most <= LATENCY_MAX {
+        return Ok(());
+    }
+    Err(format!("{SERVED_PERCENT}% of client batches took up to {most:?}, and the limit is {LATENCY_MAX:?}"))
 }
 
 fn check_mirrored_bytes(bytes: u64) -> Result<(), String> {
-    let floor = FLOOR_BYTES_PER_SECOND * (SPAN - IN_FLIGHT_MARGIN).as_secs();
+    let capacity = BYTES_PER_SECOND * Side::Destination.spec().hosts.len() as u64;
+    let floor = capacity * FLOOR_PERCENT / 100 * (SPAN - IN_FLIGHT_MARGIN).as_secs();
     tracing::info!("busy destination: {bytes} bytes were mirrored within {SPAN:?}");
     if bytes >= floor {
         return Ok(());
     }
     Err(format!(
-        "{bytes} bytes were mirrored to a busy destination within {SPAN:?}, and the minimum \
-     is {floor}"
+        "{bytes} bytes were mirrored to a busy destination within {SPAN:?}, and the minimum is {floor}"
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_append_ends_a_pause() {
-        let mut check = NoStarvation::default();
-        let readings = [(5, 100), (17, 100), (18, 200), (30, 200), (32, 200)];
-        let passes =
-            readings.map(|(second, bytes)| check.check_pause(Duration::from_secs(second), bytes).is_ok());
-        assert_eq!(passes, [true, true, true, true, false]);
-    }
 }

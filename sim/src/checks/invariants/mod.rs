@@ -48,7 +48,6 @@ use log_scan::PerPartition;
 
 use crate::checks::checker::Observation;
 use crate::model::journal::SharedJournal;
-use crate::scenarios::busy_destination::BusyDestination;
 
 pub trait Invariant: Send {
     fn id(&self) -> &'static str;
@@ -98,7 +97,7 @@ pub fn of_whole_link(journal: SharedJournal) -> Vec<Box<dyn Invariant>> {
     ]
 }
 
-pub fn all(busy_destination: Option<&BusyDestination>) -> Vec<Box<dyn Invariant>> {
+pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<ct1_catalogs_agree::CatalogsAgree>::default(),
         Box::<ct2_epochs_rise::EpochsRise>::default(),
@@ -126,9 +125,7 @@ pub fn all(busy_destination: Option<&BusyDestination>) -> Vec<Box<dyn Invariant>
         Box::<ow3_no_flapping::NoFlapping>::default(),
         Box::<lv2_transitions_finish::TransitionsFinish>::default(),
         Box::<lv1_mirrors_converge::Converges>::default(),
-        Box::new(lv3_no_starvation::NoStarvation::new(
-            busy_destination.and_then(BusyDestination::quota_pacing),
-        )),
+        Box::<lv3_no_starvation::NoStarvation>::default(),
         Box::<rl1_reads_only::ReadsOnly>::default(),
         Box::<rl2_allowed_routes::AllowedRoutes>::default(),
         Box::<rl3_deletion_cuts_off::DeletionCutsOff>::default(),

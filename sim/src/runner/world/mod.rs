@@ -167,7 +167,7 @@ impl World<'_> {
         .then(EachMirror::default);
         let checker = Checker::new(match &stage {
             Some(stage) if each_mirror.is_some() => invariants::of_whole_link(stage.journal.clone()),
-            _ => invariants::all(options.busy_destination.as_ref()),
+            _ => invariants::all(),
         });
         if let Some(scenario) = options.busy_destination.clone() {
             scenario.limit_brokers(&injector.destination, &time);

@@ -35,6 +35,7 @@ use crate::status::link_metrics::LinkMetrics;
 use crate::status::metrics::AppendMetrics;
 use crate::status::registry::PartitionStats;
 use crate::throttle::backlog_pacer::{BacklogPacer, Traffic};
+use crate::throttle::governor::Load;
 use crate::throttle::pacer::Pacer;
 
 pub use commands::{AppenderCommand, OpenQueue, QueueKey, QueueOwner};
@@ -133,6 +134,7 @@ struct InFlightRequest {
     sent_at: Duration,
     /// The total size of the request's batches.
     bytes: usize,
+    load: Load,
     /// The bytes that were in flight when the request was sent.
     bytes_ahead: usize,
     reply: kafka::net::connection::PendingResponse,
@@ -287,7 +289,7 @@ impl AppenderTask {
         let now = Instant::now();
         let now_ms = self.clock.now_ms();
         let lease_generation = self.lease.current_generation();
-        self.pace.on_response(now, request.bytes, latency, throttle);
+        self.pace.on_response(now, request.load, latency, throttle);
         self.record_throttle(now, request.bytes, throttle);
         self.record_rate(request.bytes_ahead + request.bytes, latency);
         let mut slowest_ms = None;

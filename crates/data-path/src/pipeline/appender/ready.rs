@@ -5,12 +5,7 @@ use std::iter::repeat_n;
 use std::sync::atomic::Ordering;
 
 use super::{QueueEntry, QueueKey};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Priority {
-    Live,
-    Backlog,
-}
+use crate::throttle::governor::Priority;
 
 /// Each key appears at most once.
 #[derive(Default)]

@@ -7,10 +7,10 @@ use kafka::api::produce::{self, PartitionBatch};
 use tokio::time::Instant;
 
 use super::fill::QueuedFill;
-use super::ready::Priority;
 use super::{AppenderTask, InFlightRequest, PRODUCE_TIMEOUT, QueueKey};
 use crate::lease::LeaseGeneration;
 use crate::pipeline::append_queue::{NextBatch, NextItem, SendPermit};
+use crate::throttle::governor::{Load, Priority};
 
 /// The maximum number of Produce requests in flight on the connection. The broker processes one request at a
 /// time, so more than a few only add latency.
@@ -49,6 +49,10 @@ impl AppenderTask {
             self.pace.mute(self.connection.muted_until());
             let now = Instant::now();
             self.backlog_pacer.advance(now);
+            // This connection's own bytes say little about a quota that clients use too.
+            if self.backlog_pacer.has_quota() && self.pace.governs_quota() {
+                self.backlog_pacer.stop_pacing();
+            }
             let held_until = self.backlog_pacer.held_until(now);
             let has_live = self.ready.has_live();
             self.paced_until = match has_live {
@@ -59,9 +63,10 @@ impl AppenderTask {
                 break;
             }
             let admits_backlogs =
-                !has_live || (held_until.is_none() && self.pace.backlog_cap_wait(now).is_none());
+                !has_live || (held_until.is_none() && self.pace.admits_backlogs(now, self.in_flight.len()));
             let lease_generation = self.lease.current_generation();
             let sent_at = self.lease.now();
+            let governed_bytes = self.pace.request_bytes_max();
             let AssembledRequest {
                 parts,
                 runs,
@@ -80,7 +85,8 @@ impl AppenderTask {
             let started_at = Instant::now();
             let gate = self.lease.gate(run_generation, guarded_until);
             let bytes = parts.iter().map(|part| part.batch.size_bytes()).sum();
-            self.pace.on_request_sent(bytes);
+            let load = Load::new(bytes, parts.len(), governed_bytes);
+            self.pace.on_request_sent(load, self.connection.round_trip());
             self.backlog_pacer.record_bytes(started_at, bytes, backlog_bytes);
             self.ready.record_request(backlog_bytes > 0);
             if backlog_bytes > 0 {
@@ -92,6 +98,7 @@ impl AppenderTask {
                 started_at,
                 sent_at,
                 bytes,
+                load,
                 bytes_ahead,
                 reply,
                 parts: runs,

@@ -10,6 +10,7 @@ use kafka::record::split::{SplitOptions, UnmirrorableBatch};
 
 use super::Continuity;
 use super::priority::CatchUp;
+use super::yielding::SourceGrowth;
 use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, QueueKey};
 use crate::status::registry::PartitionStats;
@@ -47,6 +48,7 @@ pub struct FetchAssignment {
     /// slow too.
     pub fills_gaps: bool,
     pub catch_up: CatchUp,
+    pub growth: SourceGrowth,
 }
 
 impl FetchAssignment {

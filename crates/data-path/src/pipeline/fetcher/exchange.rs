@@ -32,6 +32,8 @@ pub(super) struct PlannedFetch {
     pub behind: Vec<TopicPartition>,
     /// True if a partition was left out because it has used up its credit.
     pub awaits_credit: bool,
+    /// The size that the source's governor allows, if it limits this fetch.
+    pub governed_bytes: Option<usize>,
     pub limits: FetchLimits,
 }
 
@@ -72,6 +74,7 @@ impl FetcherTask {
         wanted: &mut BTreeMap<TopicPartition, FetchPosition>,
         behind: &[TopicPartition],
         awaits_credit: bool,
+        governed_bytes: Option<usize>,
     ) -> FetchLimits {
         if let Some(bytes_max) = self.empty_reads.bytes_max() {
             for (_, position) in wanted.iter_mut().filter(|(source, _)| behind.binary_search(source).is_ok())
@@ -86,8 +89,9 @@ impl FetcherTask {
             network_bytes = network_bytes.map(|bytes| bytes.max(SLOW_LIVE_BYTES_MIN));
             wait_max_ms = wait_max_ms.min(wait.as_nanos().div_ceil(1_000_000) as i32);
         }
-        let lower_sizes = [network_bytes, self.brief_response_bytes(turn)].into_iter().flatten();
-        let slow_bytes = lower_sizes.min().filter(|bytes| *bytes < full_bytes);
+        let lower_sizes =
+            [network_bytes, self.brief_response_bytes(turn), self.paced_response_bytes(governed_bytes)];
+        let slow_bytes = lower_sizes.into_iter().flatten().min().filter(|bytes| *bytes < full_bytes);
         // Each partition that reaches its limit ends in a truncated batch, which a slow network cannot afford. The
         // partitions then fill whole responses in turn.
         let sharing = if slow_bytes.is_some() { 1 } else { wanted.len() };
@@ -120,11 +124,11 @@ impl FetcherTask {
         Some(whole_batches(bytes, self.backlog_batch_bytes))
     }
 
-    /// Counts a response against the source's quota.
-    pub(super) fn pace_backlogs(&mut self, partitions: &[FetchedPartition]) {
+    /// Counts a response against the source's quota, and learns the size of the backlogs' batches if they are paced.
+    pub(super) fn pace_backlogs(&mut self, partitions: &[FetchedPartition], is_governed: bool) {
         let now = Instant::now();
         let mut backlog_bytes = 0;
-        if self.backlog_pacer.has_quota() {
+        if self.backlog_pacer.has_quota() || is_governed || self.read_pacer.capped_bytes().is_some() {
             let records = self.backlog_records(partitions);
             backlog_bytes = records.iter().map(|records| records.len()).sum();
             self.backlog_batch_bytes =
@@ -177,7 +181,13 @@ impl FetcherTask {
     pub(super) fn adapt_response_size(&mut self, partitions: &[FetchedPartition], limits: &FetchLimits) {
         let records = || partitions.iter().map(|fetched| &fetched.records[..]);
         if let Some(transfer) = self.connection.transfer() {
-            self.network.lock().on_response(&transfer, records(), self.read_ahead.response_bytes());
+            let round_trip = self.connection.round_trip().unwrap_or_default();
+            self.network.lock().on_response(
+                &transfer,
+                records(),
+                self.read_ahead.response_bytes(),
+                round_trip,
+            );
         }
         let bytes: usize = records().map(<[u8]>::len).sum();
         self.oversized_bytes = if bytes > limits.response_bytes_max as usize { bytes } else { 0 };

@@ -19,6 +19,7 @@ mod priority;
 mod read_ahead;
 mod share_bytes;
 mod slow_network;
+mod yielding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,6 +42,7 @@ use crate::pipeline::credit::{BrokerCredit, CreditReservation, FetcherRegistrati
 use crate::pipeline::fetch_group::FetchGroup;
 use crate::status::link_metrics::LinkMetrics;
 use crate::throttle::backlog_pacer::{BacklogPacer, Traffic};
+use crate::throttle::read_pacer::ReadPacer;
 pub use assignment::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 pub use continuity::Continuity;
 use empty_reads::EmptyReads;
@@ -50,6 +52,7 @@ pub use forward::{send_to_appender, split_and_forward};
 use priority::Turn;
 use read_ahead::ReadAhead;
 use slow_network::SlowNetwork;
+use yielding::BacklogPart;
 
 /// The capacity of the command channel. The fetcher handles commands promptly, except while it forwards a
 /// response.
@@ -81,8 +84,11 @@ pub fn fetch_group_count(round_trip: Option<Duration>, destination_brokers: usiz
 /// the broker to wait for data.
 const CREDIT_WAIT: Duration = Duration::from_millis(5);
 
-/// While all its partitions are held back for a quota, the fetcher looks for commands at this interval.
+/// While all its partitions are held back, the fetcher looks for commands at this interval.
 const HELD_WAIT_MAX: Duration = Duration::from_millis(100);
+/// The live partitions get no fetch of their own in a pause that is shorter than this. Each change of the fetched
+/// partitions costs the broker work.
+const BRIEF_PAUSE_MAX: Duration = Duration::from_millis(20);
 
 /// How long fetches use a short maximum wait after a partition is assigned.
 ///
@@ -124,6 +130,8 @@ impl Fetcher {
             empty_reads: EmptyReads::default(),
             oversized_bytes: 0,
             backlog_pacer: BacklogPacer::new(Traffic::Fetch, Instant::now()),
+            read_pacer: ReadPacer::new(pipeline.pace().clone(), group.read_broker()),
+            unreported_growth_bytes: 0.0,
             backlog_batch_bytes: 0,
             last_turn: Turn::All,
             live_turn_at: Instant::now(),
@@ -173,7 +181,10 @@ struct FetcherTask {
     /// The size of the last response if a large batch made it exceed its limit, and otherwise 0.
     oversized_bytes: usize,
     backlog_pacer: BacklogPacer,
-    /// The mean size of the backlogs' batches under a quota, or 0 if it is unknown.
+    read_pacer: ReadPacer,
+    /// The growth of the backlogs that the pacer has not learnt yet.
+    unreported_growth_bytes: f64,
+    /// The mean size of the backlogs' batches while they are paced, or 0 if it is unknown.
     backlog_batch_bytes: usize,
     last_turn: Turn,
     /// The last time at which waiting live partitions got a fetch of their own.
@@ -263,7 +274,13 @@ impl FetcherTask {
     async fn fetch(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
         self.credit.trim_frames();
         self.wait_out_mute(inbox).await;
-        let turn = self.next_turn();
+        let has_backlog = self.entries.values().any(|entry| !entry.is_live());
+        let paced_for = self.read_pacer.backlog_wait(Instant::now(), has_backlog);
+        if let Some(pause) = paced_for.filter(|pause| *pause < BRIEF_PAUSE_MAX) {
+            tokio::time::sleep(pause).await;
+            return Ok(());
+        }
+        let turn = self.next_turn(paced_for);
         self.last_turn = turn;
         let Some(planned) = self.plan(turn) else {
             let pause = match turn {
@@ -321,8 +338,9 @@ impl FetcherTask {
         if wanted.is_empty() || self.read_ahead.should_delay(queued_bytes, Instant::now()) {
             return None;
         }
-        let limits = self.limits(turn, &mut wanted, &behind, awaits_credit);
-        Some(PlannedFetch { turn, wanted, behind, awaits_credit, limits })
+        let governed_bytes = self.governed_bytes();
+        let limits = self.limits(turn, &mut wanted, &behind, awaits_credit, governed_bytes);
+        Some(PlannedFetch { turn, wanted, behind, awaits_credit, governed_bytes, limits })
     }
 
     async fn exchange(
@@ -331,11 +349,15 @@ impl FetcherTask {
         planned: PlannedFetch,
         reserved: CreditReservation,
     ) -> Result<(), Error> {
-        let PlannedFetch { turn, wanted, behind, awaits_credit, limits } = planned;
+        let PlannedFetch { turn, wanted, behind, awaits_credit, governed_bytes, limits } = planned;
+        if governed_bytes.is_some() {
+            self.read_pacer.on_fetch_sent();
+        }
         let started_at = Instant::now();
         let response = self.session.start(&self.connection, &wanted, limits).await?;
         let body = self.receive(inbox, response, &limits).await?;
-        let took = started_at.elapsed();
+        let times = self.fetch_times(started_at);
+        let took = times.latency;
         self.metrics.fetch_seconds.record(took);
         self.metrics.source_response_bytes.increment(body.len() as u64);
         if let Some(round_trip) = self.connection.round_trip()
@@ -356,11 +378,13 @@ impl FetcherTask {
         self.record_omitted(&partitions, now_ms);
         self.entries.values_mut().for_each(FetchAssignment::classify_before_response);
         self.check_continuity(&partitions).await;
+        let mut backlog = BacklogPart::default();
         for fetched_partition in &partitions {
-            self.forward(fetched_partition, &frame, now_ms).await;
+            self.forward(fetched_partition, &frame, now_ms, &mut backlog).await;
         }
+        self.report_to_pacer(&partitions, backlog, times, governed_bytes);
         self.forward_leading_gaps(&frame).await;
-        self.pace_backlogs(&partitions);
+        self.pace_backlogs(&partitions, governed_bytes.is_some());
         self.adapt_backlog_size(&partitions, &behind, &limits, took);
         drop((partitions, frame));
         if is_idle {
@@ -406,11 +430,19 @@ impl FetcherTask {
         mirrors.filter(|(_, entry)| entry.is_requested)
     }
 
-    async fn forward(&mut self, fetched: &FetchedPartition, frame: &Arc<FrameCredit>, now_ms: i64) {
+    /// Forwards one partition of a response, and adds it to `backlog` unless it is live.
+    async fn forward(
+        &mut self,
+        fetched: &FetchedPartition,
+        frame: &Arc<FrameCredit>,
+        now_ms: i64,
+        backlog: &mut BacklogPart,
+    ) {
         self.routing.record_response(fetched);
         let requested = self.requested_mirrors(&fetched.partition).map(|(key, _)| key.clone());
         for key in requested.collect::<Vec<_>>() {
             let Some(entry) = self.entries.get_mut(&key) else { continue };
+            let fetched_from = entry.position.offset;
             let redirect = || self.routing.redirect(entry, fetched.preferred_read_replica?);
             let stop = match fetched.error.map(FetchStopReason::Rejected).or_else(redirect) {
                 Some(stop) => Some(stop),
@@ -423,6 +455,9 @@ impl FetcherTask {
                     split_and_forward(entry, fetched, &self.credit, frame, now_ms).await
                 }
             };
+            if stop.is_none() && !entry.is_live() {
+                backlog.add(entry, fetched, fetched_from);
+            }
             if !fetched.records.is_empty() {
                 entry.classify_after_records();
             }

@@ -75,7 +75,8 @@ impl FetchAssignment {
 }
 
 impl FetcherTask {
-    pub(super) fn next_turn(&mut self) -> Turn {
+    /// `paced_for` is the time for which the cap or the governor holds the backlogs back.
+    pub(super) fn next_turn(&mut self, paced_for: Option<Duration>) -> Turn {
         let now = Instant::now();
         self.backlog_pacer.advance(now);
         let backlogs = || self.entries.values().filter(|entry| !entry.is_live());
@@ -86,6 +87,9 @@ impl FetcherTask {
             let pause = until - now;
             let now_ms = self.clock.now_ms();
             backlogs().for_each(|entry| entry.stats.source_throttled(pause.as_millis() as i64, now_ms));
+            return Turn::Live(pause);
+        }
+        if let Some(pause) = paced_for {
             return Turn::Live(pause);
         }
         // A throttled response is empty, so it does not show who waits.

@@ -1,7 +1,7 @@
 //! Sizes fetches from the measured rate if the network to the source is slow.
 //!
 //! The first fetch has the full size, so a fast network loses nothing. A response that would take far too long is
-//! abandoned, and later ones are sized to take a few seconds.
+//! abandoned, and later ones are sized to take a few seconds at most.
 
 use std::time::Duration;
 
@@ -9,6 +9,11 @@ use kafka::net::connection::Transfer;
 
 /// The time that a response should take. A round trip of 200 ms then leaves the network idle for 5 % of the time.
 const RESPONSE_TIME: Duration = Duration::from_secs(4);
+/// From a nearer source, a response takes this many round trips or this time, because the source's clients must wait for
+/// it when they appear. It is not made smaller than this size for their sake.
+const BRIEF_ROUND_TRIPS: u32 = 20;
+const BRIEF_TIME_MIN: Duration = Duration::from_millis(300);
+const BRIEF_BYTES_MIN: usize = 512 * 1024;
 /// The rate of an arriving response counts after this time and this many round trips, when TCP's slow start is over.
 const MEASURE_TIME: Duration = Duration::from_millis(1_500);
 const MEASURE_ROUND_TRIPS: u32 = 12;
@@ -71,10 +76,13 @@ impl SlowNetwork {
         transfer: &Transfer,
         records: impl Iterator<Item = &'a [u8]>,
         wanted: usize,
+        round_trip: Duration,
     ) {
-        let measured =
-            bytes_within(transfer, RESPONSE_TIME).min(transfer.frame_bytes * GROWTH_MAX).max(BYTES_MIN);
-        let is_slow = transfer.duration() > RESPONSE_TIME && transfer.frame_bytes >= BYTES_MIN;
+        let brief_time = (round_trip * BRIEF_ROUND_TRIPS).max(BRIEF_TIME_MIN);
+        let brief_bytes = bytes_within(transfer, brief_time).max(BRIEF_BYTES_MIN);
+        let in_time = bytes_within(transfer, RESPONSE_TIME).min(brief_bytes);
+        let measured = in_time.min(transfer.frame_bytes * GROWTH_MAX).max(BYTES_MIN);
+        let is_slow = transfer.frame_bytes > in_time && transfer.frame_bytes >= BYTES_MIN;
         let bytes_max =
             if is_slow { Some(measured) } else { self.bytes_max.map(|known| known.max(measured)) };
         self.bytes_max = bytes_max.filter(|bytes_max| *bytes_max < wanted);
@@ -127,12 +135,31 @@ mod tests {
     }
 
     /// Returns the next size after a response of `bytes` that took `ms`.
-    fn after(network: &mut SlowNetwork, bytes: usize, batch_bytes: usize, ms: u64) -> Option<usize> {
+    fn over(
+        round_trip: Duration,
+        network: &mut SlowNetwork,
+        bytes: usize,
+        batch_bytes: usize,
+        ms: u64,
+    ) -> Option<usize> {
         let mut batch = vec![0; batch_bytes];
         batch[8..12].copy_from_slice(&(batch_bytes as u32 - 12).to_be_bytes());
         let records = batch.repeat(bytes / batch_bytes + 1);
-        network.on_response(&transfer(bytes, bytes, ms), [&records[..bytes]].into_iter(), WANTED);
+        network.on_response(&transfer(bytes, bytes, ms), [&records[..bytes]].into_iter(), WANTED, round_trip);
         network.response_bytes(WANTED)
+    }
+
+    fn after(network: &mut SlowNetwork, bytes: usize, batch_bytes: usize, ms: u64) -> Option<usize> {
+        over(Duration::from_millis(200), network, bytes, batch_bytes, ms)
+    }
+
+    #[test]
+    fn a_near_source_sends_brief_responses() {
+        let near = |bytes, ms| over(Duration::from_millis(1), &mut SlowNetwork::default(), bytes, 16_000, ms);
+        assert_eq!(
+            [near(WANTED, 250), near(WANTED, 2_000), near(WANTED, 8_000)],
+            [None, Some(1_201_000), Some(513_000)]
+        );
     }
 
     #[test]

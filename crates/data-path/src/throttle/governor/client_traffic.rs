@@ -5,17 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, MirrorStatus, NodeId};
+use catalog::{Catalog, Link, MirrorStatus, NodeId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{log_dirs, offsets};
 use kafka::{Client, Error, Metadata};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, SizeUnit};
+use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, Replicas, SizeUnit};
 use super::watch_list::{WatchList, Watched};
-use super::{GovernorShared, capacity};
-use crate::status::flow::{Budget, ClientActivity};
+use super::{End, GovernorShared, capacity};
+use crate::status::flow::ClientActivity;
 
 /// The poll intervals: `POLL_INTERVAL` while mirroring is unlimited, and `POLL_INTERVAL_LIMITED` while
 /// clients write or may write.
@@ -30,8 +30,6 @@ const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The poll interval of an idle node that manages no link to the cluster.
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A node that has sent less than this since its last poll counts as idle.
-const IDLE_BYTES_MAX: u64 = 1024 * 1024;
 /// The interval at which the list of topics is refreshed while log sizes are unavailable.
 const TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// The delay before log sizes are requested again after a rejection. The permission may have been granted in
@@ -44,35 +42,37 @@ const OFFSETS_PER_REQUEST: usize = 2_000;
 /// The state that is kept between polls.
 #[derive(Default)]
 struct TrafficPoller {
-    growth: LogGrowth,
     watch_list: WatchList,
     /// The time until which the poller reads high watermarks instead of log sizes.
     offsets_until: Option<Instant>,
     topics: Option<(Instant, Metadata)>,
 }
 
-/// Polls the cluster forever, and updates the governor's client activity, share and spare capacity.
+/// Polls the cluster forever, and gives the governor the clients' activity and this node's share.
 pub(super) async fn poll_forever(shared: &GovernorShared) {
     let mut poller = TrafficPoller::default();
+    let mut growth = LogGrowth::new(shared.end);
     // The size of the next poll. A failed poll leaves it unchanged, because it may have cost the brokers as much.
     let mut partitions = 0;
+    while shared.end == End::Source && shared.state.lock().is_idle() {
+        tokio::time::sleep(FIRST_POLL_INTERVAL).await;
+    }
     for count in 0u64.. {
         let mut pause_min = Duration::ZERO;
         let applied = shared.catalog.watch().borrow().clone();
-        let links = || applied.catalog.routes().arriving_at(&shared.cluster_id);
-        let mut mirrored = None;
+        let mut writes = None;
         if let Some(client) = shared.client() {
             let watched = poller.watch_list.due(shared.now());
             let (unit, result) = poller.poll(&client, &watched).await;
-            let writes = match result {
-                Ok(sizes) => {
+            writes = match result {
+                Ok((sizes, replicas)) => {
                     let now = shared.now();
-                    let mirrors = mirrors(links());
+                    let mirrors = mirrors(applied.catalog.routes().arriving_at(&shared.cluster_id));
                     if watched.is_none() {
                         poller.watch_list.record_full_poll(now, unit, &sizes, &mirrors);
                     }
                     partitions = poller.watch_list.due(now).map_or(sizes.len(), |next| next.len());
-                    poller.growth.record(now, unit, sizes, &mirrors)
+                    growth.record(now, unit, sizes, &replicas, &mirrors)
                 }
                 Err(error) => {
                     tracing::debug!(cluster = %shared.cluster_id, %error, "cannot measure the client traffic of the cluster");
@@ -80,30 +80,21 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
                         tracing::warn!(cluster = %shared.cluster_id, %error, "catch-up throttling assumes that clients write");
                         pause_min = SIZES_RETRY_WAIT;
                     }
-                    poller.growth.reset();
-                    Some(ObservedWrites { clients: ClientActivity::Unknown, mirrored: None })
+                    growth.reset();
+                    Some(ObservedWrites { clients: ClientActivity::Unknown, mirrored: None, by_broker: None })
                 }
             };
-            if let Some(ObservedWrites { clients, mirrored: bytes }) = writes {
-                mirrored = bytes;
-                let mut state = shared.state.lock();
-                state.clients = clients;
-                state.pending_activity = Some(clients);
-            }
         }
-        let configured = capacity::configured(&applied.catalog, &shared.cluster_id);
-        let shares = node_share(links(), shared.catalog.node());
-        {
+        let configured = configured_capacity(shared, &applied.catalog);
+        let by_partitions = partition_share(links(shared, &applied.catalog), shared.catalog.node());
+        let has_clients = {
             let mut state = shared.state.lock();
-            state.has_sent_markers = false;
-            let sent = std::mem::take(&mut state.sent_since_poll);
-            let share = shares.of_capacity(sent, mirrored);
-            state.share = share.max(shares.even);
-            let spare = capacity::spare_budget(configured, state.clients, share);
-            state.set_spare_capacity(shared.now(), spare);
-        }
-        let is_unlimited = shared.state.lock().controller.budget() == Budget::Unlimited;
-        let every = if is_unlimited { POLL_INTERVAL } else { POLL_INTERVAL_LIMITED };
+            let mirrored = writes.as_ref().and_then(|writes| writes.mirrored);
+            let share = by_partitions.max(sent_fraction(state.unpolled_bytes(), mirrored));
+            state.record_poll(shared.now(), writes.as_ref(), share, configured);
+            state.has_clients(shared.now())
+        };
+        let every = if has_clients { POLL_INTERVAL_LIMITED } else { POLL_INTERVAL };
         let every = every * ((partitions / PARTITIONS_PER_INTERVAL) as u32 + 1);
         let pause = if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) };
         drop(applied);
@@ -116,7 +107,20 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     }
 }
 
-/// Waits while this node sends next to nothing, because the budget limits nothing then. The node still polls
+/// Returns the links at whose end the governor's cluster is.
+fn links<'a>(shared: &'a GovernorShared, catalog: &'a Catalog) -> impl Iterator<Item = &'a Link> {
+    catalog.links.values().map(|link| &**link).filter(|link| match shared.end {
+        End::Source => link.source_cluster_id == shared.cluster_id,
+        End::Destination => link.destination_cluster_id == shared.cluster_id,
+    })
+}
+
+/// The configured capacity limits only writes.
+fn configured_capacity(shared: &GovernorShared, catalog: &Catalog) -> Option<u64> {
+    capacity::configured(catalog, &shared.cluster_id).filter(|_| shared.end == End::Destination)
+}
+
+/// Waits while this node sends next to nothing, because the budget limits nothing then. The node still polls a destination
 /// now and then, for the metric of the clients' writes.
 async fn wait_for_backlog(
     shared: &GovernorShared,
@@ -126,24 +130,19 @@ async fn wait_for_backlog(
 ) {
     let steps = partitions.div_ceil(PARTITIONS_PER_INTERVAL).max(1) as u32;
     let manager_interval = (POLL_INTERVAL_MAX * steps).min(IDLE_POLL_INTERVAL);
-    while is_idle(shared) {
+    while shared.state.lock().is_idle() {
         let applied = shared.catalog.applied();
-        if capacity::configured(&applied.catalog, &shared.cluster_id) != configured {
+        if configured_capacity(shared, &applied.catalog) != configured {
             return;
         }
         let manages = |link: &Link| link.manager.named().is_none_or(|node| node == shared.catalog.node());
         let is_manager = applied.catalog.routes().arriving_at(&shared.cluster_id).any(manages);
         let interval = if is_manager { manager_interval } else { IDLE_POLL_INTERVAL };
-        if polled_at.elapsed() >= interval {
+        if shared.end == End::Destination && polled_at.elapsed() >= interval {
             return;
         }
         tokio::time::sleep(FIRST_POLL_INTERVAL).await;
     }
-}
-
-fn is_idle(shared: &GovernorShared) -> bool {
-    let state = shared.state.lock();
-    state.sent_since_poll < IDLE_BYTES_MAX && !state.has_sent_markers
 }
 
 impl TrafficPoller {
@@ -152,7 +151,7 @@ impl TrafficPoller {
         &mut self,
         client: &Client,
         watched: &Watched,
-    ) -> (SizeUnit, Result<PartitionSizes, Error>) {
+    ) -> (SizeUnit, Result<(PartitionSizes, Replicas), Error>) {
         if self.offsets_until.is_none_or(|until| Instant::now() >= until) {
             match sizes(client, watched).await {
                 Err(error) if is_denied_or_unsupported(&error) => {
@@ -162,7 +161,8 @@ impl TrafficPoller {
                 result => return (SizeUnit::Bytes, result),
             }
         }
-        (SizeUnit::Offsets, self.high_watermarks(client, watched).await)
+        let high_watermarks = self.high_watermarks(client, watched).await;
+        (SizeUnit::Offsets, high_watermarks.map(|sizes| (sizes, Replicas::new())))
     }
 
     async fn high_watermarks(&mut self, client: &Client, watched: &Watched) -> Result<PartitionSizes, Error> {
@@ -206,22 +206,24 @@ impl TrafficPoller {
 
 /// Returns the size of each partition's largest replica. A follower's log is never larger than the leader's
 /// for long.
-async fn sizes(client: &Client, watched: &Watched) -> Result<PartitionSizes, Error> {
+async fn sizes(client: &Client, watched: &Watched) -> Result<(PartitionSizes, Replicas), Error> {
     let mut requests = JoinSet::new();
     for broker in client.metadata(Some(&[])).await?.brokers.into_keys() {
         let client = client.clone();
         let watched = watched.clone();
         requests.spawn(async move {
             let sizes = log_dirs::sizes_of(&client.control(broker).await?, watched.as_deref()).await?;
-            Ok(sizes.into_iter().collect())
+            Ok(sizes.into_iter().map(|(partition, size)| (broker, partition, size)).collect())
         });
     }
     let mut largest = PartitionSizes::new();
-    for (partition, size) in collect_responses(requests).await? {
+    let mut replicas = Replicas::new();
+    for (broker, partition, size) in collect_responses(requests).await? {
+        replicas.entry(partition.clone()).or_default().push(broker);
         let known = largest.entry(partition).or_default();
         *known = size.max(*known);
     }
-    Ok(largest)
+    Ok((largest, replicas))
 }
 
 /// Collects the results of the brokers that responded. Returns an error only if no broker did.
@@ -267,24 +269,9 @@ fn mirrors<'a>(links: impl Iterator<Item = &'a Link>) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
-/// A node's fraction of the cluster's spare throughput. A node without partitions gets all of it, which is
-/// harmless because it sends nothing.
-struct NodeShare {
-    /// The node's fraction of the partitions that are mirrored to the cluster.
-    by_partitions: f64,
-    /// The fraction that the node would have if all owners had the same number of partitions.
-    even: f64,
-}
-
-impl NodeShare {
-    /// Returns the share of the configured capacity for a node that wrote `sent` of the `mirrored` bytes. The
-    /// even share is not used here, because the nodes together would then exceed the capacity.
-    fn of_capacity(&self, sent: u64, mirrored: Option<i64>) -> f64 {
-        self.by_partitions.max(sent_fraction(sent, mirrored))
-    }
-}
-
-fn node_share<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> NodeShare {
+/// Returns the node's fraction of the links' partitions. A node without partitions gets everything, which is harmless
+/// because it sends nothing.
+fn partition_share<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> f64 {
     let mut owned: BTreeMap<NodeId, usize> = BTreeMap::new();
     for link in links {
         let mirrors = link.mirrors.values().filter(|mirror| link.is_mirroring(mirror));
@@ -294,9 +281,8 @@ fn node_share<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> NodeSh
             *owned.entry(assignment.node).or_default() += 1;
         }
     }
-    let Some(own_count) = owned.get(&node) else { return NodeShare { by_partitions: 1.0, even: 1.0 } };
     let all: usize = owned.values().sum();
-    NodeShare { by_partitions: *own_count as f64 / all as f64, even: 1.0 / owned.len() as f64 }
+    owned.get(&node).map_or(1.0, |own_count| *own_count as f64 / all as f64)
 }
 
 /// Returns this node's fraction of the bytes written to the fleet's mirror topics. This lets a busy node use
@@ -308,6 +294,7 @@ fn sent_fraction(sent: u64, mirrored: Option<i64>) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::status::flow::Budget;
     use crate::support::fixture::{self, HERE};
 
     #[test]
@@ -316,15 +303,9 @@ mod tests {
         let owned = |node| fixture::owned_by(node, false);
         let one = fixture::link(&[("orders", vec![owned(other), owned(other), owned(other)])]);
         let two = fixture::link(&[("prices", vec![owned(other), owned(HERE)])]);
-        let share = |links: &[&Link], node| {
-            let NodeShare { by_partitions, even } = node_share(links.iter().copied(), node);
-            (by_partitions, even)
-        };
-        assert_eq!(
-            [HERE, other, third].map(|node| share(&[&one, &two], node)),
-            [(0.2, 0.5), (0.8, 0.5), (1.0, 1.0)]
-        );
-        assert_eq!(share(&[&one], other), (1.0, 1.0));
+        let share = |links: &[&Link], node| partition_share(links.iter().copied(), node);
+        assert_eq!([HERE, other, third].map(|node| share(&[&one, &two], node)), [0.2, 0.8, 1.0]);
+        assert_eq!(share(&[&one], other), 1.0);
     }
 
     #[test]
@@ -334,8 +315,8 @@ mod tests {
         let link = fixture::link(&[("orders", owned.into())]);
         let budgets = |sent: [u64; 2]| {
             [(HERE, sent[0]), (other, sent[1])].map(|(node, own)| {
-                let share =
-                    node_share([&link].into_iter(), node).of_capacity(own, Some((sent[0] + sent[1]) as i64));
+                let sent = sent_fraction(own, Some((sent[0] + sent[1]) as i64));
+                let share = partition_share([&link].into_iter(), node).max(sent);
                 capacity::spare_budget(Some(100_000_000), ClientActivity::Writing(Some(20_000_000.0)), share)
             })
         };

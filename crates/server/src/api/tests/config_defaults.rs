@@ -57,7 +57,12 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
             link_keys::DELETED_TOPIC_RETENTION_MS.number(configs),
             link_keys::DELETED_TOPIC_MAX_PERCENT.number(configs),
         ),
-        (link_keys::CLIENT_WRITES_FIRST.is_enabled(configs), cluster.links_max(), link.is_read_only()),
+        (
+            [link_keys::CLIENT_WRITES_FIRST, link_keys::SOURCE_CLIENTS_FIRST]
+                .map(|key| key.is_enabled(configs)),
+            cluster.links_max(),
+            link.is_read_only(),
+        ),
     );
     (format!("{read:?}"), ClientConfig::from_configs(configs).expect("valid client keys"))
 }

@@ -1,0 +1,68 @@
+use std::time::Duration;
+
+use super::model::{NEAR, SetUp, run};
+
+const fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+const SOURCE: SetUp = SetUp { source_growth: Some(0.0), ..NEAR };
+
+#[test]
+fn a_client_keeps_its_rate_and_latency_and_the_mirror_gets_the_rest() {
+    for end in [NEAR, SOURCE] {
+        for (bytes_per_second, load, nodes) in
+            [(4e6, 0.3, 1), (4e6, 0.7, 1), (4e6, 0.7, 3), (20e6, 0.3, 3), (20e6, 0.7, 1)]
+        {
+            let set_up = SetUp { bytes_per_second, load, nodes, ..end };
+            let outcome = run(set_up);
+            let wait_max = if nodes == 1 { ms(10) } else { ms(20) };
+            assert!(outcome.client_share > 0.99 && outcome.client_wait < wait_max, "{set_up:?}: {outcome:?}");
+            assert!(outcome.mirror_part() > 0.8 * (1.0 - load), "{set_up:?}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn more_nodes_and_a_long_path_take_no_more_from_a_client_that_needs_nearly_everything() {
+    for (nodes, round_trip) in [(1, NEAR.round_trip), (3, NEAR.round_trip), (8, NEAR.round_trip), (3, ms(80))]
+    {
+        let outcome = run(SetUp { load: 0.9, nodes, round_trip, ..NEAR });
+        assert!(outcome.client_share > 0.99, "{nodes} nodes: {outcome:?}");
+    }
+}
+
+#[test]
+fn the_whole_fleet_keeps_a_twentieth_of_a_saturated_resource() {
+    for nodes in [1, 3] {
+        let outcome = run(SetUp { load: 1.2, nodes, ..NEAR });
+        assert!((0.045..0.06).contains(&outcome.mirror_part()), "{nodes} nodes: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_backlog_is_read_as_fast_as_it_grows_whatever_the_clients_need() {
+    let outcome = run(SetUp { load: 0.9, source_growth: Some(0.4 * NEAR.bytes_per_second), ..NEAR });
+    assert!((0.4..0.46).contains(&outcome.mirror_part()), "{outcome:?}");
+}
+
+#[test]
+fn distance_jitter_and_large_batches_do_not_starve_a_mirror() {
+    for (set_up, part_min) in [
+        (SetUp { round_trip: ms(80), ..NEAR }, 0.5),
+        (SetUp { round_trip: ms(80), ..SOURCE }, 0.5),
+        (SetUp { round_trip: ms(80), jitter: ms(20), ..NEAR }, 0.15),
+        (SetUp { jitter: ms(5), ..NEAR }, 0.15),
+        (SetUp { jitter: ms(60), ..NEAR }, 0.15),
+        (SetUp { batch_bytes: 1_000_000, ..NEAR }, 0.9),
+    ] {
+        let outcome = run(set_up);
+        assert!(outcome.mirror_part() > part_min, "{set_up:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn two_fleets_share_what_the_client_leaves() {
+    let outcome = run(SetUp { load: 0.3, fleets: 2, ..NEAR });
+    assert!(outcome.client_share > 0.99 && outcome.node_parts.iter().all(|part| *part > 0.2), "{outcome:?}");
+}

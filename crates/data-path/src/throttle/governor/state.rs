@@ -1,0 +1,382 @@
+//! Decides, without I/O, which limits apply to a node's requests to one cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::activity::RecentClients;
+use super::broker::{BrokerControl, Fetched, Load};
+use super::bucket::TokenBucket;
+use super::capacity;
+use super::log_growth::ObservedWrites;
+use super::window::BATCH_BYTES;
+use crate::status::flow::{Budget, ClientActivity, GovernorView};
+
+/// The longest wait before a sender asks again, because the limit may rise in the meantime.
+const WAIT_MAX: Duration = Duration::from_millis(50);
+/// The longest time for which an appender yields to clients after a broker has stalled.
+const STALL_YIELD_MAX: Duration = Duration::from_millis(50);
+/// Live partitions may send this much earlier than the window allows, so that they get it before any backlog.
+const LIVE_HEAD_START: Duration = Duration::from_millis(100);
+
+/// The base latency needs an empty queue. In each period of the wall clock, all nodes therefore hold their backlogs
+/// back, and then send single batches until the second time.
+const QUIET_PERIOD_MS: i64 = 10_000;
+const QUIET_UNTIL_MS: i64 = 120;
+const SINGLE_BATCHES_UNTIL_MS: i64 = 160;
+
+/// A node that has moved less than this since its last poll counts as idle.
+const IDLE_BYTES_MAX: u64 = 1024 * 1024;
+/// A broker counts towards the reported budget for this time after its last request.
+const REPORTED_FOR: Duration = Duration::from_secs(2);
+
+/// The end of a link at which a cluster is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum End {
+    Source,
+    Destination,
+}
+
+/// Whether a request is for partitions that are up to date (ADR 34).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Priority {
+    Live,
+    Backlog,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Moment {
+    /// The time since the governor was created.
+    pub uptime: Duration,
+    /// The milliseconds since the Unix epoch, on which the nodes roughly agree.
+    pub wall_ms: i64,
+}
+
+pub struct GovernorState {
+    recent_clients: RecentClients,
+    /// The client activity from the last poll that gave a result.
+    clients: ClientActivity,
+    /// Each broker's control, and the time of its last request.
+    brokers: BTreeMap<i32, (BrokerControl, Duration)>,
+    /// This node's share of the configured capacity that clients leave unused.
+    spare_capacity: Budget,
+    capacity_bucket: TokenBucket,
+    polled_at: Duration,
+    /// The bytes of records since the last poll.
+    unpolled_bytes: u64,
+    /// True if markers were sent or a request had to wait since the last poll.
+    is_busy: bool,
+}
+
+impl GovernorState {
+    /// A source is polled only once it has a backlog, so it counts as idle until then.
+    pub(super) fn new(end: End) -> Self {
+        let mut recent_clients = RecentClients::default();
+        if end == End::Source {
+            recent_clients.record(Duration::ZERO, ClientActivity::Idle);
+        }
+        Self {
+            recent_clients,
+            clients: ClientActivity::Unknown,
+            brokers: BTreeMap::new(),
+            spare_capacity: Budget::Unlimited,
+            capacity_bucket: TokenBucket::new(u64::MAX, Duration::ZERO),
+            polled_at: Duration::ZERO,
+            unpolled_bytes: 0,
+            is_busy: false,
+        }
+    }
+
+    /// Yields as if the cluster had clients, because nothing watches for them until the task is restarted.
+    pub(super) fn assume_clients(&mut self) {
+        self.recent_clients = RecentClients::default();
+        self.clients = ClientActivity::Unknown;
+    }
+
+    pub(super) fn has_clients(&self, now: Duration) -> bool {
+        self.recent_clients.are_active(now)
+    }
+
+    /// Returns true if the node moves so little that a poll would change nothing.
+    pub(super) fn is_idle(&self) -> bool {
+        let has_new_quota = self.brokers.values().any(|(control, _)| control.awaits_poll());
+        self.unpolled_bytes < IDLE_BYTES_MAX && !self.is_busy && !has_new_quota
+    }
+
+    pub(super) fn unpolled_bytes(&self) -> u64 {
+        self.unpolled_bytes
+    }
+
+    /// Records a poll. `writes` is `None` if it had nothing to compare with, and `share` is this node's part of the
+    /// fleet's traffic.
+    pub(super) fn record_poll(
+        &mut self,
+        now: Duration,
+        writes: Option<&ObservedWrites>,
+        share: f64,
+        configured_capacity: Option<u64>,
+    ) {
+        let covered = now.saturating_sub(std::mem::replace(&mut self.polled_at, now));
+        let had_clients = self.has_clients(now);
+        if let Some(writes) = writes {
+            self.clients = writes.clients;
+            self.recent_clients.record(now, writes.clients);
+        }
+        let have_clients_appeared = !had_clients && self.has_clients(now);
+        let by_broker = writes.and_then(|writes| writes.by_broker.as_ref());
+        for (broker, (control, _)) in &mut self.brokers {
+            control.record_poll(now, covered, by_broker.and_then(|all| all.get(broker).copied()), share);
+            if have_clients_appeared {
+                control.restart();
+            }
+        }
+        self.unpolled_bytes = 0;
+        self.is_busy = false;
+        self.spare_capacity = capacity::spare_budget(configured_capacity, self.clients, share);
+        match self.spare_capacity {
+            // Lifting the limit also clears the debt.
+            Budget::Unlimited => self.capacity_bucket = TokenBucket::new(u64::MAX, now),
+            Budget::Limited { bytes_per_second } => self.capacity_bucket.set_rate(bytes_per_second, now),
+        }
+    }
+
+    /// Returns the clients' activity, and the rate that the node may use over all brokers.
+    pub fn view(&self, now: Moment) -> GovernorView {
+        let now = now.uptime;
+        let in_use = self.brokers.values().filter(|(_, used_at)| now < *used_at + REPORTED_FOR);
+        let of_windows =
+            in_use.map(|(control, _)| control.bytes_per_second(now)).reduce(|all, one| all + one);
+        let limited = |rate: f64| Budget::Limited { bytes_per_second: rate as u64 };
+        let budget = match (of_windows, self.spare_capacity) {
+            (_, spare) if !self.has_clients(now) => spare,
+            (Some(rate), spare) => limited(rate).min(spare),
+            (None, Budget::Unlimited) => limited(BrokerControl::default().bytes_per_second(now)),
+            (None, spare) => spare,
+        };
+        GovernorView { budget, clients: self.clients }
+    }
+
+    /// Returns how long a sender must wait before its next request to `broker`, or `None` if it may send now. The
+    /// sender asks again after that time or after the next response. `in_flight` counts its Produce requests.
+    pub fn wait(
+        &mut self,
+        now: Moment,
+        broker: i32,
+        in_flight: usize,
+        priority: Priority,
+    ) -> Option<Duration> {
+        let for_clients = self.control(now, broker).map(|control| match priority {
+            _ if in_flight >= control.requests_max() => WAIT_MAX,
+            Priority::Live => control.pause(now.uptime).saturating_sub(LIVE_HEAD_START),
+            Priority::Backlog => control.pause(now.uptime).max(now.time_until(QUIET_UNTIL_MS)),
+        });
+        let wait = for_clients.max(self.capacity_bucket.wait(now.uptime)).filter(|wait| !wait.is_zero())?;
+        self.is_busy |= priority == Priority::Backlog;
+        Some(wait.min(WAIT_MAX))
+    }
+
+    /// Returns true if the governor keeps the writes below the broker's quota, so that nothing else needs to.
+    pub fn paces_quota(&mut self, now: Moment, broker: i32) -> bool {
+        self.control(now, broker).is_some_and(|control| control.paces_quota())
+    }
+
+    /// Returns the maximum size of one Produce request.
+    pub fn request_bytes_max(&mut self, now: Moment, broker: i32) -> usize {
+        let requests = self.control(now, broker).map_or(1, |control| control.requests_max());
+        self.bytes_max(now, broker, requests)
+    }
+
+    /// Returns the maximum size of each of the `requests` that share a broker's window.
+    pub fn bytes_max(&mut self, now: Moment, broker: i32, requests: usize) -> usize {
+        let is_quiet = !now.time_until(SINGLE_BATCHES_UNTIL_MS).is_zero();
+        let for_clients = match self.control(now, broker) {
+            None => usize::MAX,
+            Some(_) if is_quiet => BATCH_BYTES,
+            Some(control) => control.request_bytes_max(now.uptime, requests),
+        };
+        for_clients.min(capacity::burst_bytes(self.spare_capacity))
+    }
+
+    /// Records that a Produce request is sent on a connection whose least response time is `round_trip`.
+    pub fn on_produce_sent(&mut self, now: Moment, broker: i32, load: Load, round_trip: Duration) {
+        self.capacity_bucket.consume(load.bytes(), now.uptime);
+        self.count(now, broker, load.bytes(), round_trip);
+        if let Some(control) = self.control(now, broker) {
+            control.on_produce_sent(now.uptime, load);
+        }
+    }
+
+    /// Records a Produce response. If the broker has stalled, returns how long the appender should yield. The broker
+    /// needs about as long as the stall for the client requests that piled up.
+    pub fn on_produce_response(
+        &mut self,
+        now: Moment,
+        broker: i32,
+        load: Load,
+        latency: Duration,
+        throttle: Duration,
+    ) -> Option<Duration> {
+        let has_clients = self.has_clients(now.uptime);
+        let (control, _) = self.brokers.entry(broker).or_default();
+        control.on_throttle(now.uptime, throttle);
+        if !has_clients {
+            control.on_unlimited_response(now.uptime, load, latency);
+            return None;
+        }
+        let stall = control.on_produce_response(now.uptime, load, latency)?;
+        Some(stall.min(STALL_YIELD_MAX))
+    }
+
+    /// Records markers that cost the broker as much work as `bytes` of records. They do not count as log growth.
+    pub fn on_markers_sent(&mut self, now: Moment, broker: i32, bytes: usize) {
+        self.capacity_bucket.consume(bytes, now.uptime);
+        self.is_busy = true;
+        if let Some(control) = self.control(now, broker) {
+            control.on_markers_sent(now.uptime, bytes);
+        }
+    }
+
+    pub fn on_markers_response(&mut self, now: Moment, broker: i32, bytes: usize, latency: Duration) {
+        if let Some(control) = self.control(now, broker) {
+            control.on_markers_response(now.uptime, bytes, latency);
+        }
+    }
+
+    /// Records that a fetch for backlogs is sent.
+    pub fn on_fetch_sent(&mut self, now: Moment, broker: i32) {
+        if let Some(control) = self.control(now, broker) {
+            control.on_fetch_sent(now.uptime);
+        }
+    }
+
+    /// Records the response to one of the `fetches` that share a broker's window. Returns true if the window applies.
+    pub fn on_fetched(&mut self, now: Moment, broker: i32, fetched: &Fetched, fetches: usize) -> bool {
+        self.count(now, broker, fetched.backlog_bytes, fetched.round_trip);
+        let has_clients = self.has_clients(now.uptime);
+        let (control, _) = self.brokers.entry(broker).or_default();
+        match has_clients && fetched.was_limited {
+            true => control.on_fetched(now.uptime, fetched, fetches),
+            false => control.on_unlimited_fetch(now.uptime, fetched),
+        }
+        has_clients
+    }
+
+    fn count(&mut self, now: Moment, broker: i32, bytes: usize, round_trip: Duration) {
+        self.unpolled_bytes += bytes as u64;
+        let (control, used_at) = self.brokers.entry(broker).or_default();
+        control.count(bytes);
+        control.set_round_trip(round_trip);
+        *used_at = now.uptime;
+    }
+
+    /// Returns the broker's control, or `None` if the cluster has no clients.
+    fn control(&mut self, now: Moment, broker: i32) -> Option<&mut BrokerControl> {
+        self.has_clients(now.uptime).then(|| &mut self.brokers.entry(broker).or_default().0)
+    }
+}
+
+impl Moment {
+    /// Returns the time until this point of the current quiet period, or zero if it has passed.
+    fn time_until(self, point_ms: i64) -> Duration {
+        let ms = point_ms - self.wall_ms.rem_euclid(QUIET_PERIOD_MS);
+        Duration::from_millis(ms.max(0).unsigned_abs())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LIVE: Priority = Priority::Live;
+    const BACKLOG: Priority = Priority::Backlog;
+
+    const fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    /// The quiet periods begin at 5 s, 15 s and so on.
+    fn at(uptime_ms: u64) -> Moment {
+        Moment { uptime: ms(uptime_ms), wall_ms: uptime_ms as i64 + 5_000 }
+    }
+
+    fn poll(state: &mut GovernorState, at_ms: u64, clients: ClientActivity, capacity: Option<u64>) {
+        let writes = ObservedWrites { clients, mirrored: None, by_broker: None };
+        state.record_poll(ms(at_ms), Some(&writes), 1.0, capacity);
+    }
+
+    /// Sends one request of the largest size, which takes `latency_ms`, and returns that size.
+    fn exchange(state: &mut GovernorState, at_ms: u64, broker: i32, latency_ms: u64) -> usize {
+        let bytes = state.request_bytes_max(at(at_ms), broker).min(4_000_000);
+        let load = Load::new(bytes, 1, bytes);
+        state.on_produce_sent(at(at_ms), broker, load, ms(1));
+        state.on_produce_response(at(at_ms + latency_ms), broker, load, ms(latency_ms), ms(0));
+        bytes
+    }
+
+    #[test]
+    fn nothing_is_limited_without_clients_and_their_arrival_starts_at_one_batch() {
+        let state = &mut GovernorState::new(End::Destination);
+        assert_eq!(state.wait(at(0), 1, 1, LIVE), Some(WAIT_MAX), "one request while clients may write");
+        let sizes: Vec<usize> = (0..40).map(|round| exchange(state, round * 2, 1, 1)).collect();
+        assert!(sizes[0] == BATCH_BYTES && sizes[39] > 1_000_000, "{sizes:?}");
+        poll(state, 200, ClientActivity::Idle, None);
+        assert_eq!(
+            (state.view(at(200)).budget, state.wait(at(5_000), 1, 5, BACKLOG)),
+            (Budget::Unlimited, None)
+        );
+        assert_eq!(state.request_bytes_max(at(5_000), 1), usize::MAX);
+        poll(state, 600_000, ClientActivity::Writing(None), None);
+        assert_eq!(state.request_bytes_max(at(600_000), 1), BATCH_BYTES);
+    }
+
+    #[test]
+    fn a_busy_broker_slows_only_its_own_backlogs_and_live_partitions_go_first() {
+        let state = &mut GovernorState::new(End::Destination);
+        for round in 0..8 {
+            exchange(state, round * 500, 1, if round == 0 { 1 } else { 30 });
+            exchange(state, round * 500, 2, 1);
+        }
+        let next = state.brokers[&1].0.pause(ms(0)).as_millis() as u64;
+        assert!(next > 3_700, "{next}");
+        assert_eq!([1, 2].map(|broker| state.wait(at(3_600), broker, 0, BACKLOG)), [Some(WAIT_MAX), None]);
+        assert_eq!(
+            [LIVE, BACKLOG].map(|priority| state.wait(at(next - 90), 1, 0, priority)),
+            [None, Some(WAIT_MAX)]
+        );
+    }
+
+    #[test]
+    fn backlogs_leave_the_queue_empty_every_ten_seconds() {
+        let state = &mut GovernorState::new(End::Destination);
+        (0..40).for_each(|round| drop(exchange(state, round * 2, 1, 1)));
+        assert_eq!(
+            [LIVE, BACKLOG].map(|priority| state.wait(at(15_100), 1, 0, priority)),
+            [None, Some(ms(20))]
+        );
+        assert_eq!(
+            (state.wait(at(15_130), 1, 0, BACKLOG), state.request_bytes_max(at(15_130), 1)),
+            (None, BATCH_BYTES)
+        );
+        assert!(state.request_bytes_max(at(15_160), 1) > BATCH_BYTES);
+    }
+
+    #[test]
+    fn a_capacity_applies_without_clients() {
+        let state = &mut GovernorState::new(End::Destination);
+        poll(state, 2_000, ClientActivity::Idle, Some(100_000_000));
+        assert_eq!(state.wait(at(2_100), 1, 5, BACKLOG), None, "the number of requests is not limited");
+        assert_eq!(state.request_bytes_max(at(2_100), 1), 10_000_000);
+        state.on_markers_sent(at(2_100), 1, 200_000 + 1_000_000);
+        assert_eq!(state.wait(at(2_100), 1, 0, LIVE), Some(ms(10)));
+        poll(state, 2_100, ClientActivity::Idle, None);
+        assert_eq!(state.wait(at(2_100), 1, 0, LIVE), None);
+    }
+
+    #[test]
+    fn a_source_is_neither_limited_nor_polled_before_it_has_a_backlog() {
+        let state = &mut GovernorState::new(End::Source);
+        assert!(state.is_idle());
+        assert_eq!(state.bytes_max(at(0), 1, 1), usize::MAX);
+        poll(state, 1_000, ClientActivity::Writing(None), None);
+        assert_eq!(state.bytes_max(at(1_000), 1, 1), BATCH_BYTES);
+    }
+}
