@@ -136,9 +136,6 @@ fn check_waits(node: &Node, outdated: &[String]) -> Result<()> {
     let refusal = node.cli_output(&["mirror", "pause", TOPIC, "--link", LINK])?;
     ensure!(!refusal.status.success(), "the change was accepted: {refusal:?}");
     check_advice(&refusal.stderr).context("the refusal")?;
-    ensure!(
-        node.get("/readyz?member=true")?.status == 503,
-        "a rolling restart would take the node for ready"
-    );
-    Ok(())
+    // A rolling update must go on to the remaining nodes.
+    wait_until("the node counts as ready", LIMIT, || check_advice(&node.get_text("/readyz?member=true")?))
 }
