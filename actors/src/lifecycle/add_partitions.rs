@@ -15,7 +15,7 @@ use kafka::{ErrorCode, Metadata};
 
 use super::empty_logs::{self, EmptyStarts};
 use crate::sync::SyncWriter;
-use crate::sync::context::{LinkContext, manages_mirror};
+use crate::sync::context::LinkContext;
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
 use crate::sync::topic_configs::ConfigSync;
@@ -33,7 +33,7 @@ pub struct PartitionIncrease {
 
 /// Returns the mirrors to which `node` must add partitions. The link's manager adds them.
 pub fn pending_increases(link: &Link, node: NodeId, source: &Metadata) -> Vec<PartitionIncrease> {
-    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && manages_mirror(m, node));
+    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && m.is_managed_by(node));
     mirrors
         .filter_map(|m| {
             Some(PartitionIncrease { topic: m.name.clone(), partitions: target_partition_count(m, source)? })

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Link, LinkId, MirrorKey, NodeId};
 use data_path::clusters::link_clusters::LinkClusters;
 use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
@@ -36,10 +36,4 @@ impl LinkContext {
     pub fn key(&self, topic: &Arc<str>) -> MirrorKey {
         MirrorKey { link: self.link.clone(), topic: topic.clone() }
     }
-}
-
-/// Returns true if `node` may set up, sync and stop the mirror now. The catalog also names a node for a mirror whose link
-/// has no manager yet, because older releases have let that node work.
-pub(crate) fn manages_mirror(mirror: &MirrorTopic, node: NodeId) -> bool {
-    mirror.manager.assignment.is_some() && mirror.is_managed_by(node)
 }

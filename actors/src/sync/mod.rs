@@ -46,7 +46,7 @@ use catalog::{Link, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
-use crate::sync::context::{LinkContext, manages_mirror};
+use crate::sync::context::LinkContext;
 use crate::sync::locks::SyncLocks;
 
 /// The component that writes to the destination. It determines for how long writes are allowed.
@@ -88,7 +88,7 @@ impl SyncWriter {
             let is_unchanged = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
                 let mirror = link.mirrors.get(topic);
                 mirror.is_some_and(|mirror| {
-                    manages_mirror(mirror, node) && mirror.producer == *producer && is_due(link, mirror)
+                    mirror.is_managed_by(node) && mirror.producer == *producer && is_due(link, mirror)
                 })
             };
             wanted(link) && mirrors.iter().all(is_unchanged)
@@ -107,7 +107,7 @@ impl SyncWriter {
 
 /// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.
 pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    manages_link(link, node) && is_synced(link, mirror) && manages_mirror(mirror, node)
+    manages_link(link, node) && is_synced(link, mirror) && mirror.is_managed_by(node)
 }
 
 /// Spares the other nodes a look at each mirror, which costs a large link a cache miss.
@@ -122,5 +122,5 @@ fn is_synced(link: &Link, mirror: &MirrorTopic) -> bool {
 /// Returns true if `node` runs the checks of the topic that only read. They go on during a pause.
 pub(crate) fn is_checked_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
     let is_paused = || mirror.status == catalog::MirrorStatus::Paused && mirror.producer.is_some();
-    manages_link(link, node) && (mirror.is_mirrored() || is_paused()) && manages_mirror(mirror, node)
+    manages_link(link, node) && (mirror.is_mirrored() || is_paused()) && mirror.is_managed_by(node)
 }

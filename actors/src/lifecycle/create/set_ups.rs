@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::state::{Kind, Next, SetUp};
 use super::{SetupError, steps};
-use crate::sync::context::{LinkContext, manages_mirror};
+use crate::sync::context::LinkContext;
 
 /// The limits of a set. They bound its memory and the size of its requests.
 const SET_TOPICS_MAX: usize = 1_000;
@@ -34,7 +34,7 @@ pub(crate) fn is_set_up_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> b
     mirror.status == MirrorStatus::PendingMirror
         && mirror.producer.is_none()
         && !mirror.awaits_preparation()
-        && manages_mirror(mirror, node)
+        && mirror.is_managed_by(node)
         && !link.is_paused()
 }
 

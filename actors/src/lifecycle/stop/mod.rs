@@ -56,7 +56,7 @@ use catalog::{MirrorStatus, MirrorTopic, NodeId};
 use data_path::config::link_size::LinkSize;
 use kafka::net::connection::Gate;
 
-use crate::sync::context::{LinkContext, manages_mirror};
+use crate::sync::context::LinkContext;
 
 /// Returns the time limit of one request after `attempt` earlier attempts: from 3 s to about 3 minutes.
 fn request_limit(attempt: usize) -> Duration {
@@ -70,7 +70,7 @@ fn sized_request_limit(attempt: usize, size: LinkSize) -> Duration {
 
 /// Returns true if the mirror is PENDING_STOPPED and `node` is responsible for stopping it.
 fn is_stopped_by(mirror: &MirrorTopic, node: NodeId) -> bool {
-    mirror.status == MirrorStatus::PendingStopped && manages_mirror(mirror, node)
+    mirror.status == MirrorStatus::PendingStopped && mirror.is_managed_by(node)
 }
 
 fn assignment_epoch(mirror: &MirrorTopic) -> Option<u64> {

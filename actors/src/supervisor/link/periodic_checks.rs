@@ -15,7 +15,6 @@ use crate::lifecycle::add_partitions;
 use crate::supervisor::link::idle_check::{self, CheckRound, WatchedPartition};
 use crate::supervisor::link::paused_lag::{self, InactivePartition, UnfetchedPartition};
 use crate::supervisor::plan::LinkPartitionKey;
-use crate::sync::context::manages_mirror;
 
 /// The upper limit of the pause between two lag checks. A measured lag becomes unknown after 15 s.
 const LAG_CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -96,7 +95,7 @@ impl LinkSupervisorState {
         let is_paused = |m: &&Arc<MirrorTopic>| paused_lag::is_resumable(m) && !self.link.is_mirroring(m);
         for mirror in self.link.mirrors.values().filter(is_paused) {
             // A promotion sets its own wait reason.
-            if mirror.stop.is_none() && manages_mirror(mirror, *node) {
+            if mirror.stop.is_none() && mirror.is_managed_by(*node) {
                 let wait_reason = add_partitions::target_partition_count(mirror, source).map(|partitions| {
                     format!(
                         "the mirror to be resumed: the source topic now has {partitions} partitions, and \

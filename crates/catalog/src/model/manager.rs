@@ -50,15 +50,10 @@ impl LinkManager {
 
     /// Returns the node that manages the link now.
     pub fn node(&self) -> Option<NodeId> {
-        self.node_or(|| None)
-    }
-
-    /// Works like [`Self::node`], but asks `unnamed` if the catalog has never named a manager.
-    pub fn node_or(&self, unnamed: impl FnOnce() -> Option<NodeId>) -> Option<NodeId> {
         if self.hand_over.is_some() {
             return None;
         }
-        self.assignment.as_ref().map(|assignment| assignment.node).or_else(unnamed)
+        self.assignment.as_ref().map(|assignment| assignment.node)
     }
 
     /// Returns the node that manages the link once any handover has ended.

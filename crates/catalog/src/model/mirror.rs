@@ -111,16 +111,17 @@ pub struct MirrorTopic {
 impl MirrorTopic {
     /// Returns the assignment whose epoch the commands of the mirror's manager name. It stays valid during a handover.
     ///
-    /// A mirror has a manager from its placement until it stops. That is the link's manager or, until the link has one,
-    /// the owner of partition 0.
+    /// A mirror has a manager from its placement until it stops. That is the link's manager. Until the link has one,
+    /// it is the owner of partition 0, as the logs of older releases require.
     pub fn manager_assignment(&self) -> Option<&Assignment> {
         let first_owner = self.partitions.first()?.assignment.as_ref()?;
         Some(self.manager.assignment.as_ref().unwrap_or(first_owner))
     }
 
-    /// Returns the node that may set up, sync and stop the mirror now.
+    /// Returns the node that may set up, sync and stop the mirror now. No node may until its link has a manager.
     pub fn managing_node(&self) -> Option<NodeId> {
-        if self.manager.is_changing { None } else { Some(self.manager_assignment()?.node) }
+        let has_manager = self.manager.assignment.is_some() && !self.manager.is_changing;
+        if has_manager { Some(self.manager_assignment()?.node) } else { None }
     }
 
     pub fn is_managed_by(&self, node: NodeId) -> bool {

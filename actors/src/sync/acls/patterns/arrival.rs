@@ -23,7 +23,7 @@ use super::topic_names;
 use crate::sync::acls::attempt::{Attempt, Failure, within};
 use crate::sync::acls::read::read;
 use crate::sync::acls::{ACLS_PER_REQUEST, OPTIONAL_READ_LIMIT};
-use crate::sync::context::{LinkContext, manages_mirror};
+use crate::sync::context::LinkContext;
 use crate::sync::known_rules::KnownRules;
 use crate::sync::permit;
 use crate::sync::ready_mirrors::fenced_at_ms;
@@ -67,9 +67,7 @@ pub async fn create_at_stop(
     let mut arrival = create(context, attempt, catalog, link, &wanted, &ready).await?;
 
     let will_be_ready = |topic: &Arc<str>| {
-        link.mirrors
-            .get(topic)
-            .is_some_and(|mirror| mirror.is_fenced() && manages_mirror(mirror, context.node))
+        link.mirrors.get(topic).is_some_and(|mirror| mirror.is_fenced() && mirror.is_managed_by(context.node))
     };
     withheld.retain(|acl| matching(&closed, acl).all(will_be_ready));
     let stopping: Topics = link

@@ -19,7 +19,6 @@ use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use tokio::time::Instant;
 
 use crate::sync::SyncWriter;
-use crate::sync::context::manages_mirror;
 use crate::sync::group_offsets::OffsetSyncContext;
 use crate::sync::group_offsets::requests::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use crate::sync::group_offsets::requests::scan::GroupScan;
@@ -71,11 +70,7 @@ pub fn mirrors(link: &Link, node: NodeId) -> Vec<Arc<MirrorTopic>> {
     {
         return Vec::new();
     }
-    link.mirrors
-        .values()
-        .filter(|mirror| may_sweep(mirror) && manages_mirror(mirror, node))
-        .cloned()
-        .collect()
+    link.mirrors.values().filter(|mirror| may_sweep(mirror) && mirror.is_managed_by(node)).cloned().collect()
 }
 
 /// Decides when the next sweep is due.
