@@ -50,7 +50,7 @@ async fn recovered_node_keeps_its_catalog_and_rejects_former_members() {
         sleep(10 * SECOND).await;
         assert_eq!(node.status().term, status.term, "seed {seed}: nobody disturbs it");
         assert!(node.status().is_leader);
-        node.submit(action(1_002)).await.expect("it goes on");
+        node.submit(action(1_003)).await.expect("it goes on");
         for number in others {
             let other = fleet.nodes[number].get();
             assert!(!catalog(other).clusters.contains_key("c1001"), "seed {seed}: it has nothing of it");
