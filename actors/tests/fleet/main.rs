@@ -16,6 +16,7 @@ mod ignored_configs;
 mod large_clusters;
 mod many_topics;
 mod ownership;
+mod paced_reads;
 mod panics;
 mod prefix_readers;
 mod preparation;

@@ -208,8 +208,63 @@ impl PacerStatus for LinkPacer {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use catalog::write_blocks::WriteBlock;
+    use consensus::Applied;
+    use kafka::client::TcpDial;
+    use kafka::{Client, ClientConfig};
+    use runtime::clock::WallClock;
+    use tokio::sync::watch;
+
     use super::*;
+    use crate::support::catalog_port::CatalogPort;
+    use crate::support::fixture::{self, FakeCatalog, HERE};
+    use crate::throttle::governor::{End, Governors};
+
+    /// Returns a pacer whose governors do not run, and so assume that the destination has clients.
+    pub fn governed() -> Arc<LinkPacer> {
+        let configs = [("bootstrap.servers".to_owned(), "nowhere.invalid:9092".to_owned())].into();
+        let client = Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(TcpDial));
+        let applied = Arc::new(Applied { index: 1, catalog: Catalog::default() });
+        let catalog: Arc<dyn CatalogPort> = Arc::new(FakeCatalog(watch::Sender::new(applied)));
+        let clock = WallClock::new(|| 5_000);
+        let register = |end| Governors::default().register(("west".into(), end), &client, &catalog, &clock);
+        LinkPacer::new(Some(LinkGovernors {
+            source: register(End::Source),
+            destination: register(End::Destination),
+        }))
+    }
+
+    fn yields(pacer: &LinkPacer) -> [bool; 2] {
+        [pacer.source_governor().is_some(), pacer.destination_governor().is_some()]
+    }
+
+    #[tokio::test]
+    async fn a_link_does_not_yield_while_a_promotion_keeps_producers_waiting() {
+        let pacer = governed();
+        for (status, state, expected) in [
+            (MirrorStatus::PendingStopped, BlockState::Placed, false),
+            (MirrorStatus::PendingStopped, BlockState::Lifted, true),
+            (MirrorStatus::Stopped, BlockState::Placed, true),
+        ] {
+            let mirror = MirrorTopic { status, ..fixture::mirror("orders", vec![]) };
+            let topic = mirror.source_topic.clone();
+            let link = Link { mirrors: [("orders".into(), Arc::new(mirror))].into(), ..fixture::link(&[]) };
+            let block = WriteBlock { state, link: link.id.clone(), mirrors: [].into() };
+            let write_blocks = [(link.source_cluster_id.clone(), Arc::new([(topic, block)].into()))].into();
+            pacer.configure(&Catalog { write_blocks, ..Catalog::default() }, &link, HERE);
+            assert_eq!(yields(&pacer), [expected; 2], "{status:?}, {state:?}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_link_that_outruns_the_retention_yields_again_afterwards() {
+        let pacer = governed();
+        pacer.hurry();
+        assert_eq!(yields(&pacer), [false; 2]);
+        tokio::time::sleep(HURRY_TIME).await;
+        assert_eq!(yields(&pacer), [true; 2]);
+    }
 
     #[test]
     fn a_cap_is_shared_by_partitions() {

@@ -17,6 +17,9 @@ const MARKER_BYTES: usize = 4 * 1024;
 /// The longest wait before an appender checks the cap again, because the cap may be raised in the meantime.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
+/// Backlogs that are held below a quota are checked at this interval, because the governor may take the pacing over.
+const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Live partitions may send this much earlier than the cap allows, so that they get ahead of other appenders' backlogs.
 const LIVE_HEAD_START: Duration = Duration::from_millis(100);
 /// Backlogs get this fraction of their wait as a head start, so that the appenders take turns.
@@ -101,6 +104,7 @@ impl Pacer {
         held_until: Option<Instant>,
     ) -> Option<Instant> {
         let governor_wait = self.governor_wait(in_flight, Priority::Backlog);
+        let held_until = held_until.map(|until| until.min(now + HOLD_CHECK_INTERVAL));
         self.longest_wait(now, self.muted_until.max(held_until), self.backlog_cap_wait(now), governor_wait)
     }
 
@@ -203,19 +207,12 @@ impl Pacer {
 #[cfg(test)]
 mod tests {
     use catalog::{Catalog, Link, NodeId};
-    use consensus::Applied;
-    use kafka::client::TcpDial;
-    use kafka::{Client, ClientConfig};
-    use runtime::clock::WallClock;
     use settings::link_keys::THROUGHPUT_MAX;
-    use tokio::sync::watch;
 
     use super::*;
     use crate::status::flow::PacerStatus;
-    use crate::support::catalog_port::CatalogPort;
-    use crate::support::fixture::{self, FakeCatalog, HERE};
-    use crate::throttle::governor::{End, Governors};
-    use crate::throttle::link_pacer::LinkGovernors;
+    use crate::support::fixture::{self, HERE};
+    use crate::throttle::link_pacer::tests::governed;
 
     fn load(bytes: usize) -> Load {
         Load::new(bytes, 1, usize::MAX)
@@ -269,17 +266,7 @@ mod tests {
     /// The governor's task does not run in this test, so the governor assumes that clients may be writing.
     #[tokio::test(start_paused = true)]
     async fn only_the_appender_of_a_stalled_broker_yields() {
-        let configs = [("bootstrap.servers".to_owned(), "nowhere.invalid:9092".to_owned())].into();
-        let client = Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(TcpDial));
-        let applied = Arc::new(Applied { index: 1, catalog: Catalog::default() });
-        let catalog: Arc<dyn CatalogPort> = Arc::new(FakeCatalog(watch::Sender::new(applied)));
-        let register = |end| {
-            Governors::default().register(("west".into(), end), &client, &catalog, &WallClock::system())
-        };
-        let link = LinkPacer::new(Some(LinkGovernors {
-            source: register(End::Source),
-            destination: register(End::Destination),
-        }));
+        let link = governed();
         let (mut stalled, mut other) = (Pacer::new(link.clone(), 1), Pacer::new(link.clone(), 2));
         let (now, ms) = (Instant::now(), Duration::from_millis);
         for latency in [1, 26] {

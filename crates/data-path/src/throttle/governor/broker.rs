@@ -34,6 +34,8 @@ const LATENESS_MAX: Duration = Duration::from_millis(2);
 const REQUEST_TIME: Duration = Duration::from_millis(100);
 /// The growth of the source's topics is averaged over about this time.
 const GROWTH_TIME: Duration = Duration::from_secs(5);
+/// A node's part of the fleet's traffic is measured over this time.
+const SHARE_TIME: Duration = Duration::from_secs(10);
 /// The latency that is assumed before the first response.
 const FIRST_LATENCY: Duration = Duration::from_millis(1);
 
@@ -70,6 +72,7 @@ pub struct BrokerControl {
     /// Transaction markers have latencies of their own.
     marker_delays: DelayEstimator,
     usage: Usage,
+    own_usage: Usage,
     quota: SharedQuota,
     /// This node's part of the fleet's traffic.
     share: f64,
@@ -93,6 +96,7 @@ impl Default for BrokerControl {
             delays: DelayEstimator::default(),
             marker_delays: DelayEstimator::default(),
             usage: Usage::default(),
+            own_usage: Usage::default(),
             quota: SharedQuota::default(),
             share: 1.0,
             round_trip: Duration::ZERO,
@@ -123,8 +127,12 @@ impl BrokerControl {
             Some(observed) => Traffic { mirror_bytes: observed.mirror_bytes.max(own_bytes), ..observed },
             None => Traffic { client_bytes: 0.0, mirror_bytes: own_bytes / share },
         };
-        self.share = share;
         self.usage.record(time, traffic);
+        self.own_usage.record(time, Traffic { client_bytes: 0.0, mirror_bytes: own_bytes });
+        // A node can be the only one that uses a broker, although it has few of the partitions.
+        let measured = self.own_usage.mirror_bytes_within(SHARE_TIME)
+            / self.usage.mirror_bytes_within(SHARE_TIME).max(1.0);
+        self.share = if observed.is_some() { share.max(measured) } else { share };
         self.quota.record_poll(now, &self.usage);
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Link, MirrorStatus, NodeId};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{log_dirs, offsets};
 use kafka::{Client, Error, Metadata};
@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, Replicas, SizeUnit};
+use super::shares::Shares;
 use super::watch_list::{WatchList, Watched};
 use super::{End, GovernorShared, capacity};
 use crate::status::flow::ClientActivity;
@@ -32,6 +33,8 @@ const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The interval at which the list of topics is refreshed while log sizes are unavailable.
 const TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval while that list lacks a new mirror, whose partition leaders decide the node's shares.
+const NEW_TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// The delay before log sizes are requested again after a rejection. The permission may have been granted in
 /// the meantime.
 const SIZES_RETRY_WAIT: Duration = Duration::from_secs(60);
@@ -46,6 +49,7 @@ struct TrafficPoller {
     /// The time until which the poller reads high watermarks instead of log sizes.
     offsets_until: Option<Instant>,
     topics: Option<(Instant, Metadata)>,
+    lacks_mirror: bool,
 }
 
 /// Polls the cluster forever, and gives the governor the clients' activity and this node's share.
@@ -68,6 +72,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
                 Ok((sizes, replicas)) => {
                     let now = shared.now();
                     let mirrors = mirrors(applied.catalog.routes().arriving_at(&shared.cluster_id));
+                    poller.lacks_mirror = mirrors.iter().any(|topic| poller.leader_of(topic, 0).is_none());
                     if watched.is_none() {
                         poller.watch_list.record_full_poll(now, unit, &sizes, &mirrors);
                     }
@@ -86,12 +91,17 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             };
         }
         let configured = configured_capacity(shared, &applied.catalog);
-        let by_partitions = partition_share(links(shared, &applied.catalog), shared.catalog.node());
+        let leader_of = |mirror: &MirrorTopic, partition| match shared.end {
+            End::Source => poller.leader_of(&mirror.source_topic, partition),
+            End::Destination => poller.leader_of(&mirror.name, partition),
+        };
+        let mut shares =
+            Shares::by_partitions(links(shared, &applied.catalog), shared.catalog.node(), leader_of);
         let has_clients = {
             let mut state = shared.state.lock();
             let mirrored = writes.as_ref().and_then(|writes| writes.mirrored);
-            let share = by_partitions.max(sent_fraction(state.unpolled_bytes(), mirrored));
-            state.record_poll(shared.now(), writes.as_ref(), share, configured);
+            shares.raise_to_sent(state.unpolled_bytes(), mirrored);
+            state.record_poll(shared.now(), writes.as_ref(), &shares, configured);
             state.has_clients(shared.now())
         };
         let every = if has_clients { POLL_INTERVAL_LIMITED } else { POLL_INTERVAL };
@@ -146,6 +156,12 @@ async fn wait_for_backlog(
 }
 
 impl TrafficPoller {
+    /// The poller knows the partition leaders only while it reads high watermarks.
+    fn leader_of(&self, topic: &str, partition: i32) -> Option<i32> {
+        let (_, metadata) = self.topics.as_ref()?;
+        metadata.topics.get(topic)?.as_ref().ok()?.partitions.get(&partition)?.leader
+    }
+
     /// Returns the size of each partition, and the unit of the sizes.
     async fn poll(
         &mut self,
@@ -158,7 +174,10 @@ impl TrafficPoller {
                     tracing::info!(%error, "cannot read log sizes; using high watermarks to detect client writes");
                     self.offsets_until = Some(Instant::now() + SIZES_RETRY_WAIT);
                 }
-                result => return (SizeUnit::Bytes, result),
+                result => {
+                    self.topics = None;
+                    return (SizeUnit::Bytes, result);
+                }
             }
         }
         let high_watermarks = self.high_watermarks(client, watched).await;
@@ -166,10 +185,8 @@ impl TrafficPoller {
     }
 
     async fn high_watermarks(&mut self, client: &Client, watched: &Watched) -> Result<PartitionSizes, Error> {
-        let metadata = match self
-            .topics
-            .take()
-            .filter(|(at, _)| watched.is_some() || at.elapsed() < TOPIC_REFRESH_INTERVAL)
+        let age_max = if self.lacks_mirror { NEW_TOPIC_REFRESH_INTERVAL } else { TOPIC_REFRESH_INTERVAL };
+        let metadata = match self.topics.take().filter(|(at, _)| watched.is_some() || at.elapsed() < age_max)
         {
             Some(known) => known,
             None => (Instant::now(), client.metadata(None).await?),
@@ -267,67 +284,4 @@ fn mirrors<'a>(links: impl Iterator<Item = &'a Link>) -> BTreeSet<Arc<str>> {
         .filter(|mirror| mirror.status != MirrorStatus::Stopped)
         .map(|mirror| mirror.name.clone())
         .collect()
-}
-
-/// Returns the node's fraction of the links' partitions. A node without partitions gets everything, which is harmless
-/// because it sends nothing.
-fn partition_share<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> f64 {
-    let mut owned: BTreeMap<NodeId, usize> = BTreeMap::new();
-    for link in links {
-        let mirrors = link.mirrors.values().filter(|mirror| link.is_mirroring(mirror));
-        let partitions =
-            mirrors.flat_map(|mirror| &mirror.partitions).filter(|partition| partition.failure.is_none());
-        for assignment in partitions.filter_map(|partition| partition.assignment.as_ref()) {
-            *owned.entry(assignment.node).or_default() += 1;
-        }
-    }
-    let all: usize = owned.values().sum();
-    owned.get(&node).map_or(1.0, |own_count| *own_count as f64 / all as f64)
-}
-
-/// Returns this node's fraction of the bytes written to the fleet's mirror topics. This lets a busy node use
-/// the share of nodes that have nothing to mirror.
-fn sent_fraction(sent: u64, mirrored: Option<i64>) -> f64 {
-    mirrored.filter(|bytes| *bytes > 0).map_or(0.0, |bytes| (sent as f64 / bytes as f64).min(1.0))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::status::flow::Budget;
-    use crate::support::fixture::{self, HERE};
-
-    #[test]
-    fn a_nodes_share_follows_its_partition_count() {
-        let (other, third) = (NodeId(9), NodeId(8));
-        let owned = |node| fixture::owned_by(node, false);
-        let one = fixture::link(&[("orders", vec![owned(other), owned(other), owned(other)])]);
-        let two = fixture::link(&[("prices", vec![owned(other), owned(HERE)])]);
-        let share = |links: &[&Link], node| partition_share(links.iter().copied(), node);
-        assert_eq!([HERE, other, third].map(|node| share(&[&one, &two], node)), [0.2, 0.8, 1.0]);
-        assert_eq!(share(&[&one], other), 1.0);
-    }
-
-    #[test]
-    fn busy_nodes_split_the_capacity_and_a_single_busy_node_gets_all_of_it() {
-        let other = NodeId(9);
-        let owned = [HERE, other, other, other].map(|node| fixture::owned_by(node, false));
-        let link = fixture::link(&[("orders", owned.into())]);
-        let budgets = |sent: [u64; 2]| {
-            [(HERE, sent[0]), (other, sent[1])].map(|(node, own)| {
-                let sent = sent_fraction(own, Some((sent[0] + sent[1]) as i64));
-                let share = partition_share([&link].into_iter(), node).max(sent);
-                capacity::spare_budget(Some(100_000_000), ClientActivity::Writing(Some(20_000_000.0)), share)
-            })
-        };
-        let mb = |millions: u64| Budget::Limited { bytes_per_second: millions * 1_000_000 };
-        assert_eq!(budgets([1, 3]), [mb(20), mb(60)]);
-        assert_eq!(budgets([1, 0])[0], mb(80));
-    }
-
-    #[test]
-    fn the_sent_fraction_is_between_zero_and_one() {
-        let parts = [(900, Some(900)), (300, Some(1_200)), (1_000, Some(900)), (5, Some(0)), (5, None)];
-        assert_eq!(parts.map(|(sent, mirrored)| sent_fraction(sent, mirrored)), [1.0, 0.25, 1.0, 0.0, 0.0]);
-    }
 }

@@ -12,6 +12,7 @@ mod client_traffic;
 mod delay;
 mod log_growth;
 mod quota;
+mod shares;
 mod state;
 mod usage;
 mod watch_list;

@@ -64,7 +64,7 @@ impl SharedQuota {
         if let Some(throttle) = self.unmeasured.take() {
             self.bytes_per_second = Some(rate_with(throttle));
             self.highest_bytes_per_second = self.highest_bytes_per_second.max(rate_with(throttle));
-            let mirror_bytes = usage.all_bytes_within(WINDOWS[0]) - usage.client_bytes_within(WINDOWS[0]);
+            let mirror_bytes = usage.mirror_bytes_within(WINDOWS[0]);
             let mirror_rate = mirror_bytes / (WINDOWS[0] + throttle).as_secs_f64();
             self.mirror_bytes_per_second = self.mirror_bytes_per_second.max(mirror_rate);
             return;

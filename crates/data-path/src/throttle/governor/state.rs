@@ -8,6 +8,7 @@ use super::broker::{BrokerControl, Fetched, Load};
 use super::bucket::TokenBucket;
 use super::capacity;
 use super::log_growth::ObservedWrites;
+use super::shares::Shares;
 use super::window::BATCH_BYTES;
 use crate::status::flow::{Budget, ClientActivity, GovernorView};
 
@@ -106,13 +107,12 @@ impl GovernorState {
         self.unpolled_bytes
     }
 
-    /// Records a poll. `writes` is `None` if it had nothing to compare with, and `share` is this node's part of the
-    /// fleet's traffic.
+    /// Records a poll. `writes` is `None` if it had nothing to compare with.
     pub(super) fn record_poll(
         &mut self,
         now: Duration,
         writes: Option<&ObservedWrites>,
-        share: f64,
+        shares: &Shares,
         configured_capacity: Option<u64>,
     ) {
         let covered = now.saturating_sub(std::mem::replace(&mut self.polled_at, now));
@@ -124,14 +124,15 @@ impl GovernorState {
         let have_clients_appeared = !had_clients && self.has_clients(now);
         let by_broker = writes.and_then(|writes| writes.by_broker.as_ref());
         for (broker, (control, _)) in &mut self.brokers {
-            control.record_poll(now, covered, by_broker.and_then(|all| all.get(broker).copied()), share);
+            let observed = by_broker.and_then(|all| all.get(broker).copied());
+            control.record_poll(now, covered, observed, shares.of_broker(*broker));
             if have_clients_appeared {
                 control.restart();
             }
         }
         self.unpolled_bytes = 0;
         self.is_busy = false;
-        self.spare_capacity = capacity::spare_budget(configured_capacity, self.clients, share);
+        self.spare_capacity = capacity::spare_budget(configured_capacity, self.clients, shares.of_cluster);
         match self.spare_capacity {
             // Lifting the limit also clears the debt.
             Budget::Unlimited => self.capacity_bucket = TokenBucket::new(u64::MAX, now),
@@ -300,7 +301,8 @@ mod tests {
 
     fn poll(state: &mut GovernorState, at_ms: u64, clients: ClientActivity, capacity: Option<u64>) {
         let writes = ObservedWrites { clients, mirrored: None, by_broker: None };
-        state.record_poll(ms(at_ms), Some(&writes), 1.0, capacity);
+        let shares = Shares::by_partitions(std::iter::empty(), catalog::NodeId(1), |_, _| None);
+        state.record_poll(ms(at_ms), Some(&writes), &shares, capacity);
     }
 
     /// Sends one request of the largest size, which takes `latency_ms`, and returns that size.
@@ -336,7 +338,7 @@ mod tests {
             exchange(state, round * 500, 2, 1);
         }
         let next = state.brokers[&1].0.pause(ms(0)).as_millis() as u64;
-        assert!(next > 3_700, "{next}");
+        assert!(next > 3_650, "{next}");
         assert_eq!([1, 2].map(|broker| state.wait(at(3_600), broker, 0, BACKLOG)), [Some(WAIT_MAX), None]);
         assert_eq!(
             [LIVE, BACKLOG].map(|priority| state.wait(at(next - 90), 1, 0, priority)),
@@ -347,7 +349,9 @@ mod tests {
     #[test]
     fn backlogs_leave_the_queue_empty_every_ten_seconds() {
         let state = &mut GovernorState::new(End::Destination);
-        (0..40).for_each(|round| drop(exchange(state, round * 2, 1, 1)));
+        for round in 0..40 {
+            exchange(state, round * 2, 1, 1);
+        }
         assert_eq!(
             [LIVE, BACKLOG].map(|priority| state.wait(at(15_100), 1, 0, priority)),
             [None, Some(ms(20))]

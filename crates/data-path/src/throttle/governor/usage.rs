@@ -57,6 +57,10 @@ impl Usage {
         self.sum(time, |traffic| traffic.client_bytes + traffic.mirror_bytes)
     }
 
+    pub fn mirror_bytes_within(&self, time: Duration) -> f64 {
+        self.sum(time, |traffic| traffic.mirror_bytes)
+    }
+
     pub fn client_bytes_within(&self, time: Duration) -> f64 {
         self.sum(time, |traffic| traffic.client_bytes)
     }

@@ -100,7 +100,8 @@ impl World {
     fn run_node(&mut self, node: &mut Node) {
         let SetUp { batch_bytes, source_growth, nodes, .. } = self.set_up;
         let now = self.now;
-        let fetches = crate::pipeline::fetcher::fetch_group_count(Some(self.set_up.round_trip), 1) as usize;
+        // A link reads a distant source over several connections.
+        let fetches = (self.set_up.round_trip.as_millis() as usize / 5).clamp(1, 16);
         if let Some(request) = node.in_flight.iter_mut().find(|request| request.answered_at.is_none())
             && request.arrives_at <= now
         {

@@ -1,6 +1,7 @@
 use std::time::Duration;
 
 use super::model::{NEAR, SetUp, run};
+use super::{BrokerControl, FLOOR_PART, Traffic};
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -62,7 +63,23 @@ fn distance_jitter_and_large_batches_do_not_starve_a_mirror() {
 }
 
 #[test]
-fn two_fleets_share_what_the_client_leaves() {
+fn a_second_fleet_starves_neither_the_client_nor_the_first_fleet() {
     let outcome = run(SetUp { load: 0.3, fleets: 2, ..NEAR });
-    assert!(outcome.client_share > 0.99 && outcome.node_parts.iter().all(|part| *part > 0.2), "{outcome:?}");
+    assert!(
+        outcome.client_share > 0.99 && outcome.node_parts.iter().all(|part| *part > 2.0 * FLOOR_PART),
+        "{outcome:?}"
+    );
+}
+
+#[test]
+fn a_node_that_alone_writes_to_a_broker_gets_all_of_its_quota() {
+    let rate_beside = |other_nodes: f64| {
+        let mut control = BrokerControl::default();
+        control.count(1_000_000);
+        control.on_throttle(ms(0), ms(1));
+        let observed = Traffic { client_bytes: 0.0, mirror_bytes: 1e6 * (1.0 + other_nodes) };
+        control.record_poll(ms(10_000), ms(10_000), Some(observed), 0.25);
+        control.bytes_per_second(ms(10_000)) as u64 / 1_000
+    };
+    assert_eq!([0.0, 3.0].map(rate_beside), [89; 2], "nine tenths of its own 100 kB/s");
 }
