@@ -139,7 +139,7 @@ enum Benchmark {
     /// Measure how soon the committed offsets of a thousand groups are synced to the destination
     Groups(timing_tests::Arguments),
     /// Measure how a first copy affects a client that needs the same network, disk, quota or CPU
-    Impact(impact::Arguments),
+    Impact(Box<impact::Arguments>),
     /// Measure how much of a network of 1 or 10 Mbit/s to either cluster is used for mirrored records
     Networks(timing_tests::Arguments),
     /// Compare the start of prepared partitions at a high offset with the same topics at offset 0
