@@ -41,7 +41,7 @@ const FIRST_RECORD_POLL: Duration = Duration::from_millis(50);
 const MIRROR_MAKER_WARM_UP: Duration = Duration::from_secs(10);
 /// The pause in which brokers free the space of deleted topics and become idle.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// The request size that `data_path::throttle::governor` uses with nearby, fast brokers.
+/// About the request size that `data_path::throttle::governor` reaches with nearby, fast brokers.
 pub const WRITER_BATCH_BYTES: usize = 192 * 1024;
 /// An upper bound on the writer's run time. The writer is normally killed when the measurement ends.
 const WRITER_SECONDS_MAX: u64 = 900;
