@@ -76,6 +76,9 @@ struct Arguments {
     /// Run only these systems. `floor` also selects the joining floor and the gap probe
     #[arg(long, value_enum, value_delimiter = ',')]
     system: Vec<System>,
+    /// Repeat each run of Lockstep with this binary of an older version
+    #[arg(long, value_name = "FILE")]
+    older: Option<PathBuf>,
     /// Add CPU profiles of Lockstep's copies to the report
     #[arg(long)]
     profile: bool,
@@ -119,6 +122,12 @@ impl Arguments {
             });
         }
         for scenario in &mut scenarios {
+            if self.older.is_some() {
+                let older =
+                    |own: &plan::Contender| Some(plan::Contender { system: own.system.older()?, ..*own });
+                let added: Vec<_> = scenario.contenders.iter().filter_map(older).collect();
+                scenario.contenders.extend(added);
+            }
             if self.profile && scenario.kind == MeasurementKind::Copy {
                 scenario.kind = MeasurementKind::Profile;
             }
@@ -197,6 +206,7 @@ fn run(arguments: &Arguments) -> Result<()> {
     }
     let programs = Programs {
         lockstep: arguments.ground.lockstep()?,
+        older: arguments.older.as_ref().map(fs::canonicalize).transpose().context("--older")?,
         raw_path: arguments.ground.raw_path(&[])?,
         mirror_maker: if parts_with(System::MirrorMaker) {
             Artifacts::ensure_mirror_maker(MIRROR_MAKER_DEFAULT)
@@ -387,6 +397,12 @@ mod tests {
             .map(|key| key.system)
             .collect();
         assert_eq!(systems, [System::Floor, System::FloorJoining, System::GapProbe]);
+    }
+
+    #[test]
+    fn an_older_binary_repeats_the_runs_of_lockstep() {
+        let expected = [System::Lockstep, System::Older].map(|system| Row::Lz4.key(system));
+        assert_eq!(planned("--row lz4 --system lockstep --older FILE"), expected);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use harness::kafka::artifacts::Artifacts;
 use harness::lockstep::node::Node;
 use harness::support::process::{Process, log_tail};
@@ -16,6 +16,7 @@ use super::plan::{MeasurementKind, NetworkPath, Shape, System};
 /// The programs that are compared.
 pub struct Programs {
     pub lockstep: PathBuf,
+    pub older: Option<PathBuf>,
     pub raw_path: PathBuf,
     /// The jars of MirrorMaker 2, or the reason why they are unavailable.
     pub mirror_maker: Result<Artifacts>,
@@ -77,8 +78,14 @@ impl RunningMirror {
     pub fn start(task: &MirrorTask, clusters: &BenchClusters, programs: &Programs) -> Result<RunningMirror> {
         let (source, destination) = clusters.select_network_path(task.network_path);
         match task.system {
-            System::Lockstep | System::LockstepAll => {
-                let node = Node::bootstrap_binary(programs.lockstep.clone(), "node", &task.directory)?;
+            System::Lockstep | System::LockstepAll | System::Older | System::OlderAll => {
+                let binary = match task.system {
+                    System::Older | System::OlderAll => {
+                        programs.older.as_ref().context("--older is missing")?
+                    }
+                    _ => &programs.lockstep,
+                };
+                let node = Node::bootstrap_binary(binary.clone(), "node", &task.directory)?;
                 Ok(RunningMirror::Lockstep(Box::new(node)))
             }
             System::Floor | System::FloorJoining => {
@@ -133,7 +140,7 @@ impl RunningMirror {
         }
         let mut link = vec!["link", "create", "link", "--source", "source", "--destination", "destination"];
         link.extend(task.link_config.iter().flat_map(|key| ["--config", key]));
-        link.extend((task.system == System::LockstepAll).then_some("--all"));
+        link.extend(matches!(task.system, System::LockstepAll | System::OlderAll).then_some("--all"));
         node.cli(&link)?;
         let topic = task.mirror_topic();
         node.cli(&["mirror", "create", &topic, "--link", "link", "--source-topic", task.topic])?;

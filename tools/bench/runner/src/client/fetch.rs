@@ -24,6 +24,10 @@ impl Client {
         let request =
             FetchRequest::default().with_max_wait_ms(WAIT_MS_MAX).with_min_bytes(1).with_topics(vec![wanted]);
         let response = self.0.call(FETCH_VERSION, &request).with_context(|| format!("fetch {topic}"))?;
+        // A throttled response is empty, and the broker reads the next request only after the throttle time.
+        if response.throttle_time_ms > 0 && response.responses.is_empty() {
+            return Ok(offset);
+        }
         let data = response.responses.first().and_then(|topic| topic.partitions.first());
         let data = data.context("the Fetch response is empty")?;
         ensure!(data.error_code == 0, "fetch {topic}: error {}", data.error_code);

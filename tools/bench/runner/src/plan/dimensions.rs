@@ -28,6 +28,11 @@ pub enum System {
     Lockstep,
     /// Lockstep on a link that was created with `--all`, which sets `gap.fill=first-copy`.
     LockstepAll,
+    /// The binary of `--older`, in place of the two before.
+    #[value(skip)]
+    Older,
+    #[value(skip)]
+    OlderAll,
     #[value(name = "mm2")]
     MirrorMaker,
 }
@@ -87,13 +92,24 @@ impl System {
     pub fn link_config(self) -> &'static [&'static str] {
         match self {
             // The benchmark names its mirror itself, and its brokers have no authorizer.
-            System::LockstepAll => &["auto.create.mirror.topics.enable=false", "acl.sync.enable=false"],
+            System::LockstepAll | System::OlderAll => {
+                &["auto.create.mirror.topics.enable=false", "acl.sync.enable=false"]
+            }
             _ => &[],
         }
     }
 
     pub fn is_lockstep(self) -> bool {
-        matches!(self, System::Lockstep | System::LockstepAll)
+        matches!(self, System::Lockstep | System::LockstepAll | System::Older | System::OlderAll)
+    }
+
+    /// Returns the same link with the binary of `--older`.
+    pub fn older(self) -> Option<System> {
+        match self {
+            System::Lockstep => Some(System::Older),
+            System::LockstepAll => Some(System::OlderAll),
+            _ => None,
+        }
     }
 
     pub fn label(self) -> &'static str {
@@ -102,6 +118,8 @@ impl System {
             System::FloorJoining => "floor, joining",
             System::Lockstep => "Lockstep",
             System::LockstepAll => "Lockstep, --all",
+            System::Older => "older Lockstep",
+            System::OlderAll => "older Lockstep, --all",
             System::GapProbe => "gap probe",
             System::MirrorMaker => "MirrorMaker 2",
         }

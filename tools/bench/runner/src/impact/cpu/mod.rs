@@ -130,7 +130,12 @@ fn programs(arguments: &Arguments, options: &CpuOptions) -> Result<Programs> {
     } else {
         Err(anyhow!("not to be measured"))
     };
-    Ok(Programs { lockstep, raw_path: arguments.ground.raw_path(&["librdkafka"])?, mirror_maker })
+    Ok(Programs {
+        lockstep,
+        older: None,
+        raw_path: arguments.ground.raw_path(&["librdkafka"])?,
+        mirror_maker,
+    })
 }
 
 /// Starts the brokers, pins them to their cores and loads the backlog.

@@ -51,6 +51,19 @@ pub enum SetUp {
     ThreeBrokers,
     /// A producer shares the destination's inbound network, and the mirror is 80 ms away
     Distant,
+    // This set-up runs last, because all share the source, where its quota stays.
+    /// A consumer shares its user's `consumer_byte_rate`
+    SourceQuota,
+}
+
+impl SetUp {
+    pub fn is_at_source(self) -> bool {
+        matches!(self, Self::SourceNetwork | Self::SourceQuota)
+    }
+
+    pub fn is_quota(self) -> bool {
+        matches!(self, Self::Quota | Self::SourceQuota)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -140,7 +153,7 @@ fn given_or<'a, T>(given: &'a [T], default: &'a [T]) -> &'a [T] {
 
 fn default_points(set_up: SetUp) -> Vec<Point> {
     let small: &[_] = match set_up {
-        SetUp::ThreeBrokers => &[(4, 70, 1), (4, 70, 3)],
+        SetUp::ThreeBrokers | SetUp::SourceQuota => &[(4, 70, 1), (4, 70, 3)],
         SetUp::Distant => &[(4, 0, 1), (4, 70, 1), (4, 70, 3)],
         _ => &[(4, 0, 1), (4, 30, 1), (4, 70, 1), (4, 70, 3), (4, 90, 1), (20, 70, 1), (20, 70, 3)],
     };

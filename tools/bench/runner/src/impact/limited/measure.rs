@@ -40,7 +40,7 @@ const FIRST_RECORD_LIMIT: Duration = Duration::from_secs(120);
 const FIRST_RECORD_POLL: Duration = Duration::from_millis(200);
 
 fn settle_seconds(set_up: SetUp) -> u64 {
-    if set_up == SetUp::Quota { QUOTA_SETTLE_SECONDS } else { SETTLE_SECONDS }
+    if set_up.is_quota() { QUOTA_SETTLE_SECONDS } else { SETTLE_SECONDS }
 }
 
 /// Returns the size of a backlog that no mirror can finish within the cell.
@@ -55,7 +55,7 @@ pub fn backlog_bytes(cell: Cell, seconds: u64) -> u64 {
 pub fn capacity(testbed: &Testbed, cell: Cell) -> Result<f64> {
     let nominal = cell.bytes_per_second() as f64;
     // A quota counts the bytes of requests, which are payload but for 1 %. Its savings would falsify a measurement.
-    if cell.set_up == SetUp::Quota {
+    if cell.set_up.is_quota() {
         return Ok(nominal);
     }
     let topic = format!("capacity-{}", cell.name());
@@ -166,7 +166,7 @@ fn schedule(start: Instant, seconds: u64, bytes_per_second: f64) -> Schedule {
 
 /// Waits until an earlier measurement no longer counts against the quota.
 fn forget_quota(cell: Cell) {
-    if cell.set_up == SetUp::Quota {
+    if cell.set_up.is_quota() {
         sleep(QUOTA_WINDOW);
     }
 }

@@ -90,6 +90,9 @@ impl<'a> Testbed<'a> {
             (SetUp::Quota, _) => {
                 self.admin()?.set_quota(("user", USER), "producer_byte_rate", bytes_per_second)
             }
+            (SetUp::SourceQuota, _) => {
+                self.bench.source.admin()?.set_quota(("user", USER), "consumer_byte_rate", bytes_per_second)
+            }
             _ => {
                 self.lines[0].cap_inbound(bytes_per_second)?;
                 self.lines[1..]
@@ -112,8 +115,7 @@ impl<'a> Testbed<'a> {
 
     /// Runs `body` while the client's topic exists on the limited broker.
     pub fn with_client_topic<T>(&self, topic: &str, body: impl FnOnce() -> Result<T>) -> Result<T> {
-        let mut admin =
-            if self.set_up == SetUp::SourceNetwork { self.bench.source.admin()? } else { self.admin()? };
+        let mut admin = if self.set_up.is_at_source() { self.bench.source.admin()? } else { self.admin()? };
         admin.create_topic_on(topic, 1, 1)?;
         admin.await_leaders(topic, 1)?;
         let result = body()?;
@@ -123,7 +125,7 @@ impl<'a> Testbed<'a> {
 
     pub fn run_client(&self, topic: &str, schedule: Schedule) -> Result<ClientTrace> {
         let Bench { source, client_namespace, .. } = self.bench;
-        let completions = if self.set_up == SetUp::SourceNetwork {
+        let completions = if self.set_up.is_at_source() {
             // The consumer's records come from a producer that bypasses the line.
             let address = source.brokers.address();
             scope(|scope| {
