@@ -82,6 +82,7 @@ kinds! {
     TopicsHidden = "TOPICS_HIDDEN",
     GroupsHidden = "GROUPS_HIDDEN",
     Behind = "BEHIND",
+    CrowdedOut = "CROWDED_OUT",
     RefusedConfig = "REFUSED_CONFIG",
     StepRefused = "STOP_STEP_REFUSED",
     StepPending = "STOP_STEP_PENDING",

@@ -115,6 +115,9 @@ pub struct ObservedMirror {
     /// The partitions whose lag comes from an open source transaction.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub behind_transactions: BTreeSet<u32>,
+    /// The cluster to whose clients a partition yields while its lag keeps growing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crowded_out_at: Option<LinkEnd>,
     /// The work of the partitions that have run on this node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<CopyWork>,
@@ -125,6 +128,13 @@ pub struct ObservedMirror {
     /// The node's recent readings.
     #[serde(default, skip_serializing_if = "Ages::is_empty")]
     pub readings: Ages,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LinkEnd {
+    Source,
+    Destination,
 }
 
 /// The merged status responses of the fleet's nodes.

@@ -16,7 +16,7 @@ use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 use super::released_text;
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
 use crate::protection::{Facts, is_stop_final, unfinished};
-pub use partition::{fill_seconds, of_view};
+pub use partition::{crowded_out_at, fill_seconds, of_view};
 
 /// Adds a reason to a health value.
 trait Because {

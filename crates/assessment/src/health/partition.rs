@@ -8,6 +8,7 @@ use data_path::status::flow::ThrottleReason;
 use data_path::status::registry::{PartitionView, THROTTLED};
 
 use super::{Assessment, Because, OK};
+use crate::snapshot::LinkEnd;
 use crate::wording::rfc3339;
 
 /// A partition is stalled after this time without progress, and a wait is reported after it. The longest ordinary
@@ -29,13 +30,8 @@ pub fn of_view(view: &PartitionView) -> Assessment {
     if found.health > Health::Degraded {
         return found;
     }
-    let growth = if is_copying(view) && !progress.awaits_transaction && view.lag_ms >= Some(STALLED_AFTER_MS)
-    {
-        progress.trend.growth_per_minute
-    } else {
-        None
-    };
-    let growth = growth.map(|offsets| format!("its lag keeps growing, by about {offsets} offsets a minute"));
+    let growth = growth_per_minute(view)
+        .map(|offsets| format!("its lag keeps growing, by about {offsets} offsets a minute"));
     let problems: Vec<String> =
         growth.into_iter().chain(progress.stuck_cleaner.as_deref().map(str::to_owned)).collect();
     let fill = fill_seconds(view).filter(|seconds| *seconds > LONG_FILL_SECONDS).map(|seconds| {
@@ -48,6 +44,22 @@ pub fn of_view(view: &PartitionView) -> Assessment {
         (false, _) => Health::Degraded,
     };
     health.because(problems.into_iter().chain(fill).chain(found.reason).collect::<Vec<_>>().join("; "))
+}
+
+/// Returns the offsets by which a long lag grows although the partition copies.
+fn growth_per_minute(view: &PartitionView) -> Option<i64> {
+    let is_late = view.lag_ms >= Some(STALLED_AFTER_MS) && !view.progress.awaits_transaction;
+    view.progress.trend.growth_per_minute.filter(|_| is_copying(view) && is_late)
+}
+
+/// Returns the cluster to whose clients the partition yields, if its lag keeps growing meanwhile.
+pub fn crowded_out_at(view: &PartitionView) -> Option<LinkEnd> {
+    growth_per_minute(view)?;
+    match view.progress.write_throttle? {
+        ThrottleReason::SourceClients => Some(LinkEnd::Source),
+        ThrottleReason::Clients => Some(LinkEnd::Destination),
+        ThrottleReason::Cap | ThrottleReason::Quota => None,
+    }
 }
 
 /// Returns the time that the partition's fill still takes.

@@ -16,7 +16,7 @@ use super::applications;
 use super::finding::Finding;
 use super::loss;
 use crate::released_text;
-use crate::snapshot::FleetSnapshot;
+use crate::snapshot::{FleetSnapshot, LinkEnd};
 use crate::wording::format_partition_list;
 
 /// Returns the risks of a mirror that has not stopped.
@@ -33,6 +33,7 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
         Finding::new(LogsDiverged, format!("the last records of {named} are not the source's"))
     }));
     found.extend(failure(link, mirror, snapshot));
+    found.extend(crowded_out(link, mirror, snapshot));
     if mirror.awaits_preparation() {
         found.push(Finding::new(
             AwaitsPreparation,
@@ -67,6 +68,16 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
             .map(|config| Finding::new(RefusedConfig, config.message)),
     );
     found
+}
+
+fn crowded_out(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapshot) -> Option<Finding> {
+    let reports = snapshot.mirrors.get(&link.key(&mirror.name)).filter(|_| link.is_mirroring(mirror))?;
+    let cluster = match reports.values().filter_map(|report| report.crowded_out_at).max()? {
+        LinkEnd::Source => "source",
+        LinkEnd::Destination => "destination",
+    };
+    let detail = format!("the mirror keeps falling behind while it yields to the {cluster}'s own clients");
+    Some(Finding::new(CrowdedOut, detail))
 }
 
 fn has_diverged(partition: &MirrorPartition) -> bool {

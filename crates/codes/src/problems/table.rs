@@ -301,6 +301,12 @@ table! {
         "A mirror is more than a minute behind its source.",
         "A failover loses the records of that time.",
         "Run 'lockstep doctor --link LINK' to see what slows the mirror.";
+    CrowdedOut(Warning, None) in Behind:
+        "A mirror's lag has grown for two minutes, while it yields to a cluster's own clients.",
+        "A failover loses more records with every minute.",
+        "Give that cluster more capacity, or mirror fewer topics. To put the link before the clients, run 'lockstep \
+         link update LINK --config throttle.client.writes.first=false' for the destination, or set \
+         throttle.source.clients.first=false for the source.";
     RefusedConfig(Error, HidesLoss) in RefusedConfig:
         "The destination refuses a config that a mirror needs.",
         "The mirror may lose records that its source keeps.",

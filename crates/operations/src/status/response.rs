@@ -31,6 +31,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
         let copy = views.iter().filter_map(|view| view.progress.copy).reduce(CopyWork::plus);
         let behind_transactions =
             views.iter().filter(|view| view.progress.awaits_transaction).map(|view| view.partition).collect();
+        let crowded_out_at = views.iter().find_map(health::crowded_out_at);
         let (healthy, others): (Vec<_>, Vec<_>) = views.into_iter().partition(|view| {
             request.brief
                 && view.lag.is_some()
@@ -43,6 +44,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
             healthy_lags: healthy.iter().filter_map(|view| Some((view.lag?, view.lag_ms))).collect(),
             healthy_ends: healthy.iter().map(|view| view.mirror_end_offset).collect(),
             behind_transactions,
+            crowded_out_at,
             copy,
             readings,
             waiting_for: registry.shown_wait(key),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api_model::states::Health;
-use assessment::health::{of_link, of_mirror, of_view};
-use assessment::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusResponse};
+use assessment::health::{crowded_out_at, of_link, of_mirror, of_view};
+use assessment::snapshot::{FleetSnapshot, LinkEnd, ObservedLink, ObservedMirror, StatusResponse};
 use catalog::model::{EarlyDeletion, MirrorPartition};
 use catalog::{Catalog, Failure, Link, MirrorError, MirrorTopic, Node, NodeId, NodeState};
 use data_path::status::flow::ThrottleReason;
@@ -63,6 +63,21 @@ fn a_delay_is_ok_for_a_minute_and_then_a_wait_or_a_stall() {
             found.health == health && found.reason.as_ref().is_some_and(|r| r.contains(expected_text)),
             "{expected_text}: {found:?}"
         );
+    }
+}
+
+#[test]
+fn only_a_lag_that_grows_while_the_mirror_yields_blames_the_clients() {
+    for (growth, limit, expected) in [
+        (Some(9), ThrottleReason::Clients, Some(LinkEnd::Destination)),
+        (Some(9), ThrottleReason::SourceClients, Some(LinkEnd::Source)),
+        (Some(9), ThrottleReason::Cap, None),
+        (None, ThrottleReason::Clients, None),
+    ] {
+        let mut view = behind(0, |view| view.lag_ms = Some(90_000));
+        view.progress.trend.growth_per_minute = growth;
+        view.progress.write_throttle = Some(limit);
+        assert_eq!(crowded_out_at(&view), expected, "{growth:?}, {limit:?}");
     }
 }
 

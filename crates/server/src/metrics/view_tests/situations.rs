@@ -199,6 +199,7 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
             mirror.partitions[0].lost = Some(LostOffsets { count: 3, last: 4, at_ms: 1 })
         }),
         Behind => world.report.healthy_lags = vec![(7, Some(90_000))],
+        CrowdedOut => world.report.crowded_out_at = Some(assessment::snapshot::LinkEnd::Destination),
         TransactionOpen | TransactionStuck => {
             arrange(world, OffsetsOld);
             world.observed.group_states.get_or_insert_default().age_ms = Some(0);
