@@ -13,7 +13,7 @@ use kafka_protocol::messages::FetchRequest;
 use tokio::time::sleep;
 
 use crate::SECOND;
-use crate::clusters::{Clusters, mirror};
+use crate::clusters::{Clusters, TOPIC, mirror};
 use crate::world::{TestFleet, node};
 
 /// Ten records make a batch of 16 KB, of which the producer writes 50 a second.
@@ -54,8 +54,9 @@ async fn the_cap_paces_the_reads() {
 
 /// Returns the rate at which a backlog is read from a source of 1 MB/s, before and after its clients fill its queue,
 /// and the limit that the node then reports.
-async fn rates_beside_clients(yields: &str) -> ([i64; 2], Option<ThrottleReason>) {
+async fn rates_beside_clients(yields: &str, retention_ms: &str) -> ([i64; 2], Option<ThrottleReason>) {
     let world = behind(30, "throttle.source.clients.first", yields).await;
+    world.east.with(|state| state.configure_topic(TOPIC, "retention.ms", retention_ms)).expect("valid");
     let is_busy = Arc::new(AtomicBool::new(false));
     let has_queue = is_busy.clone();
     world.east.interceptors().add(move |_: &Caller, request: &FetchRequest| {
@@ -82,14 +83,22 @@ async fn rates_beside_clients(yields: &str) -> ([i64; 2], Option<ThrottleReason>
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_backlog_yields_to_a_queue_at_the_source() {
-    let ([alone, beside], limit) = rates_beside_clients("true").await;
+    let ([alone, beside], limit) = rates_beside_clients("true", "-1").await;
     assert!(alone > 700_000 && (1..alone / 2).contains(&beside), "{alone} and then {beside} bytes a second");
     assert_eq!(limit, Some(ThrottleReason::SourceClients));
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn a_link_can_read_at_the_expense_of_the_sources_clients() {
-    let ([alone, beside], limit) = rates_beside_clients("false").await;
+    let ([alone, beside], limit) = rates_beside_clients("false", "-1").await;
+    assert!(alone > 700_000 && beside > alone / 2, "{alone} and then {beside} bytes a second");
+    assert_eq!(limit, None);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_backlog_stops_yielding_before_the_sources_first_deletion() {
+    // The oldest records have an age of 90 s at the start.
+    let ([alone, beside], limit) = rates_beside_clients("true", "110000").await;
     assert!(alone > 700_000 && beside > alone / 2, "{alone} and then {beside} bytes a second");
     assert_eq!(limit, None);
 }

@@ -394,6 +394,7 @@ impl PartitionActorState {
             fills_gaps: false,
             catch_up: Default::default(),
             growth: Default::default(),
+            hurry: None,
         };
         if let Feeder::Fetcher(fetcher) = feeder {
             fetcher.send(FetcherCommand::Assign(Box::new(assignment))).await;

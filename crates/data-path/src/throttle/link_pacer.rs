@@ -17,7 +17,7 @@ use crate::status::flow::{GovernorView, PacerStatus, ThrottleReason};
 /// broker has cut off.
 const READ_CAP_FACTOR: f64 = 1.1;
 
-/// A link that outruns the source's retention yields again after this time without a further sign of it.
+/// A link yields again after this time without a fetch of a partition in a hurry, because that partition has stalled.
 const HURRY_TIME: Duration = Duration::from_secs(10);
 
 /// A link's registrations with the governors of its clusters.
@@ -25,6 +25,10 @@ pub struct LinkGovernors {
     pub source: Registration,
     pub destination: Registration,
 }
+
+/// A partition holds this value while the source's retention is about to overtake it.
+#[derive(Clone, Default)]
+pub struct Hurry(Arc<()>);
 
 pub struct LinkPacer {
     pub(super) cap: ThroughputCap,
@@ -35,6 +39,7 @@ pub struct LinkPacer {
     governors: Option<LinkGovernors>,
     yields_at_source: AtomicBool,
     yields_at_destination: AtomicBool,
+    hurry: Hurry,
     hurries_until: Mutex<Option<Instant>>,
     throttled_us: [AtomicU64; ThrottleReason::ALL.len()],
     /// The end and the reason of the wait that ends last.
@@ -136,6 +141,7 @@ impl LinkPacer {
             governors,
             yields_at_source: AtomicBool::new(true),
             yields_at_destination: AtomicBool::new(true),
+            hurry: Hurry::default(),
             hurries_until: Mutex::default(),
             throttled_us: Default::default(),
             last_wait: Mutex::default(),
@@ -160,17 +166,19 @@ impl LinkPacer {
         self.read_cap.set(own_cap.map(|cap| (cap as f64 * READ_CAP_FACTOR) as u64));
     }
 
-    pub(super) fn hurry(&self) {
+    pub(super) fn hurry(&self) -> Hurry {
         let before = self.hurries_until.lock().replace(Instant::now() + HURRY_TIME);
         if before.is_none_or(|until| until <= Instant::now()) {
             tracing::info!(
                 "the source's retention is about to overtake a mirror, so its link does not yield to clients"
             );
         }
+        self.hurry.clone()
     }
 
     fn governors_unless_hurried(&self) -> Option<&LinkGovernors> {
-        let is_hurried = self.hurries_until.lock().is_some_and(|until| Instant::now() < until);
+        let is_held = Arc::strong_count(&self.hurry.0) > 1;
+        let is_hurried = is_held && self.hurries_until.lock().is_some_and(|until| Instant::now() < until);
         self.governors.as_ref().filter(|_| !is_hurried)
     }
 
@@ -260,7 +268,9 @@ pub(super) mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_link_that_outruns_the_retention_yields_again_afterwards() {
         let pacer = governed();
-        pacer.hurry();
+        drop(pacer.hurry());
+        assert_eq!(yields(&pacer), [true; 2], "the partition is ahead again");
+        let _stalled = pacer.hurry();
         assert_eq!(yields(&pacer), [false; 2]);
         tokio::time::sleep(HURRY_TIME).await;
         assert_eq!(yields(&pacer), [true; 2]);

@@ -135,11 +135,13 @@ impl Pacer {
         governor_wait: Option<Duration>,
     ) -> Option<Instant> {
         let left = |until: Option<Instant>| until.map(|until| until.saturating_duration_since(now));
+        let is_for_quota =
+            governor_wait.and_then(|_| self.govern(|state, at, _| state.waits_for_quota(at))) == Some(true);
         let waits = [
             (left(quota_until), ThrottleReason::Quota),
             (left(self.yields_until), ThrottleReason::Clients),
             (cap_wait.map(|wait| wait.min(WAIT_MAX)), ThrottleReason::Cap),
-            (governor_wait, ThrottleReason::Clients),
+            (governor_wait, if is_for_quota { ThrottleReason::Quota } else { ThrottleReason::Clients }),
         ];
         let waits = waits.into_iter().filter_map(|(wait, reason)| Some((wait?, reason)));
         let longest = waits.filter(|(wait, _)| !wait.is_zero()).max_by_key(|(wait, _)| *wait);

@@ -7,22 +7,31 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::governor::{BATCH_BYTES, Fetched, Priority};
-use super::link_pacer::{LinkPacer, Waiting};
+use super::link_pacer::{Hurry, LinkPacer, Waiting};
 use crate::status::flow::ThrottleReason;
 
 /// Under a cap, a response carries the bytes of this time.
 const CAPPED_RESPONSE_TIME: Duration = Duration::from_millis(50);
+
+/// If more than this is fetched and not yet written, the reads are not what limits the link.
+const UNWRITTEN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The pacer of one fetcher.
 pub struct ReadPacer {
     link: Arc<LinkPacer>,
     broker: i32,
     waiting: Waiting,
+    is_ahead_of_writes: bool,
 }
 
 impl ReadPacer {
     pub fn new(link: Arc<LinkPacer>, broker: i32) -> Self {
-        Self { link, broker, waiting: Waiting::default() }
+        Self { link, broker, waiting: Waiting::default(), is_ahead_of_writes: false }
+    }
+
+    /// Records what waits for the destination, so that the source's clients are not blamed for slow writes.
+    pub fn set_unwritten(&mut self, bytes: usize, awaits_credit: bool) {
+        self.is_ahead_of_writes = awaits_credit || bytes > UNWRITTEN_BYTES_MAX;
     }
 
     /// Returns the time for which the backlogs must wait, or `None` if they may be fetched now.
@@ -35,7 +44,8 @@ impl ReadPacer {
         let for_clients = governor.and_then(|governor| {
             governor.with(|state, at| state.wait(at, self.broker, 0, Priority::Backlog))
         });
-        self.waiting.update(&self.link, now, for_clients.map(|wait| (wait, ThrottleReason::SourceClients)));
+        let reported = for_clients.filter(|_| !self.is_ahead_of_writes && !self.waits_for_quota());
+        self.waiting.update(&self.link, now, reported.map(|wait| (wait, ThrottleReason::SourceClients)));
         // The appenders count the time that the link waits for its cap.
         let for_cap = self.link.read_cap.wait();
         if let Some(wait) = for_cap {
@@ -57,16 +67,33 @@ impl ReadPacer {
         Some((bytes as usize).max(BATCH_BYTES))
     }
 
-    /// Records that a fetch for backlogs is sent.
-    pub fn on_fetch_sent(&self) {
+    /// Records that a fetch for backlogs is sent. Returns true if it yields to clients.
+    pub fn on_fetch_sent(&self) -> bool {
+        let governor = self.link.source_governor();
+        governor.is_some_and(|governor| governor.with(|state, now| state.on_fetch_sent(now, self.broker)))
+    }
+
+    /// Keeps the link from yielding while the result is held.
+    pub fn hurry(&self) -> Hurry {
+        self.link.hurry()
+    }
+
+    pub fn on_throttle(&self, throttle: Duration) {
         if let Some(governor) = self.link.source_governor() {
-            governor.with(|state, now| state.on_fetch_sent(now, self.broker));
+            governor.with(|state, now| state.on_throttle(now, self.broker, throttle));
         }
     }
 
-    /// Keeps the link from yielding for a while, because the source's retention is about to overtake a backlog.
-    pub fn outrun_retention(&self) {
-        self.link.hurry();
+    /// Returns true if the source has no clients, and the governor only keeps the reads below its quota.
+    pub fn waits_for_quota(&self) -> bool {
+        let governor = self.link.source_governor();
+        governor.is_some_and(|governor| governor.with(|state, now| state.waits_for_quota(now)))
+    }
+
+    /// Returns true if the governor keeps the reads below the broker's quota.
+    pub fn governs_quota(&self) -> bool {
+        let governor = self.link.source_governor();
+        governor.is_some_and(|governor| governor.with(|state, now| state.paces_quota(now, self.broker)))
     }
 
     /// Counts the records of any response against the cap.
@@ -77,7 +104,8 @@ impl ReadPacer {
     /// Records a response with records of backlogs.
     pub fn on_fetched(&self, fetched: &Fetched, fetches: usize) {
         let Some(governor) = self.link.source_governor() else { return };
-        if governor.with(|state, now| state.on_fetched(now, self.broker, fetched, fetches)) {
+        let is_limited = governor.with(|state, now| state.on_fetched(now, self.broker, fetched, fetches));
+        if is_limited && !self.is_ahead_of_writes {
             self.link.record_wait(Instant::now(), ThrottleReason::SourceClients);
         }
     }

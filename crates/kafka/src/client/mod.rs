@@ -164,6 +164,10 @@ impl Client {
         self.inner.config.bootstrap.join(",")
     }
 
+    pub fn client_id(&self) -> &str {
+        &self.inner.config.client_id
+    }
+
     pub fn limits(&self) -> ClusterLimits {
         self.inner.config.limits
     }

@@ -29,7 +29,7 @@ pub fn is_unused(key: &str, configs: &Values) -> bool {
 }
 
 /// Returns the limit `key` in milliseconds or bytes: `i64::MAX` if nothing is deleted by it, `None` if it is not known.
-fn limit(key: &str, configs: &Values) -> Option<i64> {
+pub fn limit(key: &str, configs: &Values) -> Option<i64> {
     if !applies(key, configs) || configs.get(key).is_some_and(|value| is_unlimited(key, value)) {
         return Some(i64::MAX);
     }

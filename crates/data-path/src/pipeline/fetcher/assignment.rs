@@ -14,6 +14,7 @@ use super::yielding::SourceGrowth;
 use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, QueueKey};
 use crate::status::registry::PartitionStats;
+use crate::throttle::link_pacer::Hurry;
 
 /// A partition to fetch, and the append queue that receives its data.
 pub struct FetchAssignment {
@@ -49,6 +50,8 @@ pub struct FetchAssignment {
     pub fills_gaps: bool,
     pub catch_up: CatchUp,
     pub growth: SourceGrowth,
+    /// Set while the source's retention is about to overtake the partition.
+    pub hurry: Option<Hurry>,
 }
 
 impl FetchAssignment {

@@ -17,6 +17,7 @@ mod forward;
 mod held;
 mod priority;
 mod read_ahead;
+mod retention;
 mod share_bytes;
 mod slow_network;
 mod yielding;
@@ -51,6 +52,7 @@ use follower::Routing;
 pub use forward::{send_to_appender, split_and_forward};
 use priority::Turn;
 use read_ahead::ReadAhead;
+use retention::RetentionReads;
 use slow_network::SlowNetwork;
 use yielding::BacklogPart;
 
@@ -131,6 +133,7 @@ impl Fetcher {
             oversized_bytes: 0,
             backlog_pacer: BacklogPacer::new(Traffic::Fetch, Instant::now()),
             read_pacer: ReadPacer::new(pipeline.pace().clone(), group.read_broker()),
+            retention_reads: RetentionReads::default(),
             unreported_growth_bytes: 0.0,
             backlog_batch_bytes: 0,
             last_turn: Turn::All,
@@ -182,6 +185,7 @@ struct FetcherTask {
     oversized_bytes: usize,
     backlog_pacer: BacklogPacer,
     read_pacer: ReadPacer,
+    retention_reads: RetentionReads,
     /// The growth of the backlogs that the pacer has not learnt yet.
     unreported_growth_bytes: f64,
     /// The mean size of the backlogs' batches while they are paced, or 0 if it is unknown.
@@ -333,6 +337,7 @@ impl FetcherTask {
                 behind.push(source.clone());
             }
         }
+        self.read_pacer.set_unwritten(queued_bytes, awaits_credit);
         // The entries are sorted, so building the map in bulk is much faster than inserting them one by one.
         let mut wanted = BTreeMap::from_iter(wanted);
         if wanted.is_empty() || self.read_ahead.should_delay(queued_bytes, Instant::now()) {
@@ -350,9 +355,7 @@ impl FetcherTask {
         reserved: CreditReservation,
     ) -> Result<(), Error> {
         let PlannedFetch { turn, wanted, behind, awaits_credit, governed_bytes, limits } = planned;
-        if governed_bytes.is_some() {
-            self.read_pacer.on_fetch_sent();
-        }
+        let yields = governed_bytes.is_some() && self.read_pacer.on_fetch_sent();
         let started_at = Instant::now();
         let response = self.session.start(&self.connection, &wanted, limits).await?;
         let body = self.receive(inbox, response, &limits).await?;
@@ -382,7 +385,7 @@ impl FetcherTask {
         for fetched_partition in &partitions {
             self.forward(fetched_partition, &frame, now_ms, &mut backlog).await;
         }
-        self.report_to_pacer(&partitions, backlog, times, governed_bytes);
+        self.report_to_pacer(&partitions, backlog, times, governed_bytes.filter(|_| yields));
         self.forward_leading_gaps(&frame).await;
         self.pace_backlogs(&partitions, governed_bytes.is_some());
         self.adapt_backlog_size(&partitions, &behind, &limits, took);
@@ -457,6 +460,7 @@ impl FetcherTask {
             };
             if stop.is_none() && !entry.is_live() {
                 backlog.add(entry, fetched, fetched_from);
+                entry.outrun_retention(fetched, &self.read_pacer, now_ms);
             }
             if !fetched.records.is_empty() {
                 entry.classify_after_records();

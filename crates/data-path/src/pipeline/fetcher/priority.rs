@@ -79,12 +79,15 @@ impl FetcherTask {
     pub(super) fn next_turn(&mut self, paced_for: Option<Duration>) -> Turn {
         let now = Instant::now();
         self.backlog_pacer.advance(now);
+        if self.backlog_pacer.has_quota() && self.read_pacer.governs_quota() {
+            self.backlog_pacer.stop_pacing();
+        }
         let backlogs = || self.entries.values().filter(|entry| !entry.is_live());
         if backlogs().next().is_none() {
             return Turn::All;
         }
-        if let Some(until) = self.backlog_pacer.held_until(now) {
-            let pause = until - now;
+        let held_for = self.backlog_pacer.held_until(now).map(|until| until - now);
+        if let Some(pause) = held_for.or(paced_for.filter(|_| self.read_pacer.waits_for_quota())) {
             let now_ms = self.clock.now_ms();
             backlogs().for_each(|entry| entry.stats.source_throttled(pause.as_millis() as i64, now_ms));
             return Turn::Live(pause);

@@ -7,7 +7,9 @@ use tokio::time::Instant;
 
 use super::slow_network::whole_batches;
 use super::{FetchAssignment, FetcherTask, fetch_group_count};
+use crate::status::retention_edge::Unfetched;
 use crate::throttle::governor::{Fetched, Load};
+use crate::throttle::read_pacer::ReadPacer;
 
 /// Growth counts only between two responses that are less than this apart.
 const GROWTH_AGE_MAX: Duration = Duration::from_secs(30);
@@ -18,6 +20,7 @@ pub struct SourceGrowth {
     /// The high watermark of the last response, and when it arrived.
     last: Option<(i64, Instant)>,
     bytes_per_offset: f64,
+    has_grown: bool,
 }
 
 impl SourceGrowth {
@@ -30,6 +33,7 @@ impl SourceGrowth {
         // The partition may have been live since an older response.
         let before =
             last.filter(|(_, at)| at.elapsed() < GROWTH_AGE_MAX).map_or(high_watermark, |(before, _)| before);
+        self.has_grown |= high_watermark > before;
         (high_watermark - before).max(0) as f64 * self.bytes_per_offset
     }
 }
@@ -39,7 +43,6 @@ impl SourceGrowth {
 pub(super) struct BacklogPart {
     bytes: usize,
     grown_bytes: f64,
-    is_near_retention: bool,
 }
 
 impl BacklogPart {
@@ -49,9 +52,23 @@ impl BacklogPart {
         self.bytes += fetched.records.len();
         self.grown_bytes +=
             entry.growth.record(fetched.high_watermark, fetched.records.len(), position - fetched_from);
-        let mut edge = entry.stats.retention_edge.lock();
+    }
+}
+
+impl FetchAssignment {
+    /// Keeps the link from yielding if the source is about to delete this backlog's next records.
+    pub(super) fn outrun_retention(&mut self, fetched: &FetchedPartition, pacer: &ReadPacer, now_ms: i64) {
+        let from_offset = self.position.offset;
+        let bytes = (fetched.high_watermark - from_offset) as f64 * self.growth.bytes_per_offset;
+        let unfetched = Unfetched {
+            from_offset,
+            age_ms: self.newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms)),
+            growing_bytes: self.growth.has_grown.then_some(bytes as i64),
+        };
+        let mut edge = self.stats.retention_edge.lock();
         edge.record(fetched.log_start_offset);
-        self.is_near_retention |= position < fetched.last_stable_offset && edge.is_near(position);
+        let is_near = from_offset < fetched.last_stable_offset && edge.is_near(unfetched);
+        self.hurry = is_near.then(|| pacer.hurry());
     }
 }
 
@@ -101,14 +118,15 @@ impl FetcherTask {
     ) {
         let bytes = partitions.iter().map(|fetched| fetched.records.len()).sum();
         self.read_pacer.count(bytes);
-        if backlog.is_near_retention {
-            self.read_pacer.outrun_retention();
+        if let Some(throttle_ms) = self.session.throttled_ms() {
+            self.read_pacer.on_throttle(Duration::from_millis(throttle_ms.unsigned_abs().into()));
         }
         self.unreported_growth_bytes += backlog.grown_bytes;
         // Without records of a backlog, the broker may have waited for new ones.
         if backlog.bytes == 0 {
             return;
         }
+        self.read_retention_if_due();
         let fetched = Fetched {
             load: Load::new(bytes, 1, governed_bytes.unwrap_or(usize::MAX)),
             backlog_bytes: backlog.bytes,

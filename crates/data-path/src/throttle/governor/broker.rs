@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use super::delay::{Delay, DelayEstimator};
+use super::exchange::{Fetched, Load};
+use super::pauses::Pauses;
 use super::quota::SharedQuota;
 use super::usage::{Traffic, Usage};
 use super::window::{BATCH_BYTES, Feedback, Window};
@@ -21,11 +23,20 @@ const TARGET_MAX: Duration = Duration::from_millis(4);
 const WORK_DIVISOR: u32 = 4;
 const WORK_TARGET_MAX: Duration = Duration::from_millis(8);
 const ROUND_TRIP_DIVISOR: u32 = 8;
-/// On a jittery path or a busy node, the target is this multiple of the jitter.
-const JITTER_FACTOR: u32 = 5;
+/// On a jittery path or a busy node, the target rises by this multiple of the jitter.
+const JITTER_FACTOR: u32 = 4;
+/// A broker's own work, such as its replication, explains this much jitter.
+const BROKER_JITTER_MAX: Duration = Duration::from_millis(4);
+/// A delay counts as a pause of the broker if it exceeds twice the target by this time.
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+/// Batches that take this long are too rare to wait for a second delayed one.
+const LONG_TRANSFER: Duration = Duration::from_millis(30);
+/// A node that has moved these bytes in the time that it needs to notice clients may have held them up.
+const FLOOD_BYTES: f64 = 512.0 * 1024.0;
+const NOTICE_TIME: Duration = Duration::from_secs(2);
+/// The queue that the probes have met counts for this time.
+const PROBE_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// A broker's work for each partition of a request equals that for about this many bytes.
-const PARTITION_BYTES: usize = 4 * 1024;
 /// Requests overlap only if the round trip leaves this time between them.
 const SPACING_MIN: Duration = Duration::from_millis(5);
 /// A request that is this late, as after a coarse timer, can be made up for.
@@ -39,38 +50,20 @@ const SHARE_TIME: Duration = Duration::from_secs(10);
 /// The latency that is assumed before the first response.
 const FIRST_LATENCY: Duration = Duration::from_millis(1);
 
-/// The size of one exchange with a broker, by which its latency is judged.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Load {
-    bytes: usize,
-    /// The bytes of records that would cost the broker as much as this exchange.
-    cost_bytes: usize,
-    /// The part of that cost which a smaller window would not have saved.
-    unavoidable_bytes: usize,
-}
-
-/// A fetch response with records of backlogs.
-#[derive(Clone, Copy, Debug)]
-pub struct Fetched {
-    pub load: Load,
-    pub backlog_bytes: usize,
-    /// The bytes by which the backlogs' partitions have grown since the last response.
-    pub grown_bytes: f64,
-    /// The time until the first byte arrived.
-    pub first_byte: Duration,
-    pub latency: Duration,
-    /// The least response time of any request on the connection.
-    pub round_trip: Duration,
-    /// False if the fetch was sized before the clients appeared.
-    pub was_limited: bool,
-}
-
 #[derive(Clone, Debug)]
 pub struct BrokerControl {
     window: Window,
     delays: DelayEstimator,
     /// Transaction markers have latencies of their own.
     marker_delays: DelayEstimator,
+    /// A probe meets the queues and the jitter of the network and of this node, but needs no disk and no replica.
+    probe_delays: DelayEstimator,
+    path_jitter: Duration,
+    /// The window does not grow before this time, because the probes have met a queue.
+    queued_until: Duration,
+    /// The size of the last request's largest batch, as far as it is known.
+    batch_bytes: usize,
+    pauses: Pauses,
     usage: Usage,
     own_usage: Usage,
     quota: SharedQuota,
@@ -78,8 +71,12 @@ pub struct BrokerControl {
     share: f64,
     /// The least response time of any request on the connection.
     round_trip: Duration,
-    /// The usual latency of the recent requests.
-    latency: Duration,
+    /// The base latency of the last request plus its target. The node sends one window in this time.
+    period: Duration,
+    usual_latency: Duration,
+    /// The time for which the last request was allowed to wait.
+    target: Duration,
+    sent_at: Duration,
     next_request_at: Duration,
     /// The rate at which the backlogs grow at the source, and the time of that figure.
     growth: (f64, Duration),
@@ -92,15 +89,23 @@ pub struct BrokerControl {
 impl Default for BrokerControl {
     fn default() -> Self {
         Self {
-            window: Window::default(),
+            window: Window::new(BATCH_BYTES as f64),
             delays: DelayEstimator::default(),
             marker_delays: DelayEstimator::default(),
+            probe_delays: DelayEstimator::default(),
+            path_jitter: Duration::ZERO,
+            queued_until: Duration::ZERO,
+            batch_bytes: 0,
+            pauses: Pauses::default(),
+            target: Duration::ZERO,
             usage: Usage::default(),
             own_usage: Usage::default(),
             quota: SharedQuota::default(),
             share: 1.0,
             round_trip: Duration::ZERO,
-            latency: FIRST_LATENCY,
+            period: FIRST_LATENCY,
+            usual_latency: FIRST_LATENCY,
+            sent_at: Duration::ZERO,
             next_request_at: Duration::ZERO,
             growth: (0.0, Duration::ZERO),
             fetched_bytes: BATCH_BYTES,
@@ -110,9 +115,16 @@ impl Default for BrokerControl {
 }
 
 impl BrokerControl {
-    /// Starts again at one batch, because clients have appeared.
+    pub fn new(share: f64, quota: Option<f64>) -> Self {
+        let mut control = Self { share, ..Self::default() };
+        control.set_quota(quota);
+        control
+    }
+
+    /// Starts again at one batch, because clients have appeared. After a flood, it starts at the floor.
     pub fn restart(&mut self) {
-        self.window = Window::default();
+        let was_flood = self.own_usage.mirror_bytes_within(NOTICE_TIME) > FLOOD_BYTES;
+        self.window = Window::new(if was_flood { 0.0 } else { BATCH_BYTES as f64 });
         self.next_request_at = Duration::ZERO;
     }
 
@@ -133,7 +145,53 @@ impl BrokerControl {
         let measured = self.own_usage.mirror_bytes_within(SHARE_TIME)
             / self.usage.mirror_bytes_within(SHARE_TIME).max(1.0);
         self.share = if observed.is_some() { share.max(measured) } else { share };
+        self.quota.borrow((observed.is_none() && own_bytes > 0.0).then_some(time), self.share);
         self.quota.record_poll(now, &self.usage);
+    }
+
+    /// Records the latency of a request that costs the broker no work. It reveals a queue that has been in the network
+    /// for so long that it passes for the base latency of the other requests.
+    pub fn record_probe(&mut self, now: Duration, latency: Duration) {
+        // A probe waits behind a large batch even if the path has no other user.
+        if self.has_large_batches() && now < self.sent_at + self.usual_latency + latency {
+            return;
+        }
+        // The connection may be older than the queue.
+        if self.probe_delays.base(0).is_none() && !self.round_trip.is_zero() {
+            self.probe_delays.remember(now, 0, self.round_trip);
+        }
+        let probe = self.probe_delays.measure(now, 0, 0, latency);
+        self.path_jitter = probe.jitter;
+        let fullness = probe.queue.div_duration_f64(TARGET_MAX + probe.jitter * JITTER_FACTOR);
+        self.queued_until = Duration::ZERO;
+        if fullness > 1.0 {
+            self.queued_until = now + PROBE_AGE_MAX;
+            self.window.cut(now, latency, fullness);
+        }
+    }
+
+    /// Sets the byte rate that the cluster has configured for Lockstep's user, if that is known.
+    pub fn set_quota(&mut self, bytes_per_second: Option<f64>) {
+        if self.quota.set_configured(bytes_per_second) {
+            self.next_request_at = Duration::ZERO;
+        }
+    }
+
+    pub fn has_configured_quota(&self) -> bool {
+        self.quota.steady_bytes_per_second().is_some()
+    }
+
+    /// Returns the size of a request while the cluster has no clients.
+    pub fn unlimited_bytes_max(&self) -> usize {
+        let Some(rate) = self.quota.steady_bytes_per_second() else { return usize::MAX };
+        BATCH_BYTES.max((rate * self.share * REQUEST_TIME.as_secs_f64()) as usize)
+    }
+
+    /// Leaves the savings of a configured quota to the clients that may appear.
+    pub fn on_unlimited_bytes(&mut self, now: Duration, bytes: usize) {
+        if let Some(rate) = self.quota.steady_bytes_per_second() {
+            self.delay_next_request(now, Duration::from_secs_f64(bytes as f64 / (rate * self.share)));
+        }
     }
 
     pub fn awaits_poll(&self) -> bool {
@@ -159,7 +217,8 @@ impl BrokerControl {
 
     /// Returns the size of each of the `requests` that share the window.
     pub fn request_bytes_max(&self, now: Duration, requests: usize) -> usize {
-        let in_flight = self.window.bytes().max(self.floor(now) * self.latency.as_secs_f64());
+        let in_flight =
+            self.window.bytes().max(self.floor(now) * self.period.max(self.usual_latency).as_secs_f64());
         let within_quota = self.quota_rate(now) * REQUEST_TIME.as_secs_f64();
         let bytes = (in_flight / requests as f64).min(within_quota);
         (bytes as usize).max(BATCH_BYTES)
@@ -167,7 +226,7 @@ impl BrokerControl {
 
     /// Returns the rate that the window and the quota allow.
     pub fn bytes_per_second(&self, now: Duration) -> f64 {
-        self.rate_at(now, self.latency)
+        self.rate_at(now, self.period)
     }
 
     /// Counts bytes that were moved without a limit.
@@ -178,7 +237,7 @@ impl BrokerControl {
     /// Delays the next request by the time that this one takes at the allowed rate.
     pub fn on_produce_sent(&mut self, now: Duration, load: Load) {
         let base = self.delays.base(load.unavoidable_bytes);
-        self.charge(now, load.bytes, base.map_or(self.latency, |base| base + self.delays.queue()));
+        self.charge(now, load.bytes, base.map_or(self.period, |base| base + self.target));
     }
 
     /// Records the response to a Produce request. Returns the length of the broker's stall, if it had one.
@@ -197,8 +256,7 @@ impl BrokerControl {
 
     /// Records markers that cost the broker as much as `bytes` of records.
     pub fn on_markers_sent(&mut self, now: Duration, bytes: usize) {
-        let latency =
-            self.marker_delays.base(0).map_or(self.latency, |base| base + self.marker_delays.queue());
+        let latency = self.marker_delays.base(0).map_or(self.period, |base| base + self.target);
         // No quota counts markers.
         let rate = self.window_rate(latency).max(self.floor(now));
         self.delay_next_request(now, Duration::from_secs_f64(bytes as f64 / rate));
@@ -206,11 +264,12 @@ impl BrokerControl {
 
     pub fn on_markers_response(&mut self, now: Duration, bytes: usize, latency: Duration) {
         let delay = self.marker_delays.measure(now, bytes, BATCH_BYTES / 2, latency);
-        self.steer(now, delay, 0, (bytes * 2) as f64 >= self.window.bytes());
+        self.steer(now, delay, latency, (bytes * 2) as f64 >= self.window.bytes());
     }
 
     pub fn on_fetch_sent(&mut self, now: Duration) {
-        self.charge(now, self.fetched_bytes, self.latency);
+        let bytes_max = self.request_bytes_max(now, 1).max(self.batch_bytes);
+        self.charge(now, self.fetched_bytes.min(bytes_max), self.period);
     }
 
     /// Records the response to one of the `fetches` that share the window.
@@ -222,6 +281,7 @@ impl BrokerControl {
 
     /// Learns the base latency from a fetch that was not limited, by the time that its first batch took.
     pub fn on_unlimited_fetch(&mut self, now: Duration, fetched: &Fetched) {
+        self.on_unlimited_bytes(now.saturating_sub(fetched.latency), fetched.backlog_bytes);
         let transfer = fetched.latency.saturating_sub(fetched.first_byte);
         let bytes = fetched.load.bytes.clamp(1, BATCH_BYTES);
         let part = bytes as f64 / fetched.load.bytes.max(1) as f64;
@@ -230,35 +290,50 @@ impl BrokerControl {
 
     fn measure(&mut self, now: Duration, load: Load, latency: Duration, requests: usize) -> Delay {
         let delay = self.delays.measure(now, load.cost_bytes, load.unavoidable_bytes, latency);
-        self.latency = delay.base + delay.queue;
-        // A fetch of fewer than four batches returns only one.
-        let is_used = (load.bytes * 4 * requests) as f64 >= self.window.bytes();
-        self.steer(now, delay, load.unavoidable_bytes, is_used);
+        // The first window is one batch, whose size only the first response shows.
+        if self.batch_bytes == 0 && self.window.bytes() > 0.0 {
+            self.window = Window::new(self.window.bytes().max(load.unavoidable_bytes as f64 * self.share));
+        }
+        self.batch_bytes = load.unavoidable_bytes;
+        // A fetch of fewer than four batches returns only one. A second long batch would only wait for the first.
+        let unused_factor = if self.has_long_batches(delay) { 1 } else { 4 };
+        let is_used = (load.bytes * unused_factor * requests) as f64 > self.window.bytes();
+        self.steer(now, delay, latency, is_used);
+        self.usual_latency = delay.base + delay.queue;
+        self.period = delay.base + self.target;
         delay
     }
 
-    fn steer(&mut self, now: Duration, delay: Delay, batch_bytes: usize, may_grow: bool) {
-        let feedback = Feedback {
-            latency: delay.base + delay.queue,
-            queue: delay.queue,
-            target: self.target(now, delay),
-            batch_bytes,
-            may_grow,
-        };
-        let bytes_min = self.floor(now) * delay.base.as_secs_f64();
-        self.window.steer(now, &feedback, self.share, bytes_min);
+    fn steer(&mut self, now: Duration, delay: Delay, latency: Duration, may_grow: bool) {
+        let target = self.target_for(now, delay);
+        let waited = latency - delay.base;
+        let has_pauses = waited > target * 2 + PAUSE_MIN && self.pauses.record(now, waited);
+        let queue = if has_pauses || self.has_long_batches(delay) { waited } else { delay.queue };
+        let may_grow = may_grow && waited <= target && now >= self.queued_until;
+        self.target = target;
+        let seconds = (delay.base + target).as_secs_f64();
+        let full_bytes = self.capacity(now) * self.share * seconds;
+        let feedback = Feedback { latency: delay.base + delay.queue, queue, target, full_bytes, may_grow };
+        self.window.steer(now, &feedback, self.floor(now) * seconds);
+    }
+
+    fn has_long_batches(&self, delay: Delay) -> bool {
+        self.has_large_batches() && delay.base > self.round_trip + LONG_TRANSFER
+    }
+
+    fn has_large_batches(&self) -> bool {
+        self.batch_bytes as f64 > TARGET_BYTES
     }
 
     /// Returns the time for which requests may wait in queues.
-    fn target(&self, now: Duration, delay: Delay) -> Duration {
+    fn target_for(&self, now: Duration, delay: Delay) -> Duration {
         let few_batches = Duration::from_secs_f64(TARGET_BYTES / self.capacity(now).max(1.0));
         let least = few_batches.clamp(TARGET_MIN, TARGET_MAX);
         let work = delay.base.saturating_sub(self.round_trip);
-        // Requests that meet each other in the queue cause some of the jitter, and more with larger batches.
-        let own_jitter = least.max(work / 2) * 3 / 2;
-        let for_jitter = (delay.jitter * JITTER_FACTOR).saturating_sub(own_jitter);
+        // Only the probes can show that more jitter does not come from a busy broker.
+        let for_jitter = delay.jitter.min(BROKER_JITTER_MAX.max(self.path_jitter * 2)) * JITTER_FACTOR;
         let for_work = (work / WORK_DIVISOR).min(WORK_TARGET_MAX);
-        least.max(for_work).max(self.round_trip / ROUND_TRIP_DIVISOR).max(for_jitter)
+        least.max(for_work).max(self.round_trip / ROUND_TRIP_DIVISOR) + for_jitter
     }
 
     /// Delays the next request by the time that `bytes` take at the allowed rate.
@@ -268,6 +343,7 @@ impl BrokerControl {
     }
 
     fn delay_next_request(&mut self, sent_at: Duration, time: Duration) {
+        self.sent_at = sent_at;
         self.next_request_at = self.next_request_at.max(sent_at.saturating_sub(LATENESS_MAX)) + time;
     }
 
@@ -296,21 +372,6 @@ impl BrokerControl {
     fn growth_rate(&self, now: Duration) -> f64 {
         let (rate, measured_at) = self.growth;
         rate / now.saturating_sub(measured_at).div_duration_f64(GROWTH_TIME).exp()
-    }
-}
-
-impl Load {
-    /// Describes an exchange of `bytes` for some `partitions`, which was limited to `bytes_max`.
-    pub fn new(bytes: usize, partitions: usize, bytes_max: usize) -> Self {
-        let cost_bytes = bytes.max(partitions * PARTITION_BYTES);
-        // An exchange exceeds its limit only if it is one batch. The smallest full one has more than half a batch.
-        let can_shrink = bytes > BATCH_BYTES && bytes <= bytes_max;
-        let part = if can_shrink { (BATCH_BYTES / 2) as f64 / bytes as f64 } else { 1.0 };
-        Self { bytes, cost_bytes, unavoidable_bytes: (cost_bytes as f64 * part) as usize }
-    }
-
-    pub fn bytes(&self) -> usize {
-        self.bytes
     }
 }
 

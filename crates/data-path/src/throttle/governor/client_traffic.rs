@@ -6,12 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use futures_util::future::join_all;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{log_dirs, offsets};
 use kafka::{Client, Error, Metadata};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::configured_quota::ConfiguredQuota;
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, Replicas, SizeUnit};
 use super::shares::Shares;
 use super::watch_list::{WatchList, Watched};
@@ -58,6 +60,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     let mut growth = LogGrowth::new(shared.end);
     // The size of the next poll. A failed poll leaves it unchanged, because it may have cost the brokers as much.
     let mut partitions = 0;
+    let mut quota = ConfiguredQuota::default();
     while shared.end == End::Source && shared.state.lock().is_idle() {
         tokio::time::sleep(FIRST_POLL_INTERVAL).await;
     }
@@ -66,6 +69,12 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         let applied = shared.catalog.watch().borrow().clone();
         let mut writes = None;
         if let Some(client) = shared.client() {
+            let is_busy = !shared.state.lock().is_idle();
+            if is_busy || count == 0 {
+                let bytes_per_second = quota.refresh(&client, shared.end).await;
+                shared.state.lock().set_quota(bytes_per_second);
+                probe_brokers(shared, &client).await;
+            }
             let watched = poller.watch_list.due(shared.now());
             let (unit, result) = poller.poll(&client, &watched).await;
             writes = match result {
@@ -115,6 +124,19 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             wait_for_backlog(shared, polled_at, configured, partitions).await;
         }
     }
+}
+
+/// Times a request without work at each broker whose window is in use. The poll that follows reports any failure.
+async fn probe_brokers(shared: &GovernorShared, client: &Client) {
+    let brokers = shared.state.lock().limited_brokers(shared.now());
+    let probe = |broker: i32| async move {
+        let Ok(connection) = client.control(broker).await else { return };
+        let sent_at = Instant::now();
+        if connection.muted_until().is_none() && connection.heartbeat().await.is_ok() {
+            shared.state.lock().record_probe(shared.now(), broker, sent_at.elapsed());
+        }
+    };
+    join_all(brokers.into_iter().map(probe)).await;
 }
 
 /// Returns the links at whose end the governor's cluster is.

@@ -10,11 +10,20 @@ const SPANS: usize = 10;
 /// The sizes in one class differ by 2 %. A batch of 1 MB takes 250 ms at 4 MB/s, and 2 % of that must not pass for a
 /// queue.
 const CLASSES_PER_DOUBLING: f64 = 32.0;
-/// A queue delays every request, and a garbage collection or a lost packet only one. The least delay of this many
-/// requests therefore counts as the queue.
-const QUEUE_SAMPLES: usize = 2;
-/// The jitter is measured over this many requests.
-const JITTER_SAMPLES: usize = 24;
+/// A queue delays every request, and a garbage collection or a lost packet only one. The least delay of this time, and of
+/// at least this many requests, therefore counts as the queue.
+const QUEUE_TIME: Duration = Duration::from_millis(30);
+const QUEUE_SAMPLES: usize = 3;
+/// Jitter delays a few requests in a row by chance. Each multiple of this jitter adds a request, up to that number.
+const JITTER_PER_SAMPLE: Duration = Duration::from_millis(2);
+const QUEUE_SAMPLES_MAX: usize = 5;
+/// The jitter is measured over this many requests, and counts from the second number on.
+const JITTER_SAMPLES: usize = 64;
+const JITTER_SAMPLES_MIN: usize = 6;
+/// The least jitter of this many spans counts. A mirror that fills a queue causes jitter, which must not excuse it.
+const JITTER_SPANS: usize = 2;
+/// The least of many measurements is too low by about this factor.
+const LEAST_JITTER_FACTOR: f64 = 1.5;
 /// A broker has stalled if a request waited at least `STALL_MIN` and took more than `STALL_FACTOR` times the
 /// usual latency.
 const STALL_MIN: Duration = Duration::from_millis(5);
@@ -26,18 +35,27 @@ pub struct Delay {
     /// The latency of the last request if it had met no queue.
     pub base: Duration,
     pub queue: Duration,
-    /// The median difference between the delays of two requests in a row. A queue changes little in that time.
+    /// The usual difference between the delays of two requests in a row. A queue changes little in that time.
     pub jitter: Duration,
     /// The delay of the last request, if the broker seems to have paused, as for a garbage collection.
     pub stall: Option<Duration>,
 }
 
 #[derive(Clone, Debug, Default)]
+struct Span {
+    began_at: Duration,
+    /// The least latency in each size class.
+    fastest: BTreeMap<u32, Duration>,
+    least_jitter: Option<Duration>,
+}
+
+#[derive(Clone, Debug, Default)]
 pub struct DelayEstimator {
-    /// The start of each span and its least latency in each size class, oldest first.
-    spans: VecDeque<(Duration, BTreeMap<u32, Duration>)>,
-    /// The delays of the recent requests, newest first.
-    recent: VecDeque<Duration>,
+    /// The spans, oldest first.
+    spans: VecDeque<Span>,
+    /// The time and the delay of the recent responses, newest first.
+    recent: VecDeque<(Duration, Duration)>,
+    jitter: Duration,
 }
 
 impl DelayEstimator {
@@ -50,8 +68,8 @@ impl DelayEstimator {
         unavoidable_bytes: usize,
         latency: Duration,
     ) -> Delay {
-        if self.spans.back().is_some_and(|(since, _)| now >= *since + SPAN) {
-            self.spans.push_back((now, BTreeMap::new()));
+        if self.spans.back().is_some_and(|span| now >= span.began_at + SPAN) {
+            self.spans.push_back(Span { began_at: now, ..Span::default() });
         }
         if self.spans.len() > SPANS {
             self.spans.pop_front();
@@ -61,41 +79,53 @@ impl DelayEstimator {
         let delay = latency - base;
         let usual = base + self.queue();
         self.recent.truncate(JITTER_SAMPLES - 1);
-        self.recent.push_front(delay);
+        self.recent.push_front((now, delay));
+        self.jitter = self.measure_jitter();
         let has_stalled = delay >= STALL_MIN && latency > usual * STALL_FACTOR;
-        Delay { base, queue: self.queue(), jitter: self.jitter(), stall: has_stalled.then_some(delay) }
+        Delay { base, queue: self.queue(), jitter: self.jitter, stall: has_stalled.then_some(delay) }
     }
 
     /// Records the latency of a request that no window has limited. Such requests keep the queue full, so they can
     /// only lower the base, and do not make it expire.
     pub fn remember(&mut self, now: Duration, bytes: usize, latency: Duration) {
         if self.spans.is_empty() {
-            self.spans.push_back((now, BTreeMap::new()));
+            self.spans.push_back(Span { began_at: now, ..Span::default() });
         }
-        if let Some((_, fastest)) = self.spans.back_mut() {
-            let known = fastest.entry(class(bytes)).or_insert(latency);
+        if let Some(span) = self.spans.back_mut() {
+            let known = span.fastest.entry(class(bytes)).or_insert(latency);
             *known = latency.min(*known);
         }
     }
 
     /// Returns the least latency of the requests with at least about `bytes`.
     pub fn base(&self, bytes: usize) -> Option<Duration> {
-        let at_least_as_large = self.spans.iter().flat_map(|(_, fastest)| fastest.range(class(bytes)..));
+        let at_least_as_large = self.spans.iter().flat_map(|span| span.fastest.range(class(bytes)..));
         at_least_as_large.map(|(_, latency)| *latency).min()
     }
 
-    pub fn queue(&self) -> Duration {
-        self.recent.iter().take(QUEUE_SAMPLES).min().copied().unwrap_or_default()
+    fn queue(&self) -> Duration {
+        let Some((newest_at, _)) = self.recent.front() else { return Duration::ZERO };
+        let within_time = self.recent.iter().take_while(|(at, _)| *at + QUEUE_TIME > *newest_at).count();
+        let for_jitter = self.jitter.div_duration_f64(JITTER_PER_SAMPLE) as usize;
+        let samples = (QUEUE_SAMPLES + for_jitter).min(QUEUE_SAMPLES_MAX);
+        let counted = self.recent.iter().take(within_time.max(samples));
+        counted.map(|(_, delay)| *delay).min().unwrap_or_default()
     }
 
-    fn jitter(&self) -> Duration {
-        let pairs = self.recent.iter().zip(self.recent.iter().skip(1));
-        let mut differences: Vec<Duration> = pairs.map(|(one, other)| one.abs_diff(*other)).collect();
-        if differences.is_empty() {
+    fn measure_jitter(&mut self) -> Duration {
+        if self.recent.len() < JITTER_SAMPLES_MIN {
             return Duration::ZERO;
         }
+        let pairs = self.recent.iter().zip(self.recent.iter().skip(1));
+        let mut differences: Vec<Duration> =
+            pairs.map(|((_, one), (_, other))| one.abs_diff(*other)).collect();
         let middle = (differences.len() - 1) / 2;
-        *differences.select_nth_unstable(middle).1
+        let median = *differences.select_nth_unstable(middle).1;
+        if let Some(span) = self.spans.back_mut().filter(|_| self.recent.len() == JITTER_SAMPLES) {
+            span.least_jitter = Some(span.least_jitter.map_or(median, |least| least.min(median)));
+        }
+        let earlier = self.spans.iter().rev().take(JITTER_SPANS).filter_map(|span| span.least_jitter);
+        earlier.map(|least| least.mul_f64(LEAST_JITTER_FACTOR)).fold(median, Duration::min)
     }
 }
 
@@ -112,8 +142,10 @@ mod tests {
     }
 
     fn after(estimator: &mut DelayEstimator, at_s: u64, latencies_ms: &[u64]) -> Delay {
-        let measure = |latency: &u64| estimator.measure(ms(at_s * 1_000), 16_000, 16_000, ms(*latency));
-        let delays: Vec<Delay> = latencies_ms.iter().map(measure).collect();
+        let measure = |(index, latency): (u64, &u64)| {
+            estimator.measure(ms(at_s * 1_000 + index * 50), 16_000, 16_000, ms(*latency))
+        };
+        let delays: Vec<Delay> = (0..).zip(latencies_ms).map(measure).collect();
         delays[delays.len() - 1]
     }
 
@@ -122,9 +154,9 @@ mod tests {
         let estimator = &mut DelayEstimator::default();
         let stalled = after(estimator, 0, &[1, 1, 1, 26]);
         assert_eq!((stalled.queue, stalled.stall), (ms(0), Some(ms(25))));
-        let queued = after(estimator, 0, &[26, 26, 26]);
+        let queued = after(estimator, 1, &[26, 26, 26]);
         assert_eq!((queued.queue, queued.jitter, queued.stall), (ms(25), ms(0), None));
-        assert_eq!(after(estimator, 0, &[1, 9, 1, 9, 1, 9, 1, 9]).jitter, ms(8));
+        assert_eq!(after(estimator, 2, &[1, 9, 1, 9, 1, 9, 1, 9]).jitter, ms(8));
     }
 
     #[test]

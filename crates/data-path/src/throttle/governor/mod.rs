@@ -9,8 +9,11 @@ mod broker;
 mod bucket;
 mod capacity;
 mod client_traffic;
+mod configured_quota;
 mod delay;
+mod exchange;
 mod log_growth;
+mod pauses;
 mod quota;
 mod shares;
 mod state;
@@ -28,8 +31,8 @@ use runtime::clock::WallClock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-pub use broker::{Fetched, Load};
 pub use bucket::TokenBucket;
+pub use exchange::{Fetched, Load};
 pub use state::{End, GovernorState, Moment, Priority};
 pub use window::BATCH_BYTES;
 

@@ -4,18 +4,24 @@
 //! clients too (`ClientQuotaManager`). The bytes of that window reveal the quota. Clients that do not share it raise the
 //! estimate by as much as they are later taken to use.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::usage::Usage;
 
-/// With Kafka's defaults, a broker's window is between these times long.
-const WINDOWS: [Duration; 2] = [Duration::from_secs(10), Duration::from_secs(11)];
+/// With Kafka's defaults, a broker's window is between these times long, depending on its version.
+const WINDOW_MIN: Duration = Duration::from_secs(10);
+const WINDOW_MAX: Duration = Duration::from_secs(12);
 /// The mirrors use this part of what the clients leave. The rest absorbs the error of the estimate.
 const USED_PART: f64 = 0.9;
+/// They use at most this part of a configured quota, which also counts the headers of their requests.
+const CONFIGURED_PART: f64 = 0.95;
 /// The clients' rate is their average over this time.
 const CLIENTS_TIME: Duration = Duration::from_secs(1);
 /// After a throttled response, the clients get the whole quota for this time, so that they catch up first.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
+/// The estimate is the median of this many. A single one is wrong if a burst is about to leave the window.
+const ESTIMATES_MAX: usize = 15;
 /// The estimate holds for this time. It then grows slowly at first, and has doubled after the same time again.
 const STEADY_TIME: Duration = Duration::from_secs(120);
 /// The estimate is dropped after this time without throttling, or if a window exceeds it by this factor.
@@ -25,10 +31,18 @@ const DISPROVED_FACTOR: f64 = 1.2;
 /// share the quota. Their swings and the fleet's floor can then exceed it.
 const PRECISE_FACTOR: f64 = 4.0;
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct SharedQuota {
+    /// The quota of Lockstep's user, if the cluster has revealed it. Only throttling shows whether clients share it.
+    configured_bytes_per_second: Option<f64>,
+    /// The time for which the node has copied without throttling, and without seeing the other nodes' traffic.
+    unseen_for: Duration,
+    /// The part of the other nodes' shares that this node tries, as a multiple of its own.
+    borrowed: f64,
+    /// The estimates since the broker has throttled without a break of a window, newest first.
+    estimates: VecDeque<f64>,
+    /// Their median, and the highest median so far.
     bytes_per_second: Option<f64>,
-    /// The highest estimate since the broker has throttled without a break of a window.
     highest_bytes_per_second: f64,
     /// The highest rate that the mirrors have had before a throttled response.
     mirror_bytes_per_second: f64,
@@ -39,11 +53,34 @@ pub struct SharedQuota {
 }
 
 impl SharedQuota {
+    /// Returns true if the quota has changed.
+    pub fn set_configured(&mut self, bytes_per_second: Option<f64>) -> bool {
+        let has_changed = self.configured_bytes_per_second != bytes_per_second;
+        if has_changed {
+            *self = Self { configured_bytes_per_second: bytes_per_second, ..Self::default() };
+        }
+        has_changed
+    }
+
+    /// Returns the rate at which the whole fleet spends none of a configured quota's savings.
+    pub fn steady_bytes_per_second(&self) -> Option<f64> {
+        Some(self.configured_bytes_per_second? * CONFIGURED_PART * (1.0 + self.borrowed))
+    }
+
+    /// Lets a node with this `share` slowly take those of the others, which may have nothing to copy. `time` is `None`
+    /// if the node is idle or sees their traffic.
+    pub fn borrow(&mut self, time: Option<Duration>, share: f64) {
+        let time = time.filter(|_| self.unmeasured.is_none());
+        self.unseen_for = time.map_or(Duration::ZERO, |time| self.unseen_for + time);
+        self.borrowed = probing(self.unseen_for).min(1.0 / share - 1.0);
+    }
+
     pub fn record_throttle(&mut self, now: Duration, throttle: Duration) {
         if throttle.is_zero() {
             return;
         }
-        if self.calm_for(now) >= WINDOWS[1] {
+        if self.calm_for(now) >= WINDOW_MAX {
+            self.estimates.clear();
             self.highest_bytes_per_second = 0.0;
         }
         self.throttled_until = self.throttled_until.max(Some(now + throttle));
@@ -57,30 +94,37 @@ impl SharedQuota {
     pub fn record_poll(&mut self, now: Duration, usage: &Usage) {
         // A broker throttles for as long as the quota needs for the excess.
         let rate_with = |throttle: Duration| {
-            let rates =
-                WINDOWS.map(|window| usage.all_bytes_within(window) / (window + throttle).as_secs_f64());
-            rates[0].max(rates[1])
+            let rate_of =
+                |window: Duration| usage.all_bytes_within(window) / (window + throttle).as_secs_f64();
+            rate_of((WINDOW_MIN + WINDOW_MAX) / 2).max(rate_of(WINDOW_MAX))
         };
         if let Some(throttle) = self.unmeasured.take() {
-            self.bytes_per_second = Some(rate_with(throttle));
-            self.highest_bytes_per_second = self.highest_bytes_per_second.max(rate_with(throttle));
-            let mirror_bytes = usage.mirror_bytes_within(WINDOWS[0]);
-            let mirror_rate = mirror_bytes / (WINDOWS[0] + throttle).as_secs_f64();
+            self.record_estimate(rate_with(throttle));
+            let mirror_rate = usage.mirror_bytes_within(WINDOW_MIN) / (WINDOW_MIN + throttle).as_secs_f64();
             self.mirror_bytes_per_second = self.mirror_bytes_per_second.max(mirror_rate);
             return;
         }
         let calm_for = self.calm_for(now);
         let is_exceeded =
             self.estimate(now).is_some_and(|rate| rate_with(Duration::ZERO) > rate * DISPROVED_FACTOR);
-        if calm_for >= KEPT || (calm_for >= WINDOWS[1] && is_exceeded) {
-            *self = Self::default();
+        if calm_for >= KEPT || (calm_for >= WINDOW_MAX && is_exceeded) {
+            *self = Self { configured_bytes_per_second: self.configured_bytes_per_second, ..Self::default() };
         }
+    }
+
+    fn record_estimate(&mut self, bytes_per_second: f64) {
+        self.estimates.truncate(ESTIMATES_MAX - 1);
+        self.estimates.push_front(bytes_per_second);
+        let mut sorted = Vec::from(self.estimates.clone());
+        sorted.sort_by(f64::total_cmp);
+        let median = sorted[sorted.len() / 2];
+        self.bytes_per_second = Some(median);
+        self.highest_bytes_per_second = self.highest_bytes_per_second.max(median);
     }
 
     /// Returns the rate of clients and mirrors together at which the broker probably begins to throttle.
     fn estimate(&self, now: Duration) -> Option<f64> {
-        let probing = self.calm_for(now).saturating_sub(STEADY_TIME).div_duration_f64(STEADY_TIME);
-        Some(self.bytes_per_second? * (1.0 + probing * probing))
+        Some(self.bytes_per_second? * (1.0 + probing(self.calm_for(now))))
     }
 
     /// Returns true if the estimate alone keeps the mirrors below the quota.
@@ -90,21 +134,39 @@ impl SharedQuota {
 
     /// Returns the quota for the fleet's floor. It does not fall with the mirrors' rate while the throttling goes on.
     pub fn capacity(&self, now: Duration) -> Option<f64> {
-        Some(self.estimate(now)?.max(self.highest_bytes_per_second))
+        let estimated = self.estimate(now).map(|rate| rate.max(self.highest_bytes_per_second));
+        self.configured_bytes_per_second.or(estimated)
     }
 
     /// Returns the rate that the whole fleet may use, or `None` if no quota is known.
     pub fn spare_bytes_per_second(&self, now: Duration, usage: &Usage) -> Option<f64> {
-        if now < self.throttled_until? + CATCH_UP_TIME {
+        if self.throttled_until.is_some_and(|until| now < until + CATCH_UP_TIME) {
             return Some(0.0);
         }
         let clients = usage.client_bytes_within(CLIENTS_TIME) / CLIENTS_TIME.as_secs_f64();
-        Some((self.estimate(now)? - clients).max(0.0) * USED_PART)
+        let left =
+            self.estimate(now).map(|quota| (rate_after_bursts(quota, usage) - clients).max(0.0) * USED_PART);
+        left.into_iter().chain(self.steady_bytes_per_second()).reduce(f64::min)
     }
 
     fn calm_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.throttled_until.unwrap_or_default())
     }
+}
+
+/// Returns the part by which a rate is raised after this time without throttling.
+fn probing(calm_for: Duration) -> f64 {
+    calm_for.saturating_sub(STEADY_TIME).div_duration_f64(STEADY_TIME).powi(2)
+}
+
+/// Returns the rate that keeps every window within `quota`, although the windows still contain the recent bytes.
+fn rate_after_bursts(quota: f64, usage: &Usage) -> f64 {
+    let rate_beside = |seconds: u64| {
+        let recent = Duration::from_secs(seconds);
+        let unused_bytes = quota * WINDOW_MAX.as_secs_f64() - usage.all_bytes_within(recent);
+        unused_bytes / (WINDOW_MAX - recent).as_secs_f64()
+    };
+    (1..=WINDOW_MIN.as_secs()).map(rate_beside).fold(quota, f64::min)
 }
 
 #[cfg(test)]
@@ -124,9 +186,9 @@ mod tests {
         /// The mirrors have used up a quota of 4,000 bytes a second in one burst.
         fn after_burst() -> Self {
             let mut broker = Self { quota: SharedQuota::default(), usage: Usage::default(), now: SECOND };
-            assert_eq!(broker.spare_after(1, 0.0, 24_000.0), None);
+            assert_eq!(broker.spare_after(1, 0.0, 26_000.0), None);
             broker.quota.record_throttle(broker.now, 2 * SECOND);
-            assert_eq!(broker.spare_after(1, 0.0, 24_000.0), Some(0), "the clients catch up first");
+            assert_eq!(broker.spare_after(1, 0.0, 26_000.0), Some(0), "the clients catch up first");
             broker
         }
 
@@ -153,6 +215,22 @@ mod tests {
         let mut broker = Broker::after_burst();
         assert_eq!(broker.spare_after(241, 0.0, 0.0), Some(7_200));
         assert_eq!(broker.spare_after(360, 0.0, 0.0), None);
+    }
+
+    #[test]
+    fn a_node_takes_the_unused_shares_of_a_configured_quota_until_it_is_throttled() {
+        let mut quota = SharedQuota::default();
+        quota.set_configured(Some(4_000.0));
+        let own_rate_after = |quota: &mut SharedQuota, seconds: u32| {
+            quota.borrow(Some(SECOND * seconds), 0.25);
+            quota.steady_bytes_per_second().map(|rate| (rate * 0.25) as u32)
+        };
+        assert_eq!(
+            [120, 120, 900].map(|seconds| own_rate_after(&mut quota, seconds)),
+            [950, 1_900, 3_800].map(Some)
+        );
+        quota.record_throttle(SECOND, SECOND);
+        assert_eq!(own_rate_after(&mut quota, 1), Some(950));
     }
 
     #[test]

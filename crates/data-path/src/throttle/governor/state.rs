@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::activity::RecentClients;
-use super::broker::{BrokerControl, Fetched, Load};
+use super::broker::BrokerControl;
 use super::bucket::TokenBucket;
 use super::capacity;
+use super::exchange::{Fetched, Load};
 use super::log_growth::ObservedWrites;
 use super::shares::Shares;
 use super::window::BATCH_BYTES;
@@ -58,6 +59,9 @@ pub struct GovernorState {
     clients: ClientActivity,
     /// Each broker's control, and the time of its last request.
     brokers: BTreeMap<i32, (BrokerControl, Duration)>,
+    /// The node's share and the configured quota with which a further broker starts.
+    share: f64,
+    quota: Option<f64>,
     /// This node's share of the configured capacity that clients leave unused.
     spare_capacity: Budget,
     capacity_bucket: TokenBucket,
@@ -79,6 +83,8 @@ impl GovernorState {
             recent_clients,
             clients: ClientActivity::Unknown,
             brokers: BTreeMap::new(),
+            share: 1.0,
+            quota: None,
             spare_capacity: Budget::Unlimited,
             capacity_bucket: TokenBucket::new(u64::MAX, Duration::ZERO),
             polled_at: Duration::ZERO,
@@ -107,6 +113,22 @@ impl GovernorState {
         self.unpolled_bytes
     }
 
+    /// Sets the quota of Lockstep's user, which each broker applies separately.
+    pub(super) fn set_quota(&mut self, bytes_per_second: Option<f64>) {
+        self.quota = bytes_per_second;
+        self.brokers.values_mut().for_each(|(control, _)| control.set_quota(bytes_per_second));
+    }
+
+    /// Returns the brokers whose windows are in use.
+    pub(super) fn limited_brokers(&self, now: Duration) -> Vec<i32> {
+        let in_use = self.brokers.iter().filter(|(_, (_, used_at))| now < *used_at + REPORTED_FOR);
+        in_use.map(|(broker, _)| *broker).filter(|_| self.has_clients(now)).collect()
+    }
+
+    pub(super) fn record_probe(&mut self, now: Duration, broker: i32, latency: Duration) {
+        self.broker(broker).0.record_probe(now, latency);
+    }
+
     /// Records a poll. `writes` is `None` if it had nothing to compare with.
     pub(super) fn record_poll(
         &mut self,
@@ -130,6 +152,7 @@ impl GovernorState {
                 control.restart();
             }
         }
+        self.share = shares.of_cluster;
         self.unpolled_bytes = 0;
         self.is_busy = false;
         self.spare_capacity = capacity::spare_budget(configured_capacity, self.clients, shares.of_cluster);
@@ -165,13 +188,20 @@ impl GovernorState {
         in_flight: usize,
         priority: Priority,
     ) -> Option<Duration> {
-        let for_clients = self.control(now, broker).map(|control| match priority {
-            _ if in_flight >= control.requests_max() => WAIT_MAX,
-            Priority::Live => control.pause(now.uptime).saturating_sub(LIVE_HEAD_START),
-            Priority::Backlog => control.pause(now.uptime).max(now.time_until(QUIET_UNTIL_MS)),
-        });
-        let wait = for_clients.max(self.capacity_bucket.wait(now.uptime)).filter(|wait| !wait.is_zero())?;
-        self.is_busy |= priority == Priority::Backlog;
+        let has_clients = self.has_clients(now.uptime);
+        let (control, _) = self.broker(broker);
+        // Without clients, only a configured quota causes a pause.
+        let is_paced = has_clients || control.has_configured_quota();
+        let pause = if is_paced { control.pause(now.uptime) } else { Duration::ZERO };
+        let for_clients = match priority {
+            _ if has_clients && in_flight >= control.requests_max() => WAIT_MAX,
+            Priority::Live => pause.saturating_sub(LIVE_HEAD_START),
+            Priority::Backlog if has_clients => pause.max(now.time_until(QUIET_UNTIL_MS)),
+            Priority::Backlog => pause,
+        };
+        let wait =
+            Some(for_clients).max(self.capacity_bucket.wait(now.uptime)).filter(|wait| !wait.is_zero())?;
+        self.is_busy |= priority == Priority::Backlog || pause > LIVE_HEAD_START;
         Some(wait.min(WAIT_MAX))
     }
 
@@ -190,7 +220,7 @@ impl GovernorState {
     pub fn bytes_max(&mut self, now: Moment, broker: i32, requests: usize) -> usize {
         let is_quiet = !now.time_until(SINGLE_BATCHES_UNTIL_MS).is_zero();
         let for_clients = match self.control(now, broker) {
-            None => usize::MAX,
+            None => self.broker(broker).0.unlimited_bytes_max(),
             Some(_) if is_quiet => BATCH_BYTES,
             Some(control) => control.request_bytes_max(now.uptime, requests),
         };
@@ -201,9 +231,20 @@ impl GovernorState {
     pub fn on_produce_sent(&mut self, now: Moment, broker: i32, load: Load, round_trip: Duration) {
         self.capacity_bucket.consume(load.bytes(), now.uptime);
         self.count(now, broker, load.bytes(), round_trip);
-        if let Some(control) = self.control(now, broker) {
-            control.on_produce_sent(now.uptime, load);
+        match self.control(now, broker) {
+            Some(control) => control.on_produce_sent(now.uptime, load),
+            None => self.broker(broker).0.on_unlimited_bytes(now.uptime, load.bytes()),
         }
+    }
+
+    /// Records the throttle time of a fetch.
+    pub fn on_throttle(&mut self, now: Moment, broker: i32, throttle: Duration) {
+        self.broker(broker).0.on_throttle(now.uptime, throttle);
+    }
+
+    /// Returns true if only a configured quota makes the requests wait.
+    pub fn waits_for_quota(&self, now: Moment) -> bool {
+        self.quota.is_some() && !self.has_clients(now.uptime)
     }
 
     /// Records a Produce response. If the broker has stalled, returns how long the appender should yield. The broker
@@ -217,7 +258,7 @@ impl GovernorState {
         throttle: Duration,
     ) -> Option<Duration> {
         let has_clients = self.has_clients(now.uptime);
-        let (control, _) = self.brokers.entry(broker).or_default();
+        let (control, _) = self.broker(broker);
         control.on_throttle(now.uptime, throttle);
         if !has_clients {
             control.on_unlimited_response(now.uptime, load, latency);
@@ -242,18 +283,18 @@ impl GovernorState {
         }
     }
 
-    /// Records that a fetch for backlogs is sent.
-    pub fn on_fetch_sent(&mut self, now: Moment, broker: i32) {
-        if let Some(control) = self.control(now, broker) {
-            control.on_fetch_sent(now.uptime);
-        }
+    /// Records that a fetch for backlogs is sent. Returns true if the window applies.
+    pub fn on_fetch_sent(&mut self, now: Moment, broker: i32) -> bool {
+        let Some(control) = self.control(now, broker) else { return false };
+        control.on_fetch_sent(now.uptime);
+        true
     }
 
     /// Records the response to one of the `fetches` that share a broker's window. Returns true if the window applies.
     pub fn on_fetched(&mut self, now: Moment, broker: i32, fetched: &Fetched, fetches: usize) -> bool {
         self.count(now, broker, fetched.backlog_bytes, fetched.round_trip);
         let has_clients = self.has_clients(now.uptime);
-        let (control, _) = self.brokers.entry(broker).or_default();
+        let (control, _) = self.broker(broker);
         match has_clients && fetched.was_limited {
             true => control.on_fetched(now.uptime, fetched, fetches),
             false => control.on_unlimited_fetch(now.uptime, fetched),
@@ -263,7 +304,7 @@ impl GovernorState {
 
     fn count(&mut self, now: Moment, broker: i32, bytes: usize, round_trip: Duration) {
         self.unpolled_bytes += bytes as u64;
-        let (control, used_at) = self.brokers.entry(broker).or_default();
+        let (control, used_at) = self.broker(broker);
         control.count(bytes);
         control.set_round_trip(round_trip);
         *used_at = now.uptime;
@@ -271,7 +312,13 @@ impl GovernorState {
 
     /// Returns the broker's control, or `None` if the cluster has no clients.
     fn control(&mut self, now: Moment, broker: i32) -> Option<&mut BrokerControl> {
-        self.has_clients(now.uptime).then(|| &mut self.brokers.entry(broker).or_default().0)
+        self.has_clients(now.uptime).then(|| &mut self.broker(broker).0)
+    }
+
+    fn broker(&mut self, broker: i32) -> &mut (BrokerControl, Duration) {
+        self.brokers
+            .entry(broker)
+            .or_insert_with(|| (BrokerControl::new(self.share, self.quota), Duration::ZERO))
     }
 }
 
@@ -333,9 +380,9 @@ mod tests {
     #[test]
     fn a_busy_broker_slows_only_its_own_backlogs_and_live_partitions_go_first() {
         let state = &mut GovernorState::new(End::Destination);
-        for round in 0..8 {
-            exchange(state, round * 500, 1, if round == 0 { 1 } else { 30 });
-            exchange(state, round * 500, 2, 1);
+        for round in 0..15 {
+            exchange(state, round * 250, 1, if round == 0 { 1 } else { 30 });
+            exchange(state, round * 250, 2, 1);
         }
         let next = state.brokers[&1].0.pause(ms(0)).as_millis() as u64;
         assert!(next > 3_650, "{next}");
@@ -373,6 +420,17 @@ mod tests {
         assert_eq!(state.wait(at(2_100), 1, 0, LIVE), Some(ms(10)));
         poll(state, 2_100, ClientActivity::Idle, None);
         assert_eq!(state.wait(at(2_100), 1, 0, LIVE), None);
+    }
+
+    #[test]
+    fn a_configured_quota_applies_without_clients_until_it_is_removed() {
+        let state = &mut GovernorState::new(End::Destination);
+        state.set_quota(Some(1e6));
+        poll(state, 200, ClientActivity::Idle, None);
+        assert_eq!(exchange(state, 1_000, 1, 1), 95_000);
+        assert_eq!(state.wait(at(1_090), 1, 0, BACKLOG), Some(ms(8)));
+        state.set_quota(None);
+        assert_eq!(state.wait(at(1_090), 1, 0, BACKLOG), None);
     }
 
     #[test]

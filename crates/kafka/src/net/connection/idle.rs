@@ -47,6 +47,16 @@ fn postponed_until(shared: &Shared, interval: Duration) -> Option<Instant> {
     (is_busy || state.session.holds_requests(now)).then(|| now + interval)
 }
 
+impl super::Connection {
+    /// Sends a request that needs no grant and costs the broker next to no work.
+    ///
+    /// # Errors
+    /// Returns an error if the connection has ended or the broker does not respond in time.
+    pub async fn heartbeat(&self) -> Result<(), Error> {
+        heartbeat(&self.shared).await
+    }
+}
+
 async fn heartbeat(shared: &Arc<Shared>) -> Result<(), Error> {
     // Version 0 has no body. A broker that lacks it responds with an error code, which serves as well.
     let (limit, timeout) = (super::CONTROL_FRAME_BYTES_MAX, shared.request_timeout);

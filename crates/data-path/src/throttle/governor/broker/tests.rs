@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use super::model::{NEAR, SetUp, run};
+use super::model::{Kind, NEAR, SetUp, run};
 use super::{BrokerControl, FLOOR_PART, Traffic};
 
 const fn ms(ms: u64) -> Duration {
@@ -34,6 +34,54 @@ fn more_nodes_and_a_long_path_take_no_more_from_a_client_that_needs_nearly_every
 }
 
 #[test]
+fn a_client_that_appears_during_a_flood_catches_up_although_no_node_has_seen_an_empty_queue() {
+    for end in [NEAR, SOURCE, SetUp { round_trip: ms(80), ..NEAR }] {
+        for (bytes_per_second, nodes) in [(4e6, 3), (20e6, 1)] {
+            let set_up =
+                SetUp { kind: Kind::ShapedLine, was_idle: true, load: 0.9, bytes_per_second, nodes, ..end };
+            let outcome = run(set_up);
+            assert!(outcome.client_share > 0.99, "{set_up:?}: {outcome:?}");
+        }
+    }
+}
+
+#[test]
+fn large_batches_of_several_nodes_do_not_starve_a_client() {
+    for bytes_per_second in [4e6, 20e6] {
+        let large = SetUp { kind: Kind::ShapedLine, batch_bytes: 1_000_000, ..NEAR };
+        let outcome = run(SetUp { was_idle: true, load: 0.7, nodes: 3, bytes_per_second, ..large });
+        assert!(outcome.client_share > 0.97, "{bytes_per_second}: {outcome:?}");
+    }
+}
+
+#[test]
+fn the_time_slices_of_a_throttled_disk_do_not_pass_for_jitter() {
+    for (bytes_per_second, load, nodes) in [(4e6, 0.3, 1), (4e6, 0.7, 3), (20e6, 0.3, 3), (20e6, 0.7, 1)] {
+        let set_up = SetUp { kind: Kind::ThrottledDisk, bytes_per_second, load, nodes, ..NEAR };
+        let outcome = run(set_up);
+        assert!(outcome.client_share > 0.99 && outcome.client_wait < ms(100), "{set_up:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_first_copy_leaves_the_savings_of_a_readable_quota_and_then_takes_the_rest() {
+    for (is_shared, rest) in [(true, 0.3), (false, 1.0)] {
+        let kind = Kind::Quota { is_shared, is_readable: true };
+        let outcome = run(SetUp { kind, was_idle: true, load: 0.7, nodes: 3, ..NEAR });
+        assert!(outcome.client_wait < ms(10) && outcome.mirror_part() > 0.8 * rest, "{kind:?}: {outcome:?}");
+    }
+}
+
+#[test]
+fn a_client_keeps_its_rate_under_a_quota_that_the_nodes_must_estimate() {
+    for end in [NEAR, SOURCE] {
+        let kind = Kind::Quota { is_shared: true, is_readable: false };
+        let outcome = run(SetUp { kind, was_idle: true, load: 0.3, ..end });
+        assert!(outcome.client_share > 0.99 && outcome.mirror_part() > 0.8 * 0.7, "{end:?}: {outcome:?}");
+    }
+}
+
+#[test]
 fn the_whole_fleet_keeps_a_twentieth_of_a_saturated_resource() {
     for nodes in [1, 3] {
         let outcome = run(SetUp { load: 1.2, nodes, ..NEAR });
@@ -55,6 +103,7 @@ fn distance_jitter_and_large_batches_do_not_starve_a_mirror() {
         (SetUp { round_trip: ms(80), jitter: ms(20), ..NEAR }, 0.15),
         (SetUp { jitter: ms(5), ..NEAR }, 0.15),
         (SetUp { jitter: ms(60), ..NEAR }, 0.15),
+        (SetUp { broker_jitter: ms(10), bytes_per_second: 200e6, ..NEAR }, 0.15),
         (SetUp { batch_bytes: 1_000_000, ..NEAR }, 0.9),
     ] {
         let outcome = run(set_up);
@@ -75,11 +124,11 @@ fn a_second_fleet_starves_neither_the_client_nor_the_first_fleet() {
 fn a_node_that_alone_writes_to_a_broker_gets_all_of_its_quota() {
     let rate_beside = |other_nodes: f64| {
         let mut control = BrokerControl::default();
-        control.count(1_000_000);
+        control.count(1_100_000);
         control.on_throttle(ms(0), ms(1));
-        let observed = Traffic { client_bytes: 0.0, mirror_bytes: 1e6 * (1.0 + other_nodes) };
-        control.record_poll(ms(10_000), ms(10_000), Some(observed), 0.25);
-        control.bytes_per_second(ms(10_000)) as u64 / 1_000
+        let observed = Traffic { client_bytes: 0.0, mirror_bytes: 1.1e6 * (1.0 + other_nodes) };
+        control.record_poll(ms(11_000), ms(11_000), Some(observed), 0.25);
+        control.bytes_per_second(ms(11_000)) as u64 / 1_000
     };
     assert_eq!([0.0, 3.0].map(rate_beside), [89; 2], "nine tenths of its own 100 kB/s");
 }
