@@ -186,6 +186,21 @@ pub async fn fetch_many(
     session.finish(connection, body)
 }
 
+/// Sends a Fetch for no partition, which needs no grant. It shows whether such requests reach the broker.
+///
+/// # Errors
+/// Returns the same errors as [`fetch_once`].
+pub async fn probe(connection: &Connection) -> Result<(), Error> {
+    let limits = FetchLimits {
+        wait_max_ms: 0,
+        min_bytes: 0,
+        isolation: Isolation::ReadUncommitted,
+        response_bytes_max: 1,
+        partition_bytes_max: 1,
+    };
+    fetch_many(connection, &BTreeMap::new(), limits).await.map(drop)
+}
+
 /// The session epoch of a request that does not use a session.
 const SESSIONLESS: i32 = -1;
 

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use runtime::stream::BoxedStream;
 
@@ -15,11 +15,19 @@ use crate::net::race;
 use crate::net::tcp::{Unresolved, set_socket_options};
 
 pub type DialFuture = Pin<Box<dyn Future<Output = std::io::Result<BoxedStream>> + Send>>;
+pub type TimedDialFuture = Pin<Box<dyn Future<Output = io::Result<(BoxedStream, Option<Duration>)>> + Send>>;
 
 /// Provides byte streams to `host:port` addresses, and randomness. The simulation injects its own
 /// implementation. TLS and SASL run on top of the returned stream.
 pub trait Dial: Send + Sync {
     fn dial(&self, address: Arc<str>) -> DialFuture;
+
+    /// Works like [`Self::dial`], and also returns the time of the TCP handshake, if the stream has had one. That time
+    /// excludes the lookup of the name.
+    fn dial_timed(&self, address: Arc<str>) -> TimedDialFuture {
+        let stream = self.dial(address);
+        Box::pin(async move { Ok((stream.await?, None)) })
+    }
 
     /// Opens a stream through the named relay. Only a node has relays.
     fn dial_through(&self, relay: Arc<str>, _address: Arc<str>) -> DialFuture {
@@ -58,6 +66,10 @@ pub struct GuardedDial {
 impl Dial for GuardedDial {
     fn dial(&self, address: Arc<str>) -> DialFuture {
         self.dial.dial(address)
+    }
+
+    fn dial_timed(&self, address: Arc<str>) -> TimedDialFuture {
+        self.dial.dial_timed(address)
     }
 
     fn dial_through(&self, relay: Arc<str>, address: Arc<str>) -> DialFuture {
@@ -113,6 +125,10 @@ impl Dial for NodeDial {
         TcpDial.dial(address)
     }
 
+    fn dial_timed(&self, address: Arc<str>) -> TimedDialFuture {
+        TcpDial.dial_timed(address)
+    }
+
     fn login_context(&self) -> LoginContext {
         self.0.clone()
     }
@@ -123,12 +139,17 @@ pub struct TcpDial;
 
 impl Dial for TcpDial {
     fn dial(&self, address: Arc<str>) -> DialFuture {
+        let timed = self.dial_timed(address);
+        Box::pin(async move { Ok(timed.await?.0) })
+    }
+
+    fn dial_timed(&self, address: Arc<str>) -> TimedDialFuture {
         Box::pin(async move {
             let found =
                 tokio::net::lookup_host(&*address).await.map_err(|e| io::Error::other(Unresolved(e)))?;
-            let stream = race::connect(found.collect()).await?;
+            let (stream, handshake) = race::connect_timed(found.collect()).await?;
             set_socket_options(&stream)?;
-            Ok(Box::new(stream) as BoxedStream)
+            Ok((Box::new(stream) as BoxedStream, Some(handshake)))
         })
     }
 }

@@ -38,6 +38,9 @@ pub(super) enum Purpose {
     Groups {
         broker: i32,
     },
+    Records {
+        broker: i32,
+    },
     Transactions {
         broker: i32,
         index: usize,
@@ -72,6 +75,19 @@ impl Client {
     /// # Errors
     /// Returns [`Error::UnknownBroker`] if the metadata does not list the broker, or the error of the dial.
     pub async fn group_connection(&self, broker: i32) -> Result<Connection, Error> {
+        self.dedicated_to_broker(Purpose::Groups { broker }, broker).await
+    }
+
+    /// Returns the connection to a broker on which stops read records. A Fetch that hangs or closes it delays no
+    /// other request.
+    ///
+    /// # Errors
+    /// Returns [`Error::UnknownBroker`] if the metadata does not list the broker, or the error of the dial.
+    pub async fn record_connection(&self, broker: i32) -> Result<Connection, Error> {
+        self.dedicated_to_broker(Purpose::Records { broker }, broker).await
+    }
+
+    async fn dedicated_to_broker(&self, purpose: Purpose, broker: i32) -> Result<Connection, Error> {
         let known = self.inner.brokers.lock().get(&broker).cloned();
         let address = match known {
             Some(address) => address,
@@ -79,7 +95,7 @@ impl Client {
                 self.metadata(Some(&[])).await?.brokers.remove(&broker).ok_or(Error::UnknownBroker(broker))?
             }
         };
-        self.dedicated(Purpose::Groups { broker }, address).await
+        self.dedicated(purpose, address).await
     }
 
     /// Returns a connection to a transaction coordinator, and a permit to hold during the request.

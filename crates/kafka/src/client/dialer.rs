@@ -13,6 +13,7 @@ use runtime::stream::BoxedStream;
 use crate::auth::blocking;
 use crate::auth::dial::Dial;
 use crate::auth::sasl::{self, Login, LoginScope, Session};
+use crate::client::timings::Timings;
 use crate::config::{ClientConfig, ConfigError, SaslSettings};
 use crate::error::Error;
 use crate::net::connection::{Connection, ConnectionOptions, ReplaceableStream};
@@ -31,6 +32,7 @@ pub(crate) struct Dialer {
     options: ConnectionOptions,
     idle_max: Option<Duration>,
     relay: Option<Arc<str>>,
+    pub(super) timings: Arc<Timings>,
 }
 
 /// A connection that is ready for requests.
@@ -57,7 +59,12 @@ impl Dialer {
         &self.options.frames
     }
 
-    pub fn new(config: &ClientConfig, dial: Arc<dyn Dial>, options: ConnectionOptions) -> Self {
+    pub fn new(
+        config: &ClientConfig,
+        dial: Arc<dyn Dial>,
+        options: ConnectionOptions,
+        timings: Arc<Timings>,
+    ) -> Self {
         let tls = config.security.tls.clone().map(|settings| Arc::new(Tls::new(settings)));
         Self {
             scope: LoginScope::new(config, dial),
@@ -66,6 +73,7 @@ impl Dialer {
             options,
             idle_max: config.idle_max,
             relay: config.relay.as_ref().map(|route| route.name.clone()),
+            timings,
         }
     }
 
@@ -76,6 +84,7 @@ impl Dialer {
     /// [`Error::Connect`], [`Error::Tls`], [`Error::Authentication`] and the errors of [`Connection::open`].
     pub fn open(&self, address: Arc<str>) -> BoxFuture<'_, Result<Opened, Error>> {
         Box::pin(async move {
+            let _pending = self.timings.begin_dial(address.clone());
             let security = self.resolve_security().await?;
             // A token is fetched first, so that a slow endpoint does not leave a connection waiting at the broker.
             let proof = match security.login {
@@ -109,6 +118,7 @@ impl Dialer {
             if let Some(idle_max) = self.idle_max {
                 connection.limit_idle_time(idle_max);
             }
+            self.timings.watch(&connection);
             Ok(Opened { connection, stream: replaceable, session })
         })
     }
@@ -127,14 +137,23 @@ impl Dialer {
         }
     }
 
-    async fn connect(&self, address: &Arc<str>) -> Result<BoxedStream, Error> {
+    pub(super) async fn connect(&self, address: &Arc<str>) -> Result<BoxedStream, Error> {
         let failed = |reason: String| Error::Connect { address: address.to_string(), reason };
-        let dial = match &self.relay {
-            Some(relay) => self.scope.dial.dial_through(relay.clone(), address.clone()),
-            None => self.scope.dial.dial(address.clone()),
+        let dial = async {
+            match &self.relay {
+                Some(relay) => {
+                    Ok((self.scope.dial.dial_through(relay.clone(), address.clone()).await?, None))
+                }
+                None => self.scope.dial.dial_timed(address.clone()).await,
+            }
         };
         match tokio::time::timeout(CONNECT_TIMEOUT, dial).await {
-            Ok(Ok(stream)) => Ok(stream),
+            Ok(Ok((stream, handshake))) => {
+                if let Some(time) = handshake {
+                    self.timings.record_round_trip(address.clone(), time);
+                }
+                Ok(stream)
+            }
             Ok(Err(error)) if error.get_ref().is_some_and(|inner| inner.is::<Unresolved>()) => {
                 Err(Error::Resolve { address: address.to_string(), reason: error.to_string() })
             }

@@ -13,6 +13,7 @@ mod metadata_batch;
 mod metadata_poll;
 mod poll_set;
 mod session;
+mod timings;
 pub(crate) mod tls_export;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,8 +37,9 @@ use crate::error::Error;
 use crate::net::connection::{Connection, ConnectionOptions};
 use crate::net::frame::FramePool;
 use poll_set::PollSet;
+use timings::Timings;
 
-pub use crate::auth::dial::{Dial, DialFuture, NodeDial, TcpDial};
+pub use crate::auth::dial::{Dial, DialFuture, NodeDial, TcpDial, TimedDialFuture};
 
 /// After a failed dial, the client does not dial the same address for this long.
 const DIAL_BACKOFF: Duration = Duration::from_secs(1);
@@ -83,14 +85,14 @@ struct Inner {
 impl Client {
     /// Returns a client that accepts any cluster id.
     pub fn new(config: ClientConfig, dial: Arc<dyn Dial>) -> Self {
-        Self::build(config, dial, None, Arc::default())
+        Self::build(config, dial, None, Arc::default(), Arc::default())
     }
 
     /// Returns a client for the cluster with this id. A broker of another cluster causes
     /// [`Error::WrongCluster`], even at an address that used to belong to this cluster. The client sends such
     /// a broker no request after Metadata.
     pub fn for_cluster(config: ClientConfig, dial: Arc<dyn Dial>, cluster_id: Arc<str>) -> Self {
-        Self::build(config, dial, Some(cluster_id), Arc::default())
+        Self::build(config, dial, Some(cluster_id), Arc::default(), Arc::default())
     }
 
     /// Returns a client for the same cluster that has its own connections and a request timeout of at most
@@ -104,6 +106,7 @@ impl Client {
             self.inner.dialer.transport(),
             self.inner.cluster_id.clone(),
             self.inner.epochs.clone(),
+            self.inner.dialer.timings.clone(),
         )
     }
 
@@ -112,13 +115,14 @@ impl Client {
         dial: Arc<dyn Dial>,
         cluster_id: Option<Arc<str>>,
         epochs: Arc<Mutex<HighestEpochs>>,
+        timings: Arc<Timings>,
     ) -> Self {
         let options = ConnectionOptions {
             client_id: config.client_id.clone(),
             request_timeout: config.request_timeout,
             frames: FramePool::new(FRAME_BYTES_MAX),
         };
-        let dialer = Arc::new(Dialer::new(&config, dial, options));
+        let dialer = Arc::new(Dialer::new(&config, dial, options, timings));
         let inner = Inner {
             config,
             dialer,
@@ -256,7 +260,7 @@ impl Client {
             return Ok(connection.clone());
         }
         // The dial is rare, and would enlarge the future of each of the thousands of partitions that call this together.
-        let connection = Box::pin(self.dial_broker(broker)).await?;
+        let connection = Box::pin(self.open_broker(broker)).await?;
         *slot = Some(connection.clone());
         Ok(connection)
     }
@@ -266,6 +270,12 @@ impl Client {
     /// # Errors
     /// Returns [`Error::UnknownBroker`] if the metadata does not list the broker, or the error of the dial.
     pub async fn dial_broker(&self, broker: i32) -> Result<Connection, Error> {
+        let connection = self.open_broker(broker).await?;
+        self.inner.dialer.timings.ignore(&connection);
+        Ok(connection)
+    }
+
+    async fn open_broker(&self, broker: i32) -> Result<Connection, Error> {
         let address = self.inner.brokers.lock().get(&broker).cloned();
         let address = match address {
             Some(address) => address,

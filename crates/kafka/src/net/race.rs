@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 /// The head start of each address before the next one is tried too. RFC 8305 recommends this value.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -16,9 +17,18 @@ const ALL_BEGUN_WITHIN: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// Returns the error of the last attempt if all of them fail.
-#[expect(clippy::disallowed_methods, reason = "the production network")]
 pub async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    first_success(addresses.into_iter().map(TcpStream::connect).collect()).await
+    Ok(connect_timed(addresses).await?.0)
+}
+
+/// Works like [`connect`], and also returns the time that the successful handshake took.
+#[expect(clippy::disallowed_methods, reason = "the production network")]
+pub(crate) async fn connect_timed(addresses: Vec<SocketAddr>) -> io::Result<(TcpStream, Duration)> {
+    let attempt = |address| async move {
+        let began = Instant::now();
+        Ok((TcpStream::connect(address).await?, began.elapsed()))
+    };
+    first_success(addresses.into_iter().map(attempt).collect()).await
 }
 
 async fn first_success<T, F>(attempts: Vec<F>) -> io::Result<T>

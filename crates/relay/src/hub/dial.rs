@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use kafka::LoginContext;
-use kafka::auth::dial::{Dial, DialFuture, NONCE_BYTES};
+use kafka::auth::dial::{Dial, DialFuture, NONCE_BYTES, TimedDialFuture};
 use kafka::net::tcp::CONNECT_TIMEOUT;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -92,6 +92,10 @@ struct HubDial {
 impl Dial for HubDial {
     fn dial(&self, address: Arc<str>) -> DialFuture {
         self.direct.dial(address)
+    }
+
+    fn dial_timed(&self, address: Arc<str>) -> TimedDialFuture {
+        self.direct.dial_timed(address)
     }
 
     fn dial_through(&self, relay: Arc<str>, address: Arc<str>) -> DialFuture {

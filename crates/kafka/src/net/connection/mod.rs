@@ -19,6 +19,7 @@ mod panic_guard;
 mod pending_response;
 mod read_only;
 mod shared;
+mod silence;
 mod stream;
 mod transfer;
 pub(crate) mod versions;
@@ -45,6 +46,7 @@ pub use guard::{WriteGuard, WriteKind};
 use mute::{RequestKind, WriteTiming};
 pub use pending_response::PendingResponse;
 use shared::{OutgoingRequest, SentRequest, Shared, WriterCommand};
+pub(crate) use silence::WeakConnection;
 use stream::{Writer, run_reader, run_writer};
 pub use transfer::Transfer;
 

@@ -71,6 +71,7 @@ impl State {
 
 pub(super) struct SentRequest {
     pub correlation_id: i32,
+    pub key: i16,
     pub kind: RequestKind,
     pub flexible: bool,
     pub sent_at: Instant,

@@ -90,6 +90,7 @@ impl Writer {
             let (sent_at, kind) = (Instant::now(), RequestKind::of(key));
             state.in_flight.push_back(SentRequest {
                 correlation_id,
+                key,
                 kind,
                 flexible,
                 sent_at,
