@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use api_model::limits::SUMMARY_NAMES_MAX;
+use api_model::text;
 use catalog::Link;
 use catalog::schemas::SYNC_ENABLE_KEY;
 use data_path::clusters::log_offsets::Unreadable;
@@ -80,6 +82,8 @@ pub enum Wait {
     FreshReading,
     /// A step is running and has met no obstacle.
     Step(&'static str),
+    /// The names of the owners that have not acknowledged a stop.
+    Acknowledgements(Vec<String>),
     Fence(String),
     Configs(String),
     BehindCut {
@@ -168,6 +172,9 @@ impl fmt::Display for Wait {
                 write!(f, "the source's group coordinators to be confirmed: {cause}. {NEXT_STEP}")
             }
             Self::Step(phrase) => f.write_str(phrase),
+            Self::Acknowledgements(nodes) => {
+                write!(f, "{} to acknowledge the stop", text::named("node", nodes.iter(), SUMMARY_NAMES_MAX))
+            }
             Self::Fence(phrase) => f.write_str(phrase),
             Self::Configs(cause) => write!(f, "its topic configs to be written: {cause}"),
             Self::BehindCut { partition, found: None, .. } => {

@@ -10,6 +10,7 @@ use data_path::status::copy_work::CopyWork;
 use data_path::status::group_states::GroupStates;
 use data_path::status::readings::Ages;
 use data_path::status::registry::LinkView;
+use data_path::status::registry::STOP_FINISHER_TASK;
 use peers::tls::Trust;
 use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
@@ -123,6 +124,9 @@ pub struct ObservedMirror {
     pub copy: Option<CopyWork>,
     /// The condition that the mirror is waiting for, if any.
     pub waiting_for: Option<String>,
+    /// What is overdue while the mirror's stop waits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_delay: Option<String>,
     /// `None` if this node has not checked the topic's configs.
     pub configs_left_out: Option<Vec<LeftOutConfig>>,
     /// The node's recent readings.
@@ -330,11 +334,40 @@ impl FleetSnapshot {
         self.mirrors.get(key)?.values().find_map(|observed| observed.waiting_for.clone())
     }
 
-    /// Works like [`Self::waiting_for`], and also knows the wait for an operator, during which no node reports one.
-    pub fn mirror_wait(&self, link: &Link, mirror: &MirrorTopic) -> Option<String> {
-        match mirror.awaits_preparation() {
-            true => Some(format!("prepared directories; see 'lockstep link prepare {}'", link.name)),
-            false => self.waiting_for(&link.key(&mirror.name)),
+    /// Works like [`Self::waiting_for`], and also knows the cause of a stop's wait and the waits that no node reports.
+    pub fn mirror_wait(&self, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Option<String> {
+        if mirror.awaits_preparation() {
+            return Some(format!("prepared directories; see 'lockstep link prepare {}'", link.name));
+        }
+        let key = link.key(&mirror.name);
+        match (self.waiting_for(&key), self.stop_delay(&key)) {
+            (Some(wait), Some(delay)) => Some(format!("{wait} ({delay})")),
+            (None, _) if mirror.status == catalog::MirrorStatus::PendingStopped => {
+                Some(self.wait_for_manager(catalog, mirror))
+            }
+            (wait, _) => wait,
+        }
+    }
+
+    pub fn stop_delay(&self, key: &MirrorKey) -> Option<&str> {
+        self.mirrors.get(key)?.values().find_map(|observed| observed.stop_delay.as_deref())
+    }
+
+    fn wait_for_manager(&self, catalog: &Catalog, mirror: &MirrorTopic) -> String {
+        let Some(manager) = mirror.manager_assignment() else {
+            return "the Raft leader to name a manager for the link".to_owned();
+        };
+        match self.unresponsive_message(catalog, manager.node) {
+            Some(cause) => format!("the link's manager ({cause})"),
+            None => format!("node '{}' to take the next step", node_name(catalog, manager.node)),
+        }
+    }
+
+    /// Adds the last obstacle to the wait for the steps that a stopped topic is still owed.
+    pub fn explain_owed_steps(&self, link: &Link, wait: String) -> String {
+        match self.links.get(&link.id).and_then(|observed| observed.problems_of(STOP_FINISHER_TASK).next()) {
+            Some(problem) => format!("{wait} ({})", problem.detail),
+            None => wait,
         }
     }
 

@@ -75,13 +75,16 @@ impl FinalStops<'_> {
                 continue;
             }
             let known = earlier.remove(&mirror.name).filter(|known| is_same_stop(&known.mirror, mirror));
+            let has_changed = known.as_ref().is_none_or(|known| !Arc::ptr_eq(&known.mirror, mirror));
             let mut topic = known.unwrap_or_else(|| {
                 // The wait for a silent source overlaps with the fence.
                 self.context.clusters.probe_source();
-                self.show(mirror, &Wait::Step(Step::Acknowledgements.phrase()));
                 Stopping::new(mirror.clone(), size, now)
             });
             topic.observe(mirror, now);
+            if has_changed && topic.step == Step::Acknowledgements {
+                self.show(&topic, &self.missing_acknowledgements(mirror));
+            }
             self.idle.insert(mirror.name.clone(), topic);
         }
     }
@@ -96,7 +99,7 @@ impl FinalStops<'_> {
         for topic in &set {
             self.busy.insert(topic.mirror.name.clone(), topic.will_soon_be_fenced());
             if topic.wait.is_none() {
-                self.show(&topic.mirror, &Wait::Step(topic.step.phrase()));
+                self.show(topic, &Wait::Step(topic.step.phrase()));
             }
         }
         set
@@ -105,18 +108,27 @@ impl FinalStops<'_> {
     fn put_back(&mut self, set: Vec<Stopping>) {
         for topic in set {
             if let Some(wait) = &topic.wait {
-                self.show(&topic.mirror, wait);
+                self.show(&topic, wait);
             }
             self.busy.remove(&topic.mirror.name);
             self.idle.insert(topic.mirror.name.clone(), topic);
         }
     }
 
-    fn show(&self, mirror: &MirrorTopic, wait: &Wait) {
-        let key = self.context.key(&mirror.name);
+    fn missing_acknowledgements(&self, mirror: &MirrorTopic) -> Wait {
+        let applied = self.context.catalog.applied();
+        let name = |id: NodeId| {
+            applied.catalog.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.to_string())
+        };
+        Wait::Acknowledgements(mirror.unacknowledged().into_iter().map(name).collect())
+    }
+
+    fn show(&self, topic: &Stopping, wait: &Wait) {
+        let key = self.context.key(&topic.mirror.name);
         let applied = self.context.catalog.applied();
         if applied.catalog.mirror(&key).is_some_and(|current| is_due(current, self.context.node)) {
-            self.context.registry.set_waiting(&key, Some(wait.to_string()));
+            let awaits = topic.step.awaits(stopping::is_promotion(&topic.mirror));
+            self.context.registry.set_stop_wait(&key, wait.to_string(), awaits);
         }
     }
 }

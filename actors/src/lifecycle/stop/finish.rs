@@ -9,6 +9,7 @@ use catalog::{Action, Catalog, Link};
 use consensus::Applied;
 use data_path::clusters::log_offsets::Unreadable;
 use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::registry::STOP_FINISHER_TASK;
 use kafka::ErrorCode;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
@@ -35,7 +36,7 @@ pub(crate) struct StopFinisher {
 }
 
 impl LinkTask for StopFinisher {
-    const NAME: &'static str = "StopFinisher";
+    const NAME: &'static str = STOP_FINISHER_TASK;
     const IS_LISTED: bool = false;
 
     fn schedule(&mut self, context: &LinkContext, catalog: &Catalog, link: &Link) -> Schedule {

@@ -13,6 +13,7 @@ use data_path::clusters::log::reader::CommittedRecordReader;
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::log_offsets::{self, OffsetKind, Readings, Unreadable};
 use data_path::staging::tail;
+use data_path::status::waits::Awaits;
 use data_path::support::concurrency;
 use settings::link_keys::CUT_TIMEOUT_MS;
 use tokio::time::{Instant, sleep};
@@ -96,6 +97,11 @@ impl Landing<'_> {
     async fn repeat_passes(&mut self) {
         loop {
             let mut behind = due(self.context);
+            for mirror in &behind {
+                if !self.waits.contains_key(&mirror.name) {
+                    self.show(mirror, Wait::Step("the destination to respond"));
+                }
+            }
             behind.retain(|mirror| !mirror.cut.has_records);
             if let Err(wait) = self.check_records(&behind).await {
                 behind.iter().for_each(|mirror| self.show(mirror, wait.clone()));
@@ -115,7 +121,11 @@ impl Landing<'_> {
     }
 
     fn show(&mut self, mirror: &MirrorTopic, wait: Wait) {
-        self.context.registry.set_waiting(&self.context.key(&mirror.name), Some(wait.to_string()));
+        self.context.registry.set_stop_wait(
+            &self.context.key(&mirror.name),
+            wait.to_string(),
+            Awaits::Destination,
+        );
         self.waits.insert(mirror.name.clone(), wait);
     }
 

@@ -111,7 +111,7 @@ async fn compare_with_sources(set: &StopSet<'_>, topics: &mut [Stopping]) -> ByT
                 log_starts::missing_offsets(&topic.mirror, &topic.fenced.starts, source_starts),
             ));
             // The partitions of a promotion have been running, and have compared their logs.
-            if !is_promotion(&topic.mirror) {
+            if !is_promotion(&topic.mirror) && topic.fenced.unread.is_none() {
                 to_compare.push(&*topic);
             }
         }

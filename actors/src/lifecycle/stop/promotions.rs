@@ -13,6 +13,7 @@ use catalog::{Catalog, Link, MirrorTopic, NodeId};
 use consensus::Applied;
 use data_path::clusters::link_clusters::LinkMetadata;
 use data_path::config::link_size::PARTITIONS_PER_STEP;
+use data_path::status::waits::Awaits;
 use tokio::time::{Instant, sleep_until};
 
 use super::catch_up::CatchUp;
@@ -29,6 +30,9 @@ use crate::sync::wait::Wait;
 /// limit, because more time passes between the first and the last response of one reading.
 const READING_AGE_MAX: Duration = Duration::from_millis(500);
 const CONFIRMATION_AGE_MAX: Duration = Duration::from_secs(2);
+
+/// What a mirror waits for while no pass has found an obstacle.
+const READING: &str = "a reading of both clusters";
 
 /// Returns true if `node` must find out when the mirror's promotion may become final.
 pub(crate) fn is_catching_up(mirror: &MirrorTopic, node: NodeId) -> bool {
@@ -63,6 +67,7 @@ impl PromotionLoop {
                 hold = None;
             }
             promotions = self.begin_pass(link, promotions, hold.is_some());
+            self.show_first_waits(link, &promotions);
             Box::pin(self.pass(&applied.catalog, link, &mut promotions, hold.as_mut())).await;
             self.show_waits(link, &promotions);
             producer_reads.refresh(&self.context.clusters, &mut promotions);
@@ -287,13 +292,28 @@ impl PromotionLoop {
             .is_some_and(|mirror| is_catching_up(mirror, self.context.node))
     }
 
+    /// A silent broker can hold up the first pass for as long as a request may take.
+    fn show_first_waits(&self, link: &Link, promotions: &[Promotion]) {
+        let registry = &self.context.registry;
+        for Promotion { mirror, .. } in promotions {
+            let key = link.key(&mirror.name);
+            if is_catching_up(mirror, self.context.node) && registry.waiting_for(&key).is_none() {
+                registry.set_stop_wait(&key, READING.to_owned(), Awaits::BothClusters);
+            }
+        }
+    }
+
     fn show_waits(&self, link: &Link, promotions: &[Promotion]) {
         let applied = self.context.catalog.applied();
         for promotion in promotions.iter().filter(|promotion| self.is_due(&applied.catalog, link, promotion))
         {
             let waits: Vec<String> = promotion.waits.iter().map(Wait::to_string).collect();
-            let text = (!waits.is_empty()).then(|| waits.join("; and for "));
-            self.context.registry.set_waiting(&link.key(&promotion.mirror.name), text);
+            let text = if waits.is_empty() { READING.to_owned() } else { waits.join("; and for ") };
+            self.context.registry.set_stop_wait(
+                &link.key(&promotion.mirror.name),
+                text,
+                Awaits::BothClusters,
+            );
         }
     }
 

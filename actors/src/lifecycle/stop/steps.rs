@@ -1,9 +1,11 @@
 //! Makes one attempt at one step for a set of final stops.
 
+use std::sync::Arc;
+
 use catalog::Action;
-use catalog::writers::FenceDecision;
 use data_path::config::link_size::LinkSize;
 use data_path::status::problem::{Problem, ProblemKind};
+use data_path::status::waits::Awaits;
 use tokio::time::Instant;
 
 use super::reports::StopReports;
@@ -91,15 +93,21 @@ async fn end_mirror(set: &StopSet<'_>, topic: &mut Stopping) -> Result<StepOutco
     let context = set.context;
     let key = context.key(&topic.mirror.name);
     topic.fence.follow(&context.catalog.destination_capabilities(&key));
-    if topic.fence.waits() && topic.mirror.writers.fence != FenceDecision::NotNeeded {
-        let wait = Wait::Step("the leases and requests of its former owners to expire");
-        context.registry.set_waiting(&key, Some(wait.to_string()));
-    }
+    let registry = context.registry.clone();
+    let shown_key = key.clone();
+    let gate = set.gate.clone();
+    topic.fence.show_wait = Some(Arc::new(move |wait| {
+        if gate() {
+            registry.set_stop_wait(&shown_key, wait.to_owned(), Awaits::Destination);
+        }
+    }));
     let destination = context.clusters.destination();
     let fenced = fence::end_mirror(destination, &key, &topic.mirror, set.gate, &mut topic.fence).await;
     topic.fenced = fenced.map_err(Wait::Fence)?;
     let remarks = topic.fenced.remarks.iter();
-    let problems =
+    let mut problems: Vec<Problem> =
         remarks.map(|remark| Problem::of_topic(ProblemKind::StopRemark, &key.topic, remark)).collect();
+    let unread = topic.fenced.unread.iter();
+    problems.extend(unread.map(|remark| Problem::of_topic(ProblemKind::UncountedLoss, &key.topic, remark)));
     Ok(StepOutcome { problems, ..StepOutcome::default() })
 }

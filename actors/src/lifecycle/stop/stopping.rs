@@ -7,6 +7,7 @@ use std::time::Duration;
 use catalog::MirrorTopic;
 use catalog::stop::StopKind;
 use data_path::config::link_size::LinkSize;
+use data_path::status::waits::Awaits;
 use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
@@ -52,6 +53,16 @@ impl Step {
             Self::Configs => Self::Acls,
             Self::Acls => Self::Record,
             Self::Record | Self::Done => Self::Done,
+        }
+    }
+
+    /// Returns the clusters whose delay can be the cause of a wait at this step.
+    pub fn awaits(self, is_promotion: bool) -> Awaits {
+        match self {
+            Self::Acknowledgements | Self::FenceDecision | Self::Record | Self::Done => Awaits::Fleet,
+            Self::Loss => Awaits::BothClusters,
+            Self::Offsets | Self::Configs | Self::Acls if is_promotion => Awaits::BothClusters,
+            Self::Fence | Self::Offsets | Self::Configs | Self::Acls => Awaits::Destination,
         }
     }
 

@@ -222,7 +222,11 @@ impl Actor for LinkSupervisor {
             Arc::new(pipeline.credit().clone()),
             pipeline.pace().clone(),
         );
-        node_context.status_registry.set_source_client(&link.id, clusters.source().clone());
+        node_context.status_registry.set_clients(
+            &link.id,
+            clusters.source().clone(),
+            clusters.destination().clone(),
+        );
         // Set the topics before the first metadata refresh, so that its response is enough to start the
         // partitions.
         clusters.set_topics(topics(&catalog.applied().catalog, &link, node));

@@ -102,8 +102,9 @@ pub fn of_mirror(
     let partitions: Vec<Assessment> = each.collect();
     let mut topic = worst_of("partition", (0u32..).zip(&partitions));
     if is_in_transition(link, mirror) {
-        let reason =
-            snapshot.mirror_wait(link, mirror).map(|condition| format!("the mirror waits for: {condition}"));
+        let reason = snapshot
+            .mirror_wait(catalog, link, mirror)
+            .map(|condition| format!("the mirror waits for: {condition}"));
         let reason = reason.unwrap_or_else(|| format!("the mirror is {}", mirror.display_status()));
         topic = more_urgent(Health::Waiting.because(reason), topic);
     }

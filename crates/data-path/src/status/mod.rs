@@ -24,3 +24,4 @@ pub mod task_rounds;
 pub mod throttle;
 pub mod transactions;
 pub(crate) mod trend;
+pub mod waits;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use catalog::command::LagSamples;
 use catalog::{Catalog, LinkId, MirrorKey, MirrorTopic, NodeId, PartitionKey};
+use kafka::Client;
 use parking_lot::Mutex;
 
 use crate::config::topic::left_out::LeftOut;
@@ -20,6 +21,7 @@ use crate::status::outages::Outage;
 use crate::status::problem::{Problem, ProblemKind, Subject};
 use crate::status::progress;
 use crate::status::readings::Readings;
+use crate::status::waits::Awaits;
 
 pub use crate::status::partition::{
     FilledCounts, FillerKind, LateGap, PartitionState, PartitionStats, PartitionView,
@@ -38,6 +40,8 @@ pub const SCHEMAS_TASK: &str = "SchemaSync";
 
 /// The name of the topic config sync. Its row also shows why partitions cannot be added to a mirror topic.
 pub const TOPIC_CONFIGS_TASK: &str = "TopicConfigsSync";
+/// The name of the task that retries what stopped topics are still owed.
+pub const STOP_FINISHER_TASK: &str = "StopFinisher";
 /// The name of the task that has a row while the node may change nothing for a link (ADR 31).
 pub const OWNERSHIP_TASK: &str = "LinkOwnership";
 /// The part of that sync that sets the configs for removing fillers. It shares the row.
@@ -87,7 +91,7 @@ impl TaskView {
 /// The registry of the status of this node's links, tasks and partitions.
 pub struct StatusRegistry {
     clock: runtime::clock::WallClock,
-    lease: Arc<dyn LeaseStatus>,
+    pub(super) lease: Arc<dyn LeaseStatus>,
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
     pub readings: Readings,
@@ -102,8 +106,9 @@ pub(super) struct Inner {
     pub(super) mirrors: BTreeMap<MirrorKey, BTreeMap<u32, Arc<PartitionStats>>>,
     pub(super) links: BTreeMap<LinkId, LinkView>,
     pipelines: BTreeMap<LinkId, PipelineStatus>,
-    source_clients: BTreeMap<LinkId, kafka::client::Client>,
-    waiting: BTreeMap<MirrorKey, String>,
+    /// The clients of the source and of the destination.
+    pub(super) clients: BTreeMap<LinkId, (Client, Client)>,
+    pub(super) waiting: BTreeMap<MirrorKey, (String, Option<Awaits>)>,
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     group_states: BTreeMap<LinkId, GroupStates>,
     /// The reason why the source's new partitions cannot be added to a mirror topic.
@@ -211,13 +216,13 @@ impl StatusRegistry {
 
     /// Returns the wait reason of a mirror topic, for example during its setup or its stop.
     pub fn waiting_for(&self, mirror: &MirrorKey) -> Option<String> {
-        self.inner.lock().waiting.get(mirror).cloned()
+        self.inner.lock().waiting.get(mirror).map(|(text, _)| text.clone())
     }
 
     /// Returns the wait reason for an operator. A step whose request was not sent cannot know that the ownership is the cause.
     pub fn shown_wait(&self, mirror: &MirrorKey) -> Option<String> {
         let inner = self.inner.lock();
-        let own = inner.waiting.get(mirror)?;
+        let (own, _) = inner.waiting.get(mirror)?;
         let ownership = inner.tasks.get(&mirror.link).and_then(|tasks| tasks.get(OWNERSHIP_TASK));
         Some(match ownership.and_then(|task| task.problems.first()) {
             Some(problem) => format!("this fleet's ownership of the link: {}", problem.detail),
@@ -288,16 +293,16 @@ impl StatusRegistry {
 
     pub fn clear_pipeline(&self, link: &LinkId) {
         self.inner.lock().pipelines.remove(link);
-        self.inner.lock().source_clients.remove(link);
+        self.inner.lock().clients.remove(link);
     }
 
-    /// Lends the supervisor's client to the coordinator, until the link's pipeline is cleared.
-    pub fn set_source_client(&self, link: &LinkId, client: kafka::client::Client) {
-        self.inner.lock().source_clients.insert(link.clone(), client);
+    /// Lends the supervisor's clients to the coordinator and the status, until the link's pipeline is cleared.
+    pub fn set_clients(&self, link: &LinkId, source: Client, destination: Client) {
+        self.inner.lock().clients.insert(link.clone(), (source, destination));
     }
 
-    pub fn source_client(&self, link: &LinkId) -> Option<kafka::client::Client> {
-        self.inner.lock().source_clients.get(link).cloned()
+    pub fn source_client(&self, link: &LinkId) -> Option<Client> {
+        self.inner.lock().clients.get(link).map(|(source, _)| source.clone())
     }
 
     /// Returns the status of the link's background tasks on this node.
@@ -369,7 +374,7 @@ impl StatusRegistry {
     pub fn set_waiting(&self, mirror: &MirrorKey, waits_for: Option<String>) {
         let mut inner = self.inner.lock();
         match waits_for {
-            Some(text) => inner.waiting.insert(mirror.clone(), text),
+            Some(text) => inner.waiting.insert(mirror.clone(), (text, None)),
             None => inner.waiting.remove(mirror),
         };
     }

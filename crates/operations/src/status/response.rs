@@ -48,6 +48,7 @@ pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Stat
             copy,
             readings,
             waiting_for: registry.shown_wait(key),
+            stop_delay: registry.stop_delay(key),
             configs_left_out: registry
                 .left_out(key)
                 .map(|all| all.iter().map(views::topics::left_out).collect()),

@@ -302,8 +302,12 @@ pub fn mirror(
     let failure = mirror.first_failure();
     let waits = matches!(mirror.status, MirrorStatus::PendingMirror | MirrorStatus::PendingStopped)
         || (actors::supervisor::link::paused_lag::is_resumable(mirror) && !link.is_mirroring(mirror));
-    let waiting_for = if waits { snapshot.mirror_wait(link, mirror) } else { None };
-    let unfinished_stop = protection::unfinished::row(catalog, link, mirror);
+    let waiting_for = if waits { snapshot.mirror_wait(catalog, link, mirror) } else { None };
+    let mut unfinished_stop = protection::unfinished::row(catalog, link, mirror);
+    if let Some(unfinished) = &mut unfinished_stop {
+        unfinished.waiting_for =
+            unfinished.waiting_for.take().map(|wait| snapshot.explain_owed_steps(link, wait));
+    }
     let pending_steps = match &unfinished_stop {
         Some(unfinished) if mirror.status == MirrorStatus::Stopped => unfinished.waiting_for.clone(),
         _ => None,

@@ -7,16 +7,17 @@ use std::collections::BTreeMap;
 use catalog::model::MirrorPartition;
 use catalog::stop::StoppedPartition;
 use catalog::{Fill, MirrorError, MirrorTopic, ProducerIdentity};
-use data_path::clusters::log::tail_check::{self, WriterIdentity, read_with_others};
+use data_path::clusters::log::tail_check::{self, WriterIdentity};
 use data_path::clusters::log::topic_partition;
 use data_path::config::topic;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets::{self, LogEnds};
 use kafka::record::batch::BatchHeader;
-use kafka::{Client, Connection, ErrorCode, TopicMetadata};
+use kafka::{Connection, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
-use super::{FenceAttempt, FenceTarget, POLL, STEP_LIMIT};
+use super::read_back::BatchReader;
+use super::{FenceAttempt, FenceTarget, POLL, STEP_LIMIT, WrittenFences};
 
 /// The maximum number of batches that are read backwards from the log end to find the start of the fence.
 /// Each earlier attempt may have left a marker, and a coordinator may have written several.
@@ -27,6 +28,8 @@ pub(super) struct EndedPartition {
     pub end: StoppedPartition,
     /// The reason why the partition's fillers could not be trimmed.
     pub trim_remark: Option<String>,
+    /// The reason why the last batches could not be read. The end of the records is then an estimate.
+    pub read_error: Option<String>,
 }
 
 impl FenceAttempt<'_> {
@@ -36,8 +39,10 @@ impl FenceAttempt<'_> {
         topic: &TopicMetadata,
         mirror: &MirrorTopic,
         target: &FenceTarget,
+        reader: &BatchReader,
+        written: WrittenFences,
     ) -> Result<EndedPartition, String> {
-        let mut found = self.walk_back(topic, mirror, target).await?;
+        let mut found = self.walk_back(topic, mirror, target, reader, written).await?;
         if let Some(partition) = mirror.partitions.get(target.partition as usize) {
             found.end.records_end = partition.mirrored_end(found.end.records_end);
         }
@@ -49,10 +54,12 @@ impl FenceAttempt<'_> {
         topic: &TopicMetadata,
         mirror: &MirrorTopic,
         target: &FenceTarget,
+        reader: &BatchReader,
+        written: WrittenFences,
     ) -> Result<EndedPartition, String> {
         let connection = self.destination.control(target.leader).await.map_err(|e| e.to_string())?;
         let at = topic_partition(&self.key.topic, target.partition);
-        let ends = replicated_log_ends(self.destination, &at, target).await?;
+        let ends = replicated_log_ends(self, &at, target).await?;
         let partition = mirror.partitions.get(target.partition as usize);
         let filled_to = partition.map_or(0, |partition| visibly_filled_to(partition, &mirror.configs));
         // Nothing trims fillers after the stop, so they would remain as records of an ordinary topic.
@@ -69,14 +76,30 @@ impl FenceAttempt<'_> {
         let mut offset = ends.end_offset - 1;
         for _ in 0..READ_BACK_MAX {
             let read = match offset >= lowest_offset {
-                true => {
-                    let read = read_with_others(self.destination, target.leader, &at, topic.topic_id, offset);
-                    read.await.map_err(|e| e.to_string())?
+                true => reader.read(self.destination, target.leader, &at, topic, offset).await,
+                false => Ok(None),
+            };
+            let read = match read {
+                Ok(read) => read,
+                Err(error) => {
+                    let before_fences = (ends.end_offset - written.offsets(fill)).max(lowest_offset);
+                    scan.records_end = scan.records_end.min(before_fences);
+                    let read_error = Some(error.to_string());
+                    return Ok(EndedPartition {
+                        start,
+                        end: scan.end(ends.end_offset),
+                        trim_remark,
+                        read_error,
+                    });
                 }
-                false => None,
             };
             let Some(batch) = read.filter(|batch| scan.step_back(&batch.header)) else {
-                return Ok(EndedPartition { start, end: scan.end(ends.end_offset), trim_remark });
+                return Ok(EndedPartition {
+                    start,
+                    end: scan.end(ends.end_offset),
+                    trim_remark,
+                    read_error: None,
+                });
             };
             offset = batch.header.base_offset - 1;
         }
@@ -88,7 +111,7 @@ impl FenceAttempt<'_> {
                 tail_check::first_foreign(&connection, &at, author, topic.topic_id, start, scan.records_end);
             scan.records_end = Box::pin(search).await;
         }
-        Ok(EndedPartition { start, end: scan.end(ends.end_offset), trim_remark })
+        Ok(EndedPartition { start, end: scan.end(ends.end_offset), trim_remark, read_error: None })
     }
 
     /// Trims the log up to the mirror's start offset. Returns a remark if the trim fails for a reason that
@@ -162,21 +185,23 @@ impl TailScan<'_> {
 
 /// Returns the log's offsets once the followers have replicated the whole log.
 pub(super) async fn replicated_log_ends(
-    destination: &Client,
+    attempt: &FenceAttempt<'_>,
     at: &TopicPartition,
     target: &FenceTarget,
 ) -> Result<LogEnds, String> {
     let started = Instant::now();
-    let connection = destination.control(target.leader).await.map_err(|e| e.to_string())?;
+    let connection = attempt.destination.control(target.leader).await.map_err(|e| e.to_string())?;
     loop {
         let ends = offsets::log_ends(&connection, &at.topic, at.partition, target.leader_epoch).await;
         let ends = ends.map_err(|e| e.to_string())?;
         if ends.known_end().is_some() {
             return Ok(ends);
         }
+        let wait = format!("the followers of partition {} to replicate the whole log", at.partition);
         if started.elapsed() >= STEP_LIMIT {
-            return Err(format!("the followers of partition {} to replicate the whole log", at.partition));
+            return Err(wait);
         }
+        attempt.show(&wait);
         tokio::time::sleep(POLL).await;
     }
 }

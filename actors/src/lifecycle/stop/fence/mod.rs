@@ -12,14 +12,16 @@
 //! Where a destination cannot be fenced, `wait` lets the leases and requests of former owners run out instead.
 
 mod ends;
+mod read_back;
 mod wait;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::stop::StoppedPartition;
 use catalog::writers::FenceDecision;
-use catalog::{Capabilities, Capability, FillIdentity, MirrorKey, MirrorTopic, ProducerIdentity};
+use catalog::{Capabilities, Capability, Fill, FillIdentity, MirrorKey, MirrorTopic, ProducerIdentity};
 use data_path::clusters::log::topic_partition;
 use data_path::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
 use data_path::support::concurrency;
@@ -29,7 +31,9 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Error, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
+use super::stopping::Step;
 use crate::lifecycle::create;
+use read_back::{BatchReader, FailedReads};
 use wait::wait_out;
 
 /// The time limit for a coordinator to complete a step or for replicas to catch up. After it, the fence is
@@ -54,6 +58,25 @@ pub struct FenceResult {
     pub is_gone: bool,
     /// The log start offsets, indexed by partition.
     pub starts: Vec<i64>,
+    /// The remark about the partitions whose last batches could not be read.
+    pub unread: Option<String>,
+}
+
+/// Shows the operator a text that completes the phrase "The mirror waits for".
+pub type ShowWait = Arc<dyn Fn(&str) + Send + Sync>;
+
+/// The fences that this node has written to a topic. They stand in for the last batches if those cannot be read.
+#[derive(Clone, Copy, Default)]
+struct WrittenFences {
+    of_producer: i64,
+    of_fills: i64,
+}
+
+impl WrittenFences {
+    /// Returns the number of offsets that the fences take in a partition.
+    fn offsets(self, fill: Option<&Fill>) -> i64 {
+        self.of_producer + self.of_fills * fill.map_or(0, |fill| fill.fences(None, 0).count() as i64)
+    }
 }
 
 /// The state that is kept between attempts to fence a topic.
@@ -69,6 +92,10 @@ pub struct FenceRetryState {
     lacking: Option<Capability>,
     /// The start of the wait that replaces the fence.
     waiting_since: Option<Instant>,
+    written: WrittenFences,
+    failed_reads: Option<FailedReads>,
+    /// Receives the waits within an attempt.
+    pub show_wait: Option<ShowWait>,
 }
 
 impl FenceRetryState {
@@ -98,6 +125,7 @@ struct FenceAttempt<'a> {
     producer: ProducerIdentity,
     targets: Vec<FenceTarget>,
     gate: &'a Gate,
+    show_wait: Option<ShowWait>,
 }
 
 /// A mirror topic that is fenced or needs no fence, with the attempt that found it.
@@ -111,9 +139,9 @@ impl EstablishedFence<'_> {
     /// Waits until the followers have the fence too. Otherwise the fence would be lost with a partition
     /// leader.
     pub async fn wait_until_replicated(&self) -> Result<(), String> {
-        let FenceAttempt { destination, key, targets, .. } = &self.attempt;
+        let FenceAttempt { key, targets, .. } = &self.attempt;
         let replicated = async |target: &FenceTarget| {
-            ends::replicated_log_ends(destination, &topic_partition(&key.topic, target.partition), target)
+            ends::replicated_log_ends(&self.attempt, &topic_partition(&key.topic, target.partition), target)
                 .await
         };
         concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, targets.iter().map(replicated).collect())
@@ -131,23 +159,41 @@ pub async fn end_mirror(
     gate: &Gate,
     retry_state: &mut FenceRetryState,
 ) -> Result<FenceResult, String> {
-    let fenced = match mirror.writers.fence {
-        FenceDecision::NotNeeded => find(destination, key, mirror, gate, retry_state).await?,
-        _ => Box::pin(fence_producer(destination, key, mirror, gate, retry_state)).await?,
+    // Each further fence would take another offset.
+    let fenced = match mirror.writers.fence == FenceDecision::NotNeeded || retry_state.failed_reads.is_some()
+    {
+        true => find(destination, key, mirror, gate, retry_state).await?,
+        false => Box::pin(fence_producer(destination, key, mirror, gate, retry_state)).await?,
     };
     let Some(EstablishedFence { attempt, topic, mut remarks }) = fenced else {
         let remark = "the topic was deleted or recreated at the destination, so nothing was fenced";
         let ends =
             vec![StoppedPartition { records_end: 0, log_end: 0, source_end: None }; mirror.partitions.len()];
-        return Ok(FenceResult { ends, remarks: vec![remark.into()], is_gone: true, starts: Vec::new() });
+        return Ok(FenceResult {
+            ends,
+            remarks: vec![remark.into()],
+            is_gone: true,
+            ..FenceResult::default()
+        });
     };
+    if let Some(failed) = &retry_state.failed_reads {
+        remarks.clone_from(&failed.fence_remarks);
+    } else if mirror.writers.fence != FenceDecision::NotNeeded {
+        attempt.show(Step::Fence.phrase());
+    }
+    let reader = BatchReader::default();
+    let written = retry_state.written;
     // All partitions of a link run this together, and the join would hold an unboxed future twice.
-    let ends = attempt.targets.iter().map(|target| Box::pin(attempt.partition_end(&topic, mirror, target)));
+    let ends = attempt
+        .targets
+        .iter()
+        .map(|target| Box::pin(attempt.partition_end(&topic, mirror, target, &reader, written)));
     let found = concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, ends.collect()).await?;
+    let unread = retry_state.accept_unread(mirror, &found, &remarks)?;
     let ends = found.iter().map(|partition| partition.end).collect();
     let starts = found.iter().map(|partition| partition.start).collect();
     remarks.extend(found.into_iter().filter_map(|partition| partition.trim_remark));
-    Ok(FenceResult { ends, remarks, is_gone: false, starts })
+    Ok(FenceResult { ends, remarks, is_gone: false, starts, unread })
 }
 
 /// Makes one attempt to fence the mirror's producer. Requests are sent only while `gate` is open. Returns
@@ -171,7 +217,7 @@ pub async fn fence_producer<'a>(
     if let Some(epoch) = raised {
         attempt.wait_for_epoch(epoch, retry_state).await?;
     }
-    attempt.fence_fills(mirror, raised, remarks).await?;
+    attempt.fence_fills(mirror, raised, &mut retry_state.written, remarks).await?;
     Ok(Some(fenced))
 }
 
@@ -195,7 +241,14 @@ async fn find<'a>(
         return Ok(None);
     };
     retry_state.gone_since = None;
-    let attempt = FenceAttempt { destination, key, producer, targets: targets(&topic, mirror)?, gate };
+    let attempt = FenceAttempt {
+        destination,
+        key,
+        producer,
+        targets: targets(&topic, mirror)?,
+        gate,
+        show_wait: retry_state.show_wait.clone(),
+    };
     Ok(Some(EstablishedFence { attempt, topic, remarks: Vec::new() }))
 }
 
@@ -223,6 +276,12 @@ fn targets(topic: &TopicMetadata, mirror: &MirrorTopic) -> Result<Vec<FenceTarge
 }
 
 impl FenceAttempt<'_> {
+    fn show(&self, wait: &str) {
+        if let Some(show) = &self.show_wait {
+            show(wait);
+        }
+    }
+
     /// Bumps the producer epoch and returns the epoch that the partitions must now report. Returns `None` if
     /// no marker could be written, so that only lease expiry keeps former owners out.
     async fn bump_epoch(
@@ -231,7 +290,7 @@ impl FenceAttempt<'_> {
         retry_state: &mut FenceRetryState,
         remarks: &mut Vec<String>,
     ) -> Result<Option<i32>, String> {
-        let Self { destination, key, producer, targets, gate } = self;
+        let Self { destination, key, producer, targets, gate, .. } = self;
         let id = create::transactional_id(key, mirror);
         let (producer_id, producer_epoch) =
             producers::init_producer_id(destination, &id, Some((*gate).clone()))
@@ -245,14 +304,16 @@ impl FenceAttempt<'_> {
         let partitions: Vec<i32> = targets.iter().map(|t| t.partition as i32).collect();
         let gate = || Some((*gate).clone());
         let topic = &key.topic;
-        retry_while_concurrent(|| {
+        retry_while_concurrent(self, || {
             transactions::add_partitions(destination, &transactional, topic, &partitions, gate())
         })
         .await?;
-        retry_while_concurrent(|| transactions::commit(destination, &transactional, gate())).await?;
+        // The coordinator now ends the transaction with a marker, even if this attempt fails.
+        retry_state.written.of_producer += 1;
+        retry_while_concurrent(self, || transactions::commit(destination, &transactional, gate())).await?;
         // The first EndTxn response arrives before the markers are written. The repeated request succeeds
         // only after they are.
-        retry_while_concurrent(|| transactions::commit(destination, &transactional, gate())).await?;
+        retry_while_concurrent(self, || transactions::commit(destination, &transactional, gate())).await?;
         Ok(Some(i32::from(producer_epoch)))
     }
 
@@ -281,10 +342,11 @@ impl FenceAttempt<'_> {
         for (leader, partitions) in by_leader(targets) {
             if !self.write_marker(leader, (producer.producer_id, epoch), &partitions).await? {
                 let why = "the mirror's transactional id has expired at the destination";
-                wait_out(why, remarks).await;
+                wait_out(self, why, remarks).await;
                 return Ok(None);
             }
         }
+        retry_state.written.of_producer += 1;
         Ok(Some(i32::from(epoch)))
     }
 
@@ -292,6 +354,7 @@ impl FenceAttempt<'_> {
         &self,
         mirror: &MirrorTopic,
         raised: Option<i32>,
+        written: &mut WrittenFences,
         remarks: &mut Vec<String>,
     ) -> Result<(), String> {
         let mut marked = Vec::new();
@@ -311,7 +374,9 @@ impl FenceAttempt<'_> {
             }
         }
         if concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, marked).await?.contains(&false) {
-            wait_out("gaps of the mirror were filled with markers", remarks).await;
+            wait_out(self, "gaps of the mirror were filled with markers", remarks).await;
+        } else {
+            written.of_fills += 1;
         }
         Ok(())
     }
@@ -356,9 +421,11 @@ impl FenceAttempt<'_> {
                 if started.elapsed() >= STEP_LIMIT && found.is_none() {
                     return Ok(false);
                 }
+                let wait = format!("partition {} to show the fence", target.partition);
                 if started.elapsed() >= STEP_LIMIT {
-                    return Err(format!("partition {} to show the fence", target.partition));
+                    return Err(wait);
                 }
+                self.show(&wait);
                 tokio::time::sleep(POLL).await;
             }
         };
@@ -377,6 +444,7 @@ impl FenceAttempt<'_> {
 
 /// Repeats a request while the coordinator returns CONCURRENT_TRANSACTIONS, for at most `STEP_LIMIT`.
 async fn retry_while_concurrent<F: Future<Output = Result<(), Error>>>(
+    attempt: &FenceAttempt<'_>,
     send: impl Fn() -> F,
 ) -> Result<(), String> {
     let started = Instant::now();
@@ -387,6 +455,7 @@ async fn retry_while_concurrent<F: Future<Output = Result<(), Error>>>(
                 if error.code() == Some(ErrorCode::CONCURRENT_TRANSACTIONS)
                     && started.elapsed() < STEP_LIMIT =>
             {
+                attempt.show("the destination's transaction coordinator to write the fence");
                 tokio::time::sleep(POLL).await;
             }
             Err(error) => return Err(create::with_acl_hint(&error)),

@@ -5,7 +5,9 @@ use data_path::clusters::capabilities;
 use data_path::config::timeouts::TAKEOVER_WAIT;
 use tokio::time::Instant;
 
-use super::{EstablishedFence, FenceRetryState};
+use super::{EstablishedFence, FenceAttempt, FenceRetryState};
+
+const WAIT: &str = "the leases and requests of its former owners to expire";
 
 impl EstablishedFence<'_> {
     /// Returns false at once if the destination can be fenced. Otherwise it waits, adds a remark and returns true.
@@ -24,6 +26,7 @@ impl EstablishedFence<'_> {
         // A frozen broker may have old requests in its sockets, so the wait starts when every leader has responded.
         self.wait_until_replicated().await?;
         let since = *retry_state.waiting_since.get_or_insert_with(Instant::now);
+        self.attempt.show(WAIT);
         tokio::time::sleep_until(since + TAKEOVER_WAIT).await;
         self.remarks.push(remark(&format!("the destination lacks the capability {}", lacking.name())));
         Ok(true)
@@ -31,7 +34,8 @@ impl EstablishedFence<'_> {
 }
 
 /// Waits and adds a remark, because the markers that a fence needs for the reason `why` were refused.
-pub(super) async fn wait_out(why: &str, remarks: &mut Vec<String>) {
+pub(super) async fn wait_out(attempt: &FenceAttempt<'_>, why: &str, remarks: &mut Vec<String>) {
+    attempt.show(WAIT);
     remarks.push(remark(&format!(
         "{why}, and Lockstep is not permitted to write markers there (grant CLUSTER_ACTION on the cluster, or ALTER \
          from Kafka 3.8 on)"

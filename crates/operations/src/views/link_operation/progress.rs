@@ -240,19 +240,26 @@ fn waiting_for(Facts { catalog, link, snapshot }: Facts<'_>, operation: &LinkOpe
     let mut links = std::iter::once(&link.id).chain(&operation.back).filter_map(|id| snapshot.links.get(id));
     let block_error =
         links.find_map(|observed| observed.problems_of(BLOCK_TASK).find(|problem| problem.is_error()));
+    let pending = || link.mirrors.values().filter(|mirror| mirror.status == MirrorStatus::PendingStopped);
     let remark = || {
-        Some(snapshot.links.get(&link.id)?.problems_of(TASK).find(|problem| !problem.is_error())?.message())
+        let wait =
+            snapshot.links.get(&link.id)?.problems_of(TASK).find(|problem| !problem.is_error())?.message();
+        Some(match pending().find_map(|mirror| snapshot.stop_delay(&link.key(&mirror.name))) {
+            Some(delay) => format!("{wait} ({delay})"),
+            None => wait,
+        })
     };
     let of_topic = |topic: &str, reason: String| format!("topic '{topic}', which waits for {reason}");
     let pending_step = || {
         let mut unfinished = catalog.unfinished_in_operation(link);
-        unfinished.find_map(|(topic, steps)| Some(of_topic(topic, unfinished::waiting_for(steps)?)))
+        let wait =
+            unfinished.find_map(|(topic, steps)| Some(of_topic(topic, unfinished::waiting_for(steps)?)))?;
+        Some(snapshot.explain_owed_steps(link, wait))
     };
     let stopping = || {
-        let mut mirrors =
-            link.mirrors.values().filter(|mirror| mirror.status == MirrorStatus::PendingStopped);
-        mirrors
-            .find_map(|mirror| Some(of_topic(&mirror.name, snapshot.waiting_for(&link.key(&mirror.name))?)))
+        let reported = pending().find(|mirror| snapshot.waiting_for(&link.key(&mirror.name)).is_some());
+        let mirror = reported.or_else(|| pending().next())?;
+        Some(of_topic(&mirror.name, snapshot.mirror_wait(catalog, link, mirror)?))
     };
     let setting_up = || {
         let receiving = catalog.links.get(operation.receiving_link(link)?)?;

@@ -1,0 +1,132 @@
+//! Reads the last batches of a stopping topic, and decides when the stop goes on without them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use catalog::MirrorTopic;
+use catalog::stop::StopKind;
+use data_path::clusters::log::tail_check;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::shared_fetch;
+use kafka::record::batch::RawBatch;
+use kafka::{Client, Error, TopicMetadata};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::FenceRetryState;
+use super::ends::EndedPartition;
+
+/// A broker may take 5 s for a batch in remote storage.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
+/// A broker's restart or a change of leader fails one attempt, and rarely two.
+const ATTEMPTS_MIN: u32 = 3;
+/// The time for which a stop repeats the reads. A promotion is planned, but cannot be cancelled any more.
+const FAILOVER_PATIENCE: Duration = Duration::from_secs(5);
+const PROMOTION_PATIENCE: Duration = Duration::from_secs(60);
+
+/// The reads of one attempt. A leader that has failed is not asked for its other partitions.
+#[derive(Default)]
+pub(super) struct BatchReader {
+    failed_leaders: Mutex<BTreeMap<i32, Error>>,
+}
+
+impl BatchReader {
+    /// Returns the batch that contains `offset`. Small batches share their requests.
+    pub async fn read(
+        &self,
+        client: &Client,
+        leader: i32,
+        at: &TopicPartition,
+        topic: &TopicMetadata,
+        offset: i64,
+    ) -> Result<Option<RawBatch>, Error> {
+        if let Some(error) = self.failed_leaders.lock().get(&leader) {
+            return Err(error.clone());
+        }
+        let connection = Box::pin(client.record_connection(leader)).await?;
+        let note_failure = |error: &Error| {
+            // An error code concerns only one partition.
+            if error.code().is_none() {
+                self.failed_leaders.lock().insert(leader, error.clone());
+            }
+        };
+        let shared = shared_fetch::batch_at(&connection, at, topic.topic_id, offset);
+        let shared = connection.unless_silent("Fetch", SILENCE_MAX, Box::pin(shared)).await;
+        if let Some(batch) = shared.inspect_err(note_failure)? {
+            return Ok(Some(batch));
+        }
+        let _permit = client.request_permit(leader).await;
+        let alone = tail_check::read_at(&connection, at, topic.topic_id, offset);
+        connection.unless_silent("Fetch", SILENCE_MAX, Box::pin(alone)).await.inspect_err(note_failure)
+    }
+}
+
+/// The attempts in which everything but the reads has succeeded. The topic's fence is complete and replicated.
+pub(super) struct FailedReads {
+    since: Instant,
+    attempts: u32,
+    pub fence_remarks: Vec<String>,
+}
+
+impl FailedReads {
+    fn new(since: Instant, fence_remarks: Vec<String>) -> Self {
+        Self { since, attempts: 0, fence_remarks }
+    }
+
+    /// Counts an attempt, and returns true if the stop should make another one.
+    fn should_retry(&mut self, kind: StopKind, now: Instant) -> bool {
+        self.attempts += 1;
+        let patience = match kind {
+            StopKind::FailOver => FAILOVER_PATIENCE,
+            StopKind::Promote => PROMOTION_PATIENCE,
+        };
+        self.attempts < ATTEMPTS_MIN || now < self.since + patience
+    }
+}
+
+impl FenceRetryState {
+    /// Returns the stop's remark about the partitions that could not be read, if there are any.
+    ///
+    /// # Errors
+    /// Returns what the stop waits for, while it should try the reads again.
+    pub(super) fn accept_unread(
+        &mut self,
+        mirror: &MirrorTopic,
+        found: &[EndedPartition],
+        fence_remarks: &[String],
+    ) -> Result<Option<String>, String> {
+        let mut errors =
+            found.iter().enumerate().filter_map(|(index, ended)| Some((index, ended.read_error.as_ref()?)));
+        let Some((first, error)) = errors.next() else { return Ok(None) };
+        let partitions = match errors.count() {
+            0 => format!("partition {first}"),
+            more => format!("partition {first} and of {more} more"),
+        };
+        let now = Instant::now();
+        let failed = self.failed_reads.get_or_insert_with(|| FailedReads::new(now, fence_remarks.to_vec()));
+        if failed.should_retry(mirror.stop.as_ref().map_or(StopKind::FailOver, |stop| stop.kind), now) {
+            return Err(format!("the destination to serve a Fetch of {partitions}: {error}"));
+        }
+        Ok(Some(format!(
+            "the destination served no Fetch of {partitions} ({error}), so the last records were not compared with \
+             the source, and the end offsets may include another producer's records or an earlier fence"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_gives_up_only_after_both_its_attempts_and_its_time() {
+        let retries = |kind, seconds: [u64; 4]| {
+            let since = Instant::now();
+            let mut failed = FailedReads::new(since, Vec::new());
+            seconds.map(|second| failed.should_retry(kind, since + Duration::from_secs(second)))
+        };
+        assert_eq!(retries(StopKind::FailOver, [0, 1, 4, 5]), [true, true, true, false]);
+        assert_eq!(retries(StopKind::FailOver, [0, 90, 91, 92]), [true, true, false, false]);
+        assert_eq!(retries(StopKind::Promote, [0, 5, 59, 60]), [true, true, true, false]);
+    }
+}
