@@ -6,6 +6,7 @@
 //! places partitions and another changes voters. Each task waits for the outcome of its command, so no change
 //! is in flight twice.
 
+mod distances;
 mod loads;
 mod managers;
 
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use catalog::placement::{self, HAND_OVER_MAX, NodeLiveness, PlacementInput, PlacementPlan, PlannedMove};
 use catalog::voters;
-use catalog::{Catalog, CommandError, NodeId, NodeState};
+use catalog::{Catalog, CommandError, LinkId, NodeId, NodeState};
 use consensus::{Applied, MemberError, Status, SubmitError};
 use data_path::config::timeouts::QUORUM_ACK_AGE_MAX;
 use data_path::status::registry::{ReachableLinks, StatusRegistry};
@@ -81,6 +82,7 @@ struct CoordinatorTerm {
     /// The time until which this node may assume that it is the leader.
     valid_until: Duration,
     reported_rates: ReportedRates,
+    distances: BTreeMap<LinkId, BTreeMap<NodeId, Duration>>,
     loads: LoadTracker,
     reachability: ReachabilityTracker,
     /// The nodes that lose partitions through a command that may be in flight.
@@ -216,6 +218,7 @@ impl Coordinator {
             // A quorum confirmed the read at some time after `began`.
             valid_until: began + QUORUM_ACK_AGE_MAX,
             reported_rates: ReportedRates::default(),
+            distances: BTreeMap::new(),
             loads: LoadTracker::default(),
             reachability: ReachabilityTracker::default(),
             losing: BTreeSet::new(),
@@ -272,6 +275,7 @@ impl Coordinator {
             now,
             nodes,
             rates,
+            distances: term.distances.clone(),
             behind: term.loads.behind(),
             limits: term.loads.limits(),
             slow: term.loads.slow().into_keys().collect(),

@@ -108,6 +108,7 @@ impl FleetMember {
             Ok(CoordinatorRequest::Load(report, standing)) => {
                 self.coordinator.on_load(from, report, standing)
             }
+            Ok(CoordinatorRequest::Distances(distances)) => self.coordinator.on_distances(from, distances),
             Err(error) => CoordinatorResponse::NoLease(NoLeaseReason::Malformed(error.to_string())),
         };
         response.encode().into()

@@ -5,7 +5,7 @@
 pub mod sender;
 
 use catalog::{NodeId, PartitionKey, codec};
-use data_path::status::registry::ReachableLinks;
+use data_path::status::registry::{DistancesMs, ReachableLinks};
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::load::report::{LoadReport, Standing};
@@ -20,6 +20,8 @@ pub enum CoordinatorRequest {
     /// The load of a node, and the standing that it last received. A busy node sends it after each sample, and a node
     /// with a limit before each heartbeat.
     Load(LoadReport, Standing),
+    /// The node sends its distances with each report of its reachability. Version 0.4.0 responds with `Malformed`.
+    Distances(DistancesMs),
 }
 
 /// Reports that a node is alive, and requests a lease.

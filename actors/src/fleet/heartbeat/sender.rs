@@ -50,6 +50,7 @@ impl HeartbeatSender {
         let mut throttles = Throttles::default();
         // Load reports have their own set, so that they never take the place of a heartbeat.
         let mut load_reports = JoinSet::new();
+        let mut distance_reports = JoinSet::new();
         let mut is_load_due = false;
         let mut in_flight = JoinSet::new();
         let mut last_leader: Option<(NodeId, u64)> = None;
@@ -93,6 +94,7 @@ impl HeartbeatSender {
             // Send both reports before the heartbeat, because the coordinator may assign partitions as soon as the
             // node is live.
             if !is_known {
+                self.report_distances(leader, now, &mut distance_reports);
                 last_reachability = Some((now, reachable.clone()));
                 if leader == node {
                     self.coordinator.on_reachability(node, reachable);
@@ -112,6 +114,17 @@ impl HeartbeatSender {
             } else {
                 in_flight.spawn(self.send(leader, &CoordinatorRequest::Heartbeat(heartbeat), now));
             }
+        }
+    }
+
+    /// The next report replaces one that has failed.
+    fn report_distances(&self, leader: NodeId, now: Duration, in_flight: &mut JoinSet<bool>) {
+        while in_flight.try_join_next().is_some() {}
+        let distances = self.status_registry.distances();
+        if leader == self.port.node() {
+            self.coordinator.on_distances(leader, distances);
+        } else if !distances.is_empty() && in_flight.len() < IN_FLIGHT_MAX {
+            in_flight.spawn(self.send(leader, &CoordinatorRequest::Distances(distances), now));
         }
     }
 

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::affinity::MovableByBroker;
+use super::distance;
 use super::limits::{self, HAND_OVERS_MAX, RATE_HAND_OVERS_MAX};
 use super::view::{FleetView, NodeLoad};
 use super::{MOVES_MAX, MoveReason, NodeLiveness, PlacementPlan};
@@ -18,7 +19,15 @@ type Movable = BTreeSet<(u64, usize)>;
 
 /// Adds balancing moves to the plan. Returns true if the fleet would still be unbalanced after them.
 pub(super) fn balance(view: &mut FleetView<'_>, plan: &mut PlacementPlan) -> bool {
-    let among = view.balanced_nodes();
+    let mut is_unbalanced = false;
+    for among in distance::balanced_sets(view) {
+        // The sets overlap, and a plan must not move a partition twice.
+        is_unbalanced |= !plan.is_empty() || balance_among(view, plan, among);
+    }
+    is_unbalanced
+}
+
+fn balance_among(view: &mut FleetView<'_>, plan: &mut PlacementPlan, among: Vec<NodeId>) -> bool {
     let nodes = among.len();
     // The balance cannot be judged until the liveness of every active node is known.
     let unknown =
@@ -82,7 +91,9 @@ impl Balancer<'_, '_> {
         let mut lists: BTreeMap<NodeId, Vec<(u64, usize)>> =
             self.loads().map(|(id, _)| (id, Vec::new())).collect();
         for (index, partition) in self.view.partitions.iter().enumerate() {
-            let stays = partition.cooldown_until.is_some() || !self.view.is_movable(partition);
+            let stays = partition.cooldown_until.is_some()
+                || !self.view.is_movable(partition)
+                || self.nodes.iter().any(|id| partition.avoids(*id));
             if let Some(owner_list) = partition.owner().and_then(|owner| lists.get_mut(&owner))
                 && !stays
             {

@@ -69,6 +69,14 @@ pub const BUSY_RATE_MIN: u64 = 64 * 1024;
 /// trigger a plan.
 pub const REPLAN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The zones of one region differ by less than this round trip.
+const DISTANCE_MARGIN: Duration = Duration::from_millis(10);
+
+/// Returns true if the nearest node would fill gaps more than twice as fast as a node at this round trip.
+pub fn is_distant(distance: Duration, nearest: Duration) -> bool {
+    distance >= nearest.saturating_mul(2).saturating_add(DISTANCE_MARGIN)
+}
+
 /// Returns the maximum number of handovers in progress to a node that has been live for `age`.
 pub fn receiver_max(age: Duration) -> usize {
     let doublings = age.as_secs().min(u64::from(SLOW_START_STEPS));

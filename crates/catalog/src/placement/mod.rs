@@ -8,6 +8,7 @@
 //! - `affinity`: keeps the partitions of one source broker together.
 //! - `repair`: immediately moves the partitions that cannot stay with their owner.
 //! - `relieve`: moves the partitions that exceed the limit of a node that has fallen behind.
+//! - `distance`: moves the partitions with gaps to nodes near the destination.
 //! - `balance`: gradually moves other partitions, when the imbalance justifies it.
 //! - [`managers`]: a separate plan for the managers of links.
 //! - [`voters`]: a separate plan for the Raft membership.
@@ -16,6 +17,7 @@
 
 mod affinity;
 mod balance;
+mod distance;
 mod limits;
 pub mod managers;
 mod relieve;
@@ -71,6 +73,8 @@ pub struct PlacementInput {
     pub unreachable: BTreeMap<LinkId, CutOffNodes>,
     /// The known leaders at each link's source.
     pub leaders: BTreeMap<LinkId, TopicLeaders>,
+    /// The known round trips from the nodes to each link's destination.
+    pub distances: BTreeMap<LinkId, BTreeMap<NodeId, Duration>>,
 }
 
 /// What a node may own after it has fallen behind. Nodes exchange this type, so add new variants at the end.
@@ -156,6 +160,8 @@ pub enum MoveReason {
     OwnerCutOff,
     /// The owner falls behind while other nodes keep up.
     OwnerBehind,
+    /// The partition has gaps, and another node is much nearer to the destination.
+    OwnerDistant,
     /// The receiver of a handover can no longer accept the partition.
     ReceiverGone,
     /// The owner is live but has not released the partition within [`HAND_OVER_MAX`].
@@ -177,6 +183,7 @@ impl MoveReason {
             Self::OwnerStops => "owner-stops",
             Self::OwnerCutOff => "owner-cut-off",
             Self::OwnerBehind => "owner-behind",
+            Self::OwnerDistant => "owner-distant",
             Self::ReceiverGone => "receiver-gone",
             Self::NotReleased => "not-released",
             Self::Count => "count",
@@ -263,8 +270,10 @@ pub fn plan(catalog: &Catalog, input: &PlacementInput) -> PlacementPlan {
         return plan;
     }
     let needs_repair = repair::repair(&mut view, &mut plan);
-    let unfinished =
-        needs_repair || relieve::relieve(&mut view, &mut plan) || balance::balance(&mut view, &mut plan);
+    let unfinished = needs_repair
+        || relieve::relieve(&mut view, &mut plan)
+        || distance::move_nearer(&mut view, &mut plan)
+        || balance::balance(&mut view, &mut plan);
     plan.replan_after = replan_after(&view, unfinished);
     plan
 }

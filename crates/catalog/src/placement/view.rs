@@ -1,11 +1,12 @@
 //! The planner's view of the fleet: the load of each member, and the action that each partition needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::affinity::SourceBroker;
+use super::distance;
 use super::limits::{self, HAND_OVER_MAX, MOVE_COOLDOWN};
 use super::{CutOffNodes, MoveReason, NodeLimit, NodeLiveness, PlacementInput, PlannedMove};
 use crate::command::Move;
@@ -60,6 +61,8 @@ pub(super) struct Partition<'a> {
     /// True if a promotion or the first record is waiting for the prefix trim to become durable. A new owner
     /// would restart that wait.
     pub awaits_trim: bool,
+    /// The nodes that are far from the destination, if the partition has had gaps.
+    pub avoided: Option<Arc<BTreeSet<NodeId>>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,6 +145,10 @@ impl Partition<'_> {
         self.assignment.map(|a| a.node)
     }
 
+    pub fn avoids(&self, node: NodeId) -> bool {
+        self.avoided.as_ref().is_some_and(|nodes| nodes.contains(&node))
+    }
+
     /// Returns the source broker, unless the partition is busy enough to be placed by its rate.
     pub fn affinity(&self) -> Option<SourceBroker> {
         if self.rate < limits::BUSY_RATE_MIN { self.broker } else { None }
@@ -208,6 +215,7 @@ impl<'a> FleetView<'a> {
         let mut rates = SortedCursor::new(&input.rates);
         let mut handing_over = SortedCursor::new(&input.handing_over);
         let mut changed = SortedCursor::new(&input.changed);
+        let distant = distance::distant_nodes(self, input);
         for (link_position, link, topic) in mirrors() {
             let leaders = input.leaders.get(&link.id).and_then(|topics| topics.get(&topic.source_topic));
             let is_paused = topic.status == MirrorStatus::Paused || link.is_paused();
@@ -236,6 +244,7 @@ impl<'a> FleetView<'a> {
                     cooldown_until,
                     awaits_trim: (topic.stop.is_some() || topic.is_compact_only())
                         && partition.prefix.is_some_and(|p| !p.settled),
+                    avoided: partition.fill.as_ref().and_then(|_| distant.get(&link.id).cloned()),
                 });
             }
         }
@@ -302,9 +311,13 @@ impl<'a> FleetView<'a> {
         move |node| !reachability.is_some_and(|unreached| unreached.nodes.contains(&node))
     }
 
-    /// Narrows [`Self::reaches`] to the nodes without a limit, if there are any. A slow owner is better than none.
+    /// Narrows [`Self::reaches`] to the nodes that are near enough, and then to those without a limit, if there are
+    /// any. A slow owner is better than none.
     pub fn suits(&self, partition: &Partition<'_>) -> impl Fn(NodeId) -> bool + use<'a> {
         let reaches = self.reaches(partition);
+        let avoided = partition.avoided.clone();
+        let reaches =
+            move |node| reaches(node) && !avoided.as_ref().is_some_and(|nodes| nodes.contains(&node));
         let limits = self.limits;
         let has_choice = self.receivers().any(|(id, load)| reaches(id) && load.limit.is_none());
         move |node| reaches(node) && !(has_choice && limits.contains_key(&node))

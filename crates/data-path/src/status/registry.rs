@@ -54,6 +54,9 @@ const NO_LEASE_ERROR_AFTER: Duration = Duration::from_secs(10);
 /// For each link that runs on a node, whether the node can reach both of the link's clusters.
 pub type ReachableLinks = BTreeMap<LinkId, bool>;
 
+/// The round trip from a node to the destination of each link, in milliseconds.
+pub type DistancesMs = BTreeMap<LinkId, u64>;
+
 /// Link health as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkView {
@@ -299,6 +302,13 @@ impl StatusRegistry {
     /// Lends the supervisor's clients to the coordinator and the status, until the link's pipeline is cleared.
     pub fn set_clients(&self, link: &LinkId, source: Client, destination: Client) {
         self.inner.lock().clients.insert(link.clone(), (source, destination));
+    }
+
+    pub fn distances(&self) -> DistancesMs {
+        let clients = self.inner.lock().clients.clone();
+        let known =
+            clients.into_iter().filter_map(|(link, (_, destination))| Some((link, destination.distance()?)));
+        known.map(|(link, distance)| (link, distance.as_millis() as u64)).collect()
     }
 
     pub fn source_client(&self, link: &LinkId) -> Option<Client> {
