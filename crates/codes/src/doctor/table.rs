@@ -58,6 +58,8 @@ table! {
         "Check the broker, its advertised.listeners, DNS and firewalls. Test the route on these nodes.";
     ClusterUnreachable in Connection: Error =>
         "Check the brokers, security.protocol, DNS and firewalls. Test the route on these nodes.";
+    FetchFails in Connection: Warning =>
+        "Check the broker's log, and any proxy before it. A partition needs a Fetch from both clusters to start.";
     ClusterRebuilt in Connection: Error =>
         "To fill a rebuilt source, fail over, run 'lockstep cluster update NAME --rebuilt' and fail back. Otherwise \
          save the settings with 'lockstep export'. Delete each link from it with --failover-mirrors, each link to it \
@@ -68,6 +70,12 @@ table! {
     NodeDistant in Network: Warning =>
         "Check whether the network of these nodes is saturated. If they are farther away on purpose, set \
          socket.send.buffer.bytes=-1 on the source's brokers.";
+    DestinationDistant in Network: Warning =>
+        "Run nodes beside the destination, to which the fleet then moves the partitions with gaps. To keep all work off \
+         a distant node, drain it.";
+    ReceiveBufferSmall in Network: Warning =>
+        "Run nodes beside the destination and drain the distant ones, or set socket.receive.buffer.bytes=-1 on the \
+         destination's brokers and restart them.";
     SendBufferUnknown in Network: NotChecked => advice::FOR_SEND_BUFFER;
     SendBufferSmall in Network: Warning => advice::FOR_SEND_BUFFER;
 

@@ -19,6 +19,7 @@ use crate::needs::{Grants, Necessity, Reason};
 use crate::registries::RegistryProbe;
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";
+pub const RECEIVE_BUFFER: &str = "socket.receive.buffer.bytes";
 pub const REQUEST_BYTES: &str = "socket.request.max.bytes";
 
 /// The link and the topics to check.
@@ -115,6 +116,13 @@ impl ClusterFacts {
     pub fn is_another_cluster(&self) -> bool {
         let mut problems = self.reach.values().flatten().flat_map(|reach| &reach.problems);
         problems.any(|problem| problem.cause == Cause::WrongCluster && problem.broker.is_none())
+    }
+
+    /// Returns each node's round trip in milliseconds. That of an older node includes the broker's delay, and is left out.
+    pub fn round_trips(&self) -> impl Iterator<Item = (&String, u64)> + Clone {
+        self.reach.iter().filter_map(|(node, reach)| {
+            Some((node, reach.as_ref().ok().filter(|reach| reach.fetch_errors.is_some())?.round_trip_ms?))
+        })
     }
 
     pub fn is_allowed(&self, resource: &Resource, operation: Operation) -> Option<bool> {

@@ -14,7 +14,7 @@ use kafka::authorizer::inquiry::{self, Usage};
 use kafka::{Client, Error, ErrorCode};
 use tokio::time::{Instant, timeout_at};
 
-use super::facts::{ClusterFacts, REQUEST_BYTES, SEND_BUFFER};
+use super::facts::{ClusterFacts, RECEIVE_BUFFER, REQUEST_BYTES, SEND_BUFFER};
 use super::reach::{self, Target};
 use crate::actions::relays;
 use crate::api::Api;
@@ -117,8 +117,12 @@ pub async fn inspect(client: &Client, facts: &mut ClusterFacts, reads_acls: bool
 async fn read_broker(client: &Client, facts: &mut ClusterFacts) -> Result<(), Error> {
     let reached = facts.reach.values().flatten().find_map(|reach| reach.brokers.first().copied());
     let Some(broker) = reached else { return Ok(()) };
-    let configs =
-        topics::broker_configs(client, broker, &[SEND_BUFFER, REQUEST_BYTES, TOPIC_DELETION_KEY]).await;
+    let configs = topics::broker_configs(
+        client,
+        broker,
+        &[SEND_BUFFER, RECEIVE_BUFFER, REQUEST_BYTES, TOPIC_DELETION_KEY],
+    )
+    .await;
     let cluster = Resource::cluster();
     let needed = facts.all_needs().remove(&cluster).unwrap_or_default();
     let allowed = facts.allowed.entry(cluster).or_default();

@@ -1,4 +1,4 @@
-//! Has every node connect and log in to every broker of a cluster.
+//! Has every node log in to every broker of a cluster, try a Fetch there, and measure its distance.
 //!
 //! The request is JSON on the status service. It only names the cluster, so no address or secret travels.
 
@@ -9,20 +9,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::{Catalog, LinkId, NodeId};
 use futures_util::future::{BoxFuture, join_all};
-use kafka::api::authorized;
+use kafka::api::{authorized, fetch};
 use kafka::client::Dial;
-use kafka::{Client, ClientConfig, Error};
+use kafka::{Client, ClientConfig, Connection, Error};
 use peers::Service;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::status::StatusCollector;
 
 /// The limit for the bootstrap, and again for the brokers. It is above the connect timeout, whose error says more.
 const STEP_TIMEOUT: Duration = Duration::from_secs(6);
-const CALL_TIMEOUT: Duration = Duration::from_secs(2 * STEP_TIMEOUT.as_secs() + 1);
-/// The shortest of this many round trips counts, so that one pause does not make a cluster look distant.
-const ROUND_TRIPS: usize = 3;
+/// The limit for the Fetch and the further handshakes. The broker has just responded, and reads no log for them.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2 * STEP_TIMEOUT.as_secs() + PROBE_TIMEOUT.as_secs() + 1);
+/// A broker that seems this far away gets further handshakes, because a pause of this node may be the cause.
+const SAMPLED_FROM: Duration = Duration::from_millis(2);
+const SAMPLES_MAX: usize = 3;
 
 #[derive(Serialize, Deserialize)]
 pub struct Request {
@@ -75,8 +78,11 @@ pub struct Reach {
     #[serde(default)]
     pub addresses: Vec<String>,
     pub problems: Vec<Problem>,
-    /// The round trip to the nearest broker.
+    /// The network's round trip to the nearest broker. Version 0.4.0 includes the broker's own delay.
     pub round_trip_ms: Option<u64>,
+    /// The error of each broker that accepted the login and served no Fetch. Version 0.4.0 tries none.
+    #[serde(default)]
+    pub fetch_errors: Option<BTreeMap<i32, String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -140,32 +146,52 @@ pub async fn check(client: &Client) -> Reach {
     };
     let mut steps = Vec::new();
     for (id, address) in &brokers {
-        steps.push(step(Some((*id, address.to_string())), round_trip_ms(client, address.clone())));
+        steps.push(async move {
+            let connection = step(Some((*id, address.to_string())), log_in(client, address.clone())).await?;
+            let samples = timeout(PROBE_TIMEOUT, sample_distance(client, address));
+            Ok(tokio::join!(fetch_error(&connection), samples).0)
+        });
     }
-    let results = join_all(steps).await;
-    let mut reach = Reach {
-        addresses: brokers.values().map(ToString::to_string).collect(),
-        round_trip_ms: results.iter().flatten().copied().min(),
-        ..Reach::default()
-    };
-    for (id, result) in brokers.keys().zip(results) {
+    let mut reach =
+        Reach { addresses: brokers.values().map(ToString::to_string).collect(), ..Reach::default() };
+    let mut fetch_errors = BTreeMap::new();
+    let mut reached = Vec::new();
+    for ((id, address), result) in brokers.iter().zip(join_all(steps).await) {
         match result {
-            Ok(_) => reach.brokers.push(*id),
+            Ok(fetch_error) => {
+                reach.brokers.push(*id);
+                reached.push(address.clone());
+                fetch_errors.extend(fetch_error.map(|error| (*id, error)));
+            }
             Err(problem) => reach.problems.push(problem),
         }
     }
-    reach
+    let round_trip_ms = client.distance_to(&reached).map(|distance| distance.as_millis() as u64);
+    Reach { round_trip_ms, fetch_errors: Some(fetch_errors), ..reach }
 }
 
-async fn round_trip_ms(client: &Client, address: Arc<str>) -> Result<u64, Error> {
+async fn log_in(client: &Client, address: Arc<str>) -> Result<Connection, Error> {
     let connection = client.open_verified(address).await?;
-    let mut shortest = Duration::MAX;
-    for _ in 0..ROUND_TRIPS {
-        let started = Instant::now();
-        authorized::on_topics(&connection, &[]).await?;
-        shortest = shortest.min(started.elapsed());
+    // A listener that requires SASL closes the connection only at its first request.
+    authorized::on_topics(&connection, &[]).await?;
+    Ok(connection)
+}
+
+async fn fetch_error(connection: &Connection) -> Option<String> {
+    match timeout(PROBE_TIMEOUT, Box::pin(fetch::probe(connection))).await {
+        Ok(result) => result.err().map(|error| error.to_string()),
+        Err(_) => Some(format!("no response within {} s", PROBE_TIMEOUT.as_secs())),
     }
-    Ok(shortest.as_millis() as u64)
+}
+
+async fn sample_distance(client: &Client, address: &Arc<str>) {
+    for _ in 0..SAMPLES_MAX {
+        let is_near =
+            client.distance_to(std::slice::from_ref(address)).is_some_and(|distance| distance < SAMPLED_FROM);
+        if is_near || client.sample_distance(address).await.is_err() {
+            return;
+        }
+    }
 }
 
 async fn step<T>(

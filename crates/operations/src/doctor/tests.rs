@@ -63,7 +63,12 @@ fn topic(partitions: i32, leader: Option<i32>) -> TopicMetadata {
 }
 
 fn reach(round_trip_ms: u64) -> Reach {
-    Reach { brokers: vec![1], round_trip_ms: Some(round_trip_ms), ..Reach::default() }
+    Reach {
+        brokers: vec![1],
+        round_trip_ms: Some(round_trip_ms),
+        fetch_errors: Some([].into()),
+        ..Reach::default()
+    }
 }
 
 fn healthy(name: &str, link: &Link, needs: Grants) -> ClusterFacts {

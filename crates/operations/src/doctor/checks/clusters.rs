@@ -4,24 +4,16 @@ use std::collections::BTreeMap;
 
 use api_model::Finding;
 use api_model::text::quote;
-use assessment::snapshot::{FleetSnapshot, node_name};
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 use codes::doctor::{Check, Diagnosis};
 use data_path::clusters::capabilities::weaker_guarantees;
 
 use super::{count, named, or_ok, relays};
 use crate::actions::rebuilt_cluster;
-use crate::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
+use crate::doctor::facts::{ClusterFacts, LinkFacts, Scope};
 use crate::doctor::reach::{Cause, Problem};
 use crate::needs::{Condition, Needs, Requirement, Side, Step, Subject, TOPIC_DELETION_KEY};
 use crate::shell::{self, flag};
-
-/// From this round trip on, Kafka's default buffer of 100 KiB holds a connection to about 10 MB/s.
-const DISTANT_FROM_MS: u64 = 10;
-/// A buffer that allows this rate on one connection is rarely the limit.
-const ENOUGH_MB_PER_SECOND: f64 = 25.0;
-/// A round trip of this many times that of the nearest node is a property of the node, and not of the cluster.
-const DISTANT_NODE_FACTOR: u64 = 4;
 
 /// `update` returns the command that changes the cluster's client configs with the given flags.
 pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Vec<Finding> {
@@ -75,6 +67,37 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
             format!("{} can log in to {label} ({})", named("node", passed), count(brokers, "broker"));
         findings.push(Check::Connection.passed(message));
     }
+    findings.extend(fetches(cluster));
+    findings
+}
+
+fn fetches(cluster: &ClusterFacts) -> Vec<Finding> {
+    let label = cluster.label();
+    let mut nodes_by_error: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    let mut older = Vec::new();
+    for (node, reach) in &cluster.reach {
+        let Ok(reach) = reach else { continue };
+        if reach.fetch_errors.is_none() && !reach.brokers.is_empty() {
+            older.push(node);
+        }
+        for error in reach.fetch_errors.iter().flatten() {
+            nodes_by_error.entry(error).or_default().push(node);
+        }
+    }
+    let mut findings = Vec::new();
+    for ((broker, error), nodes) in nodes_by_error {
+        let nodes = named("node", nodes);
+        findings.push(
+            Diagnosis::FetchFails
+                .finding(format!("broker {broker} of {label} serves no Fetch for {nodes}: {error}")),
+        );
+    }
+    if !older.is_empty() {
+        let nodes = named("node", older);
+        findings.push(Check::Connection.not_checked(format!(
+            "the version of {nodes} tries no Fetch at {label}, and measures no distance"
+        )));
+    }
     findings
 }
 
@@ -93,73 +116,6 @@ pub fn rebuilt(catalog: &Catalog, cluster: &ClusterFacts) -> Vec<Finding> {
 fn test_route(address: &str) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
     Some(format!("nc -vz -w 5 -- {} {}", quote(host.trim_matches(['[', ']'])), quote(port)))
-}
-
-/// A connection carries about one send buffer in each round trip.
-pub fn socket_buffers(source: &ClusterFacts) -> Vec<Finding> {
-    // A broker's connection ends at the nearby relay, whose buffers grow with the distance.
-    if source.relay.is_some() {
-        return Vec::new();
-    }
-    let round_trips =
-        source.reach.iter().filter_map(|(node, reach)| Some((node, reach.as_ref().ok()?.round_trip_ms?)));
-    let nearest_ms = round_trips.clone().map(|(_, ms)| ms).min().unwrap_or_default();
-    let distant_from_ms = DISTANT_FROM_MS.max(nearest_ms * DISTANT_NODE_FACTOR);
-    let (distant, usual): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        round_trips.partition(|(_, ms)| *ms >= distant_from_ms);
-    let mut findings = send_buffer(source, usual.into_values().max().unwrap_or_default());
-    if let Some(&farthest_ms) = distant.values().max()
-        && !source.broker_configs.get(SEND_BUFFER).is_some_and(|bytes| is_enough(*bytes, farthest_ms))
-    {
-        findings.push(Diagnosis::NodeDistant.finding(format!(
-            "a round trip to {} takes up to {farthest_ms} ms from {}, but {nearest_ms} ms from the nearest node",
-            source.label(),
-            named("node", distant.keys())
-        )));
-    }
-    findings
-}
-
-fn mb_per_second(buffer_bytes: i64, round_trip_ms: u64) -> f64 {
-    buffer_bytes as f64 / round_trip_ms as f64 / 1_000.0
-}
-
-fn is_enough(buffer_bytes: i64, round_trip_ms: u64) -> bool {
-    buffer_bytes < 0 || mb_per_second(buffer_bytes, round_trip_ms) >= ENOUGH_MB_PER_SECOND
-}
-
-fn send_buffer(source: &ClusterFacts, round_trip_ms: u64) -> Vec<Finding> {
-    if round_trip_ms < DISTANT_FROM_MS {
-        return Vec::new();
-    }
-    let distance = format!("a round trip to {} takes {round_trip_ms} ms", source.label());
-    let Some(&bytes) = source.broker_configs.get(SEND_BUFFER) else {
-        let message = format!(
-            "{distance}, and its {SEND_BUFFER} cannot be read; Kafka's default is too small for that"
-        );
-        return vec![Diagnosis::SendBufferUnknown.finding(message)];
-    };
-    let mb_per_second = mb_per_second(bytes, round_trip_ms);
-    if is_enough(bytes, round_trip_ms) {
-        return vec![Check::Network.passed(format!("{distance}, and its socket buffers are large enough"))];
-    }
-    let message =
-        format!("{distance}, so {SEND_BUFFER}={bytes} limits a partition to about {mb_per_second:.1} MB/s");
-    vec![
-        Diagnosis::SendBufferSmall
-            .finding(message)
-            .with_commands([format!("printf '\\n{SEND_BUFFER}=-1\\n' >> server.properties")]),
-    ]
-}
-
-pub fn slow_nodes(catalog: &Catalog, snapshot: &FleetSnapshot) -> Vec<Finding> {
-    let findings = snapshot.slow_nodes.iter().map(|(node, description)| {
-        let name = node_name(catalog, *node);
-        Diagnosis::NodeSlow
-            .finding(format!("node '{name}' is slow: {description}"))
-            .with_commands([shell::lockstep("node drain", &name, "")])
-    });
-    findings.collect()
 }
 
 pub fn link_limit(cluster: &Cluster, links: usize) -> Vec<Finding> {

@@ -78,6 +78,17 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     if !cut_off.is_empty() {
         found.push(format!("{} cannot use every broker of the destination", named("node", cut_off)));
     }
+    if destination
+        .reach
+        .values()
+        .flatten()
+        .flat_map(|reach| &reach.fetch_errors)
+        .any(|errors| !errors.is_empty())
+    {
+        found.push(
+            "a Fetch fails at the destination, so the failover may not compare the last records".to_owned(),
+        );
+    }
     let owners: BTreeSet<_> =
         facts.mirrors.iter().flat_map(|row| &row.mirror_lags).filter_map(|lag| lag.node.as_ref()).collect();
     let unchecked: Vec<_> =

@@ -7,6 +7,7 @@ mod clients;
 mod clusters;
 mod failover;
 pub(super) mod mirrors;
+mod network;
 mod problems;
 mod relays;
 mod schemas;
@@ -51,8 +52,9 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         access::way_back(scope, facts),
         clusters::link_capabilities(scope, facts),
         clusters::restores(facts),
-        clusters::slow_nodes(scope.catalog, &facts.snapshot),
-        clusters::socket_buffers(source),
+        network::destination_distance(scope.catalog, destination, scope.running()),
+        network::slow_nodes(scope.catalog, facts),
+        network::socket_buffers(source),
         mirrors::limits(scope, facts),
         mirrors::partitions(scope, facts),
         syncs::filters(scope, facts),
@@ -95,7 +97,7 @@ pub fn planned_link(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         findings.push(access::beyond_grants(cluster));
     }
     findings.push(clusters::link_capabilities(scope, facts));
-    findings.push(clusters::socket_buffers(&facts.source));
+    findings.push(network::socket_buffers(&facts.source));
     // Without its grants, a link cannot read what these checks need.
     if !facts.source.lacks_essentials() && !facts.destination.lacks_essentials() {
         findings.push(clusters::restores(facts));
@@ -116,7 +118,9 @@ pub fn cluster(
     facts: &ClusterFacts,
     trial: Option<Result<(), String>>,
 ) -> DoctorReport {
-    let links_to = catalog.links.values().filter(|link| link.destination == cluster.name).count();
+    let links = || catalog.links.values().filter(|link| link.destination == cluster.name);
+    let links_to = links().count();
+    let mirrors = links().flat_map(|link| link.mirrors.values()).map(|mirror| &**mirror);
     let is_source = catalog.links.values().any(|link| link.source_cluster_id == cluster.cluster_id);
     let findings = [
         relays::relay(facts),
@@ -126,7 +130,8 @@ pub fn cluster(
         clusters::capabilities(facts, links_to > 0, trial),
         clusters::link_limit(cluster, links_to),
         Vec::from_iter(clusters::deletion_disabled(facts, "a failback or a revert")),
-        if is_source || links_to == 0 { clusters::socket_buffers(facts) } else { Vec::new() },
+        if links_to > 0 { network::destination_distance(catalog, facts, mirrors) } else { Vec::new() },
+        if is_source || links_to == 0 { network::socket_buffers(facts) } else { Vec::new() },
     ];
     let acl_grants = grants::printed_for_cluster(facts);
     DoctorReport {
