@@ -14,10 +14,7 @@ use super::{Client, Failure, print_message};
 use crate::client::LinkName;
 use crate::poll::{Announcer, Awaited, Poller};
 use crate::protection;
-use crate::terminal::progress::{ProgressBar, QUIET_TIME, Share};
-
-/// The least time between two reports of what the topics wait for. A reason can change with every poll.
-const REPORT_AFTER: Duration = Duration::from_secs(10);
+use crate::terminal::progress::{ProgressBar, QUIET_TIME, REPORT_AFTER, Share};
 
 /// What it means for a command if a stopped topic was refused ACLs, configs or offsets.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

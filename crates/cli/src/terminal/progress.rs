@@ -12,8 +12,10 @@ use super::fit;
 const REDRAW_AFTER: Duration = Duration::from_millis(400);
 /// The least time between two lines of progress in a pipe or file.
 const LOG_AFTER: Duration = Duration::from_secs(5);
-/// A good stop ends within this time, so its progress needs no line.
-pub const QUIET_TIME: Duration = Duration::from_secs(20);
+/// A stop says after this time what it waits for. A good failover has ended by then.
+pub const QUIET_TIME: Duration = Duration::from_secs(5);
+/// The least time between the further lines of a stop.
+pub const REPORT_AFTER: Duration = Duration::from_secs(10);
 const CELLS: usize = 20;
 /// The length of the mark that moves while the share of the finished work is unknown.
 const MARK_CELLS: usize = 3;
@@ -65,7 +67,7 @@ impl ProgressBar {
     pub fn for_stop(is_verbose: bool) -> Self {
         let mut bar = Self::start();
         if !is_verbose {
-            bar.log_after = QUIET_TIME;
+            bar.log_after = REPORT_AFTER;
         }
         bar
     }
@@ -80,7 +82,8 @@ impl ProgressBar {
     }
 
     fn should_log(&mut self, text: &str, now: Instant) -> bool {
-        let is_due = now >= self.drawn_at + self.log_after && text != self.logged;
+        let pause = if self.logged.is_empty() { QUIET_TIME } else { self.log_after };
+        let is_due = now >= self.drawn_at + pause && text != self.logged;
         if is_due {
             (self.drawn_at, self.logged) = (now, text.to_owned());
         }
@@ -135,6 +138,14 @@ mod tests {
         let logged = [(1, "a"), (5, "b"), (6, "c"), (60, "b"), (61, "c")]
             .map(|(second, text)| bar.should_log(text, bar.started + Duration::from_secs(second)));
         assert_eq!(logged, [false, true, false, false, true]);
+    }
+
+    #[test]
+    fn a_stop_names_its_wait_after_five_seconds() {
+        let mut bar = ProgressBar::for_stop(false);
+        let logged = [(4, "a"), (5, "a"), (14, "b"), (15, "b")]
+            .map(|(second, text)| bar.should_log(text, bar.started + Duration::from_secs(second)));
+        assert_eq!(logged, [false, true, false, true]);
     }
 
     #[test]
