@@ -132,8 +132,12 @@ impl Clusters {
     }
 
     pub fn dial(&self) -> Arc<dyn Dial> {
+        self.dial_with_delay(self.delay)
+    }
+
+    pub fn dial_with_delay(&self, delay: Duration) -> Arc<dyn Dial> {
         let clusters = BTreeMap::from([("east", self.east.clone()), ("west", self.west.clone())]);
-        Arc::new(Dialler { clusters, delay: self.delay })
+        Arc::new(Dialler { clusters, delay })
     }
 
     /// Returns the clients of one API request.

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use anyhow::{Context, Result, ensure};
-use broker::Profile;
+use broker::{ApiKey, Profile};
 use bytes::Bytes;
 
 use crate::support::ports::PortLease;
@@ -28,6 +28,7 @@ pub struct MaskingProxy {
 struct Shared {
     mask: Mask,
     is_closed: AtomicBool,
+    drops_fetches: AtomicBool,
     violations: Mutex<BTreeSet<String>>,
 }
 
@@ -38,7 +39,12 @@ impl MaskingProxy {
         let port = PortLease::take()?;
         let listener = TcpListener::bind(port.address()).context("listen")?;
         let mask = Mask { profile, cluster_id, port: port.port().into() };
-        let shared = Arc::new(Shared { mask, is_closed: false.into(), violations: Mutex::default() });
+        let shared = Arc::new(Shared {
+            mask,
+            is_closed: false.into(),
+            drops_fetches: false.into(),
+            violations: Mutex::default(),
+        });
         let proxy = MaskingProxy { shared: shared.clone(), port };
         thread::spawn(move || {
             for client in listener.incoming().flatten().take_while(|_| shared.is_open()) {
@@ -51,6 +57,11 @@ impl MaskingProxy {
 
     pub fn bootstrap(&self) -> String {
         self.port.address().to_string()
+    }
+
+    /// Closes each connection that carries a Fetch from now on.
+    pub fn drop_fetches(&self) {
+        self.shared.drops_fetches.store(true, Ordering::SeqCst);
     }
 
     /// Makes the broker unreachable. Each open connection closes at its next frame.
@@ -98,7 +109,10 @@ impl Shared {
     fn pass_requests(&self, client: &TcpStream, broker: &TcpStream, pending: Sender<Route>) -> Option<()> {
         loop {
             let route = self.note_violation(self.mask.request(self.read_frame(client)?))?;
-            if let Route::Forward { frame, .. } = &route {
+            if let Route::Forward { key, frame, .. } = &route {
+                if *key == ApiKey::Fetch && self.drops_fetches.load(Ordering::SeqCst) {
+                    return None;
+                }
                 write_frame(broker, frame)?;
             }
             pending.send(route).ok()?;

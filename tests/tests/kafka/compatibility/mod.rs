@@ -3,6 +3,7 @@
 pub(crate) mod compactions;
 pub(crate) mod confluent_clients;
 pub(crate) mod differential;
+pub(crate) mod dropped_fetches;
 pub(crate) mod embedded_broker;
 pub(crate) mod harness;
 pub(crate) mod kfake;

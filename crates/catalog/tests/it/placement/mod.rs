@@ -2,6 +2,7 @@
 
 mod affinity;
 mod balancing;
+mod distance;
 mod fleet_model;
 mod node_limits;
 mod properties;

@@ -139,3 +139,59 @@ pub fn slow_nodes(catalog: &Catalog, facts: &LinkFacts) -> Vec<Finding> {
 fn distant_from_ms(nearest_ms: u64) -> u64 {
     DISTANT_FROM_MS.max(nearest_ms * DISTANT_NODE_FACTOR)
 }
+
+#[cfg(test)]
+mod tests {
+    use api_model::Severity;
+    use catalog::model::MirrorPartition;
+    use catalog::{Assignment, Fill, Node, NodeId};
+
+    use super::*;
+    use crate::doctor::reach::Reach;
+
+    /// Returns a fleet whose node 1 is beside the destination, and whose node 2 is 80 ms away.
+    fn fleet() -> (Catalog, LinkFacts) {
+        let mut catalog = Catalog::default();
+        let mut facts = LinkFacts::default();
+        for (id, name, ms) in [(1, "near", 0), (2, "far", 80)] {
+            catalog.nodes.insert(NodeId(id), Node::of_level_1(name.into(), 1));
+            let reach = Reach { round_trip_ms: Some(ms), fetch_errors: Some([].into()), ..Reach::default() };
+            facts.destination.reach.insert(name.into(), Ok(reach));
+        }
+        (catalog, facts)
+    }
+
+    fn with_gaps_on(owner: u64, catalog: &Catalog, facts: &LinkFacts) -> Vec<Finding> {
+        let partition = MirrorPartition {
+            assignment: Some(Assignment { node: NodeId(owner), epoch: 1, unclean: false }),
+            fill: Some(Fill { producer_id: 1, next_epoch: 1, earlier: Vec::new() }),
+            ..MirrorPartition::default()
+        };
+        let mirror = MirrorTopic { partitions: vec![partition].into(), ..MirrorTopic::default() };
+        destination_distance(catalog, &facts.destination, [&mirror].into_iter())
+    }
+
+    #[test]
+    fn a_distance_is_a_warning_only_where_it_limits_the_work() {
+        let (mut catalog, mut facts) = fleet();
+        for (owner, severity) in [(1, Severity::Ok), (2, Severity::Warning)] {
+            let found = with_gaps_on(owner, &catalog, &facts);
+            assert_eq!(Vec::from_iter(found.iter().map(|finding| finding.severity)), [severity]);
+            let effect = "80 ms from node 'far', which limits a partition there to about 3 transactions";
+            assert!(found[0].message.contains(effect), "{found:?}");
+        }
+        facts.destination.broker_configs.insert(RECEIVE_BUFFER.into(), 102_400);
+        assert!(with_gaps_on(1, &catalog, &facts)[1].message.ends_with("about 1.3 MB/s"));
+        catalog.nodes.get_mut(&NodeId(2)).expect("a node").state = NodeState::Draining;
+        assert_eq!(with_gaps_on(1, &catalog, &facts), []);
+    }
+
+    #[test]
+    fn a_slow_node_is_explained_by_its_distance() {
+        let (catalog, mut facts) = fleet();
+        facts.snapshot.slow_nodes.extend([1, 2].map(|id| (NodeId(id), "it fell behind".to_owned())));
+        let found = slow_nodes(&catalog, &facts);
+        assert_eq!(found[0].message, "node 'near' is slow: it fell behind");
+        assert_eq!(found[1].message, "node 'far' is 80 ms from the destination, and slow: it fell behind");
+    }
+}

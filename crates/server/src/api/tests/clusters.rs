@@ -12,7 +12,7 @@ use broker::{
 use bytes::BytesMut;
 use catalog::TopicId;
 use kafka::ErrorCode;
-use kafka::client::{Dial, DialFuture};
+use kafka::client::{Dial, DialFuture, TimedDialFuture};
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{
@@ -74,6 +74,11 @@ impl Dial for Clusters {
                 Network::Silent => std::future::pending().await,
             }
         })
+    }
+
+    fn dial_timed(&self, address: Arc<str>) -> TimedDialFuture {
+        let stream = self.dial(address);
+        Box::pin(async move { Ok((stream.await?, Some(Duration::ZERO))) })
     }
 
     /// Every relay leads to every cluster.
