@@ -61,6 +61,11 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
     // The size of the next poll. A failed poll leaves it unchanged, because it may have cost the brokers as much.
     let mut partitions = 0;
     let mut quota = ConfiguredQuota::default();
+    // The first few fetches could spend all the savings of a quota.
+    if let Some(client) = shared.client() {
+        let bytes_per_second = quota.refresh(&client, shared.end).await;
+        shared.state.lock().set_quota(bytes_per_second);
+    }
     while shared.end == End::Source && shared.state.lock().is_idle() {
         tokio::time::sleep(FIRST_POLL_INTERVAL).await;
     }
@@ -70,7 +75,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         let mut writes = None;
         if let Some(client) = shared.client() {
             let is_busy = !shared.state.lock().is_idle();
-            if is_busy || count == 0 {
+            if is_busy {
                 let bytes_per_second = quota.refresh(&client, shared.end).await;
                 shared.state.lock().set_quota(bytes_per_second);
                 probe_brokers(shared, &client).await;

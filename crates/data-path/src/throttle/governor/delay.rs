@@ -22,6 +22,10 @@ const JITTER_SAMPLES: usize = 64;
 const JITTER_SAMPLES_MIN: usize = 6;
 /// The least jitter of this many spans counts. A mirror that fills a queue causes jitter, which must not excuse it.
 const JITTER_SPANS: usize = 2;
+/// Noise delays nearly every request, while a queue is empty at times. The jitter is therefore at most this multiple of
+/// the delay within which the fastest quarter of the requests stays.
+const LOW_DELAY_FACTOR: u32 = 2;
+const LOW_DELAY_DIVISOR: usize = 4;
 /// The least of many measurements is too low by about this factor.
 const LEAST_JITTER_FACTOR: f64 = 1.5;
 /// A broker has stalled if a request waited at least `STALL_MIN` and took more than `STALL_FACTOR` times the
@@ -121,8 +125,11 @@ impl DelayEstimator {
             pairs.map(|((_, one), (_, other))| one.abs_diff(*other)).collect();
         let middle = (differences.len() - 1) / 2;
         let median = *differences.select_nth_unstable(middle).1;
+        let mut delays: Vec<Duration> = self.recent.iter().map(|(_, delay)| *delay).collect();
+        let low_delay = *delays.select_nth_unstable(self.recent.len() / LOW_DELAY_DIVISOR + 1).1;
         if let Some(span) = self.spans.back_mut().filter(|_| self.recent.len() == JITTER_SAMPLES) {
-            span.least_jitter = Some(span.least_jitter.map_or(median, |least| least.min(median)));
+            let jitter = median.min(low_delay * LOW_DELAY_FACTOR);
+            span.least_jitter = Some(span.least_jitter.map_or(jitter, |least| least.min(jitter)));
         }
         let earlier = self.spans.iter().rev().take(JITTER_SPANS).filter_map(|span| span.least_jitter);
         earlier.map(|least| least.mul_f64(LEAST_JITTER_FACTOR)).fold(median, Duration::min)
