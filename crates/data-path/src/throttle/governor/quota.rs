@@ -99,6 +99,11 @@ impl SharedQuota {
             rate_of((WINDOW_MIN + WINDOW_MAX) / 2).max(rate_of(WINDOW_MAX))
         };
         if let Some(throttle) = self.unmeasured.take() {
+            // If the clients' bytes are unknown, only the last window of the throttling shows what they leave. The
+            // mirrors have put no burst into it if they know the quota.
+            if self.configured_bytes_per_second.is_some() && usage.client_bytes_within(WINDOW_MAX) == 0.0 {
+                self.estimates.clear();
+            }
             self.record_estimate(rate_with(throttle));
             let mirror_rate = usage.mirror_bytes_within(WINDOW_MIN) / (WINDOW_MIN + throttle).as_secs_f64();
             self.mirror_bytes_per_second = self.mirror_bytes_per_second.max(mirror_rate);
@@ -231,6 +236,18 @@ mod tests {
         );
         quota.record_throttle(SECOND, SECOND);
         assert_eq!(own_rate_after(&mut quota, 1), Some(950));
+    }
+
+    #[test]
+    fn the_end_of_the_throttling_shows_what_unseen_clients_leave_of_a_configured_quota() {
+        let mut broker = Broker { quota: SharedQuota::default(), usage: Usage::default(), now: SECOND };
+        broker.quota.set_configured(Some(4_000.0));
+        assert_eq!(broker.spare_after(12, 0.0, 3_600.0), Some(3_800));
+        for _ in 0..8 {
+            broker.quota.record_throttle(broker.now, SECOND / 1_000);
+            broker.spare_after(1, 0.0, 0.0);
+        }
+        assert_eq!(broker.spare_after(3, 0.0, 0.0), Some(1_080), "nine tenths of 4 × 3,600 bytes in 12 s");
     }
 
     #[test]
