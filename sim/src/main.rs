@@ -156,6 +156,10 @@ enum Command {
     LongTransactions(Runs),
     /// Create, delete and change the topics, groups and grants of a source, each run in its own process
     Company(Runs),
+    /// Fail a link over while paths between places have failed. 128 runs have every case
+    Splits(Runs),
+    /// Like `splits`, with failed paths between single nodes and clusters
+    Paths(Runs),
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -215,6 +219,12 @@ fn main() -> ExitCode {
         ),
         Command::Company(runs) => {
             runner::reserved::run("company", scenarios::company::seed_of, &runs, processors())
+        }
+        Command::Splits(runs) => {
+            runner::reserved::run("split", scenarios::splits::seed_of, &runs, processors())
+        }
+        Command::Paths(runs) => {
+            runner::reserved::run("failed path", scenarios::splits::paths_seed_of, &runs, processors())
         }
         Command::Cuts(runs) => {
             runner::reserved::run("link with consistent cuts", scenarios::cuts::seed_of, &runs, processors())

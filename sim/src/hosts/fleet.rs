@@ -105,6 +105,13 @@ impl SimFleet {
         self.slots.iter().position(leads).map(|at| at as u64)
     }
 
+    /// Counts the node on `host` as disturbed for the rest of the busy period.
+    pub fn mark_disturbed(&mut self, host: &str) {
+        for slot in self.slots.iter_mut().filter(|slot| slot.node_host.name == host) {
+            slot.mark_disturbed(Duration::MAX);
+        }
+    }
+
     pub fn is_any_down(&self) -> bool {
         self.slots.iter().any(|slot| slot.restart_at.is_some())
     }

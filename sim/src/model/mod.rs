@@ -14,6 +14,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod memory_limits;
 pub(crate) mod mirrors;
 pub(crate) mod oracle;
+pub(crate) mod places;
 pub(crate) mod relay;
 pub(crate) mod requests;
 pub(crate) mod source_history;

@@ -5,6 +5,7 @@
 //! The operator reports to the checker only what a response proves: the command was applied, was not applied,
 //! or has an unknown outcome.
 
+pub(crate) mod direct;
 pub(crate) mod http;
 pub(crate) mod next_command;
 

@@ -17,6 +17,7 @@ pub(crate) mod refused_stop;
 pub(crate) mod relays;
 pub(crate) mod round_trip;
 pub(crate) mod scripted;
+pub(crate) mod splits;
 pub(crate) mod time_limits;
 pub(crate) mod topic_recreated;
 pub(crate) mod transitions;

@@ -39,7 +39,7 @@ use crate::model::mirrors::MirrorModel;
 use crate::model::oracle::Oracle;
 use crate::model::relay::RelayModel;
 use crate::model::source_history::TopicPartition;
-use crate::operator::Operator;
+use crate::operator::{Operator, direct};
 use crate::scenarios::busy_destination;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::scripted::{self, ScriptedScene, stage::Stage};
@@ -137,6 +137,10 @@ impl World<'_> {
             let stage = Stage::new(clients.clone(), consumers.clone(), options.nodes);
             let for_script = stage.clone();
             sim.host(scripted::HOST, move || scene.run(for_script.clone()));
+            if scene == ScriptedScene::Split {
+                let stage = stage.clone();
+                sim.host(direct::HOST, move || direct::run(stage.clone()));
+            }
             stage
         });
         sim.host(consumers::HOST, move || consumers.clone().run());
@@ -162,6 +166,7 @@ impl World<'_> {
                     | ScriptedScene::Ordered
                     | ScriptedScene::Cuts
                     | ScriptedScene::Company
+                    | ScriptedScene::Split
             )
         )
         .then(EachMirror::default);

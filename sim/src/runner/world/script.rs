@@ -61,6 +61,8 @@ impl World<'_> {
                     host.bandwidth.set(bytes_per_second);
                     self.checker.observe(Observation::BandwidthChanged(node));
                 }
+                Effect::Delay([one, other], delay) => self.sim.set_link_latency(one, other, delay),
+                Effect::Disturbed(host) => self.fleet.mark_disturbed(&host),
                 Effect::StoppedInOrder => self.checker.observe(Observation::StoppedInOrder),
                 Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),
             }

@@ -193,6 +193,7 @@ impl SimOptions {
             refused_stop::options_of,
             aimed::options_of,
             super::company::options_of,
+            super::splits::options_of,
         ];
         if let Some(options) = reserved.iter().find_map(|options_of| options_of(seed)) {
             return options;

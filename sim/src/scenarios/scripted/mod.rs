@@ -25,7 +25,9 @@ use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::{Case, Script};
-use crate::scenarios::{aimed, company, cuts, leader_restart, ordered, refused_stop, relays, round_trip};
+use crate::scenarios::{
+    aimed, company, cuts, leader_restart, ordered, refused_stop, relays, round_trip, splits,
+};
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
@@ -86,6 +88,9 @@ pub enum ScriptedScene {
     /// Only the reserved seeds of a company select this.
     #[value(skip)]
     Company,
+    /// Only the reserved seeds with failed paths select this.
+    #[value(skip)]
+    Split,
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -125,6 +130,7 @@ impl ScriptedScene {
             Self::RefusedStop => refused_stop::configure(&mut options),
             Self::Aimed(case) => case.configure(&mut options),
             Self::Company => company::configure(&mut options),
+            Self::Split => splits::script::configure(&mut options),
             Self::Cuts => cuts::script::configure(&mut options),
         }
         options
@@ -132,7 +138,10 @@ impl ScriptedScene {
 
     /// Returns true if the run ends with the script, which makes its own final checks.
     pub fn ends_run(self) -> bool {
-        matches!(self, Self::RoundTrip | Self::LeaderRestart | Self::Ordered | Self::Cuts | Self::Company)
+        matches!(
+            self,
+            Self::RoundTrip | Self::LeaderRestart | Self::Ordered | Self::Cuts | Self::Company | Self::Split
+        )
     }
 
     /// Runs the script on its host and leaves the outcome with the stage.
@@ -153,6 +162,7 @@ impl ScriptedScene {
             Self::RefusedStop => refused_stop::run(&stage).await,
             Self::Aimed(case) => case.run(&stage).await,
             Self::Company => company::run(&stage).await,
+            Self::Split => splits::script::run(&stage).await,
             Self::Cuts => cuts::script::run(&stage).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));

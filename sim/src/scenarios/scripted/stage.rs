@@ -48,6 +48,10 @@ pub enum Effect {
     },
     /// The node's connections to brokers share this many bytes per second in each direction, or have no limit.
     Bandwidth(NodeId, Option<u32>),
+    /// Each message between the two hosts takes this long.
+    Delay([String; 2], Duration),
+    /// The node on this host has lost a path to a peer, so it may lose its partitions (OW-1).
+    Disturbed(String),
     /// The node is killed and starts again at once.
     Restart(NodeId),
     /// The Raft leader is killed and starts again at once, with a linearizable read. `read` fires after that read.
@@ -57,6 +61,13 @@ pub enum Effect {
     /// The checker learns that the result of the link's stop promises ordered offsets.
     StoppedInOrder,
     Excuse(Excuse),
+}
+
+/// A request for one node, and the channel for the status and the body of its response.
+pub struct DirectRequest {
+    pub host: String,
+    pub request: ApiRequest,
+    pub response: oneshot::Sender<(u16, Value)>,
 }
 
 /// A script's view of the simulation. Clones share their state.
@@ -83,6 +94,7 @@ struct StageState {
     /// A request of the script's own, which the operator repeats until it has a response.
     request: Option<ApiRequest>,
     response: Option<(u16, Value)>,
+    direct: Vec<DirectRequest>,
     effects: Vec<Effect>,
     outcome: Option<Result<(), String>>,
 }
@@ -207,6 +219,13 @@ impl Stage {
         wait_for(&what, STEP_TIMEOUT, || self.state.lock().response.take()).await
     }
 
+    /// Sends `request` once to the node on `host`. Only a run with failed paths serves such requests.
+    pub async fn send_to(&self, host: &str, request: ApiRequest) -> Result<(u16, Value)> {
+        let (response, received) = oneshot::channel();
+        self.state.lock().direct.push(DirectRequest { host: host.to_owned(), request, response });
+        received.await.with_context(|| format!("{host} did not respond"))
+    }
+
     /// Mirrors `topic` and waits until every partition has records.
     pub async fn start_mirror(&self, topic: &'static str) -> Result<()> {
         self.request_mirror(topic);
@@ -292,6 +311,10 @@ impl Stage {
             Some(Err(why)) => Err(anyhow!("{why}")),
             _ => Ok(std::mem::take(&mut state.effects)),
         }
+    }
+
+    pub fn take_direct_requests(&self) -> Vec<DirectRequest> {
+        std::mem::take(&mut self.state.lock().direct)
     }
 
     pub fn record_refusal(&self, message: &str) {
