@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::handle::Inner;
+use crate::network::DETOURS_AFTER;
 use crate::network::wire::{RaftRequest, RaftResponse};
 use crate::raft::LogId;
 
@@ -94,7 +95,7 @@ fn step(view: &GroupView, timing: ElectionTiming) -> ElectionStep {
 }
 
 /// Returns true if `votes` contains a majority of each set of voters.
-fn has_majority(voters: &[BTreeSet<u64>], votes: &BTreeSet<u64>) -> bool {
+pub(crate) fn has_majority(voters: &[BTreeSet<u64>], votes: &BTreeSet<u64>) -> bool {
     voters.iter().all(|set| set.intersection(votes).count() > set.len() / 2)
 }
 
@@ -193,6 +194,10 @@ impl Inner {
     }
 
     async fn wins_pre_vote(self: &Arc<Self>, view: &GroupView) -> bool {
+        let is_stuck = view.since_contact >= DETOURS_AFTER;
+        let detours =
+            view.all_voters().into_iter().filter(|id| is_stuck && self.rpc.seen_within(*id, DETOURS_AFTER));
+        self.rpc.set_detours(detours.collect());
         let mut votes = BTreeSet::from([view.me]);
         let mut requests = self.send_pre_votes(view, &view.all_voters());
         while !has_majority(&view.voters, &votes) {
@@ -218,7 +223,7 @@ impl Inner {
         for id in targets.iter().copied().filter(|id| *id != view.me) {
             let (calls, last, within) = (self.rpc.clone(), view.last_log_id, self.append_timeout);
             requests.spawn(async move {
-                let response = calls.call(id, &RaftRequest::PreVote { last }, within).await;
+                let response = calls.ask_voter(id, &RaftRequest::PreVote { last }, within).await;
                 matches!(response, Ok(RaftResponse::PreVote(true))).then_some(id)
             });
         }

@@ -263,7 +263,7 @@ fn was_not_executed(error: &RpcError) -> bool {
         RpcError::Failed(_, failure) => match failure {
             RemoteFailure::Removed | RemoteFailure::Unreadable(_) | RemoteFailure::NoQuorum => true,
             // The member may have stopped partway through the request.
-            RemoteFailure::Stopped(_) | RemoteFailure::Deadline => false,
+            RemoteFailure::Stopped(_) | RemoteFailure::Deadline | RemoteFailure::NotPassedOn => false,
         },
         RpcError::Unreadable(..) => false,
     }

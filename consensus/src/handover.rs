@@ -1,16 +1,19 @@
-//! Transfers the Raft leadership before a planned stop, which takes milliseconds instead of an election
-//! timeout.
+//! Transfers the Raft leadership before a planned stop, or to a voter with better network paths. That takes a few
+//! round trips instead of an election timeout.
 //!
 //! The leader stops proposing, waits until the most up-to-date live voter has its whole log, and asks that
 //! voter to start an election. In that election the voters do not wait for the leader's lease to expire
 //! ([`crate::network`]). If the transfer fails, the leader continues to lead.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use catalog::{Node, NodeId, NodeState};
 use openraft::{LogIdOptionExt, ServerState};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::election::has_majority;
 use crate::handle::{Consensus, Inner};
 use crate::network::wire::{RaftRequest, RaftResponse};
 
@@ -32,6 +35,11 @@ impl Consensus {
     pub async fn yield_to_outdated_member(&self) -> Option<NodeId> {
         let applied = self.watch().borrow().clone();
         self.yield_to(|id| applied.catalog.nodes.get(&id).is_some_and(Node::is_outdated)).await
+    }
+
+    /// Works like [`Self::yield_leadership`], but only `successor` may take over.
+    pub async fn yield_to_voter(&self, successor: NodeId) -> Option<NodeId> {
+        self.yield_to(|id| id == successor).await
     }
 
     async fn yield_to(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<NodeId> {
@@ -59,6 +67,26 @@ impl Drop for TransferGuard<'_> {
 }
 
 impl Inner {
+    /// Returns true if a majority responds to this node. A successor checks that before it deposes the leader. The
+    /// check also opens its connections, which between regions takes longer than a round of voting may.
+    pub(crate) async fn reaches_majority(&self) -> bool {
+        let members = self.raft.metrics().borrow().membership_config.clone();
+        let mut responded = BTreeSet::from([self.identity.node_id]);
+        let mut calls = JoinSet::new();
+        for id in members.voter_ids().filter(|id| !responded.contains(id)) {
+            let (rpc, within) = (self.rpc.clone(), self.lease);
+            // A pre-vote changes no state, and a refusal is a response too.
+            calls.spawn(async move {
+                rpc.call(id, &RaftRequest::PreVote { last: None }, within).await.ok().map(|_| id)
+            });
+        }
+        while !has_majority(members.membership().get_joint_config(), &responded) {
+            let Some(response) = calls.join_next().await else { return false };
+            responded.extend(response.ok().flatten());
+        }
+        true
+    }
+
     /// Returns the live voter with the most log entries, preferring voters that are not about to stop.
     fn successor(&self, is_eligible: impl Fn(NodeId) -> bool) -> Option<u64> {
         let metrics = self.raft.metrics();

@@ -161,7 +161,7 @@ impl RaftNetwork<Types> for RaftClient {
         let VoteRequest { vote, last_log_id: last } = request;
         let transfer_from = self.calls.transfer_for(&vote);
         let request = RaftRequest::Vote { vote, last, transfer_from };
-        match self.calls.call(self.to, &request, option.hard_ttl()).await.map_err(to_unreachable)? {
+        match self.calls.ask_voter(self.to, &request, option.hard_ttl()).await.map_err(to_unreachable)? {
             RaftResponse::Voted { vote, last, granted } => Ok(VoteResponse::new(vote, last, granted)),
             _ => Err(self.unexpected_response()),
         }

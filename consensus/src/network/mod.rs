@@ -3,10 +3,12 @@
 //! - `wire`: the message types. They belong to this crate, and openraft's errors are never sent.
 //! - `client`: sends openraft's requests to one member over [`peers::Call`].
 //! - `server`: serves the requests of other members.
+//! - `detour`: asks for a vote through another voter.
 //!
 //! The `peers` crate manages addresses and connections. This module never retries, because openraft does.
 
 mod client;
+mod detour;
 mod no_peers;
 mod server;
 pub(crate) mod wire;
@@ -26,6 +28,7 @@ use crate::raft::Vote;
 use wire::{RaftRequest, RaftResponse, RemoteFailure};
 
 pub(crate) use client::RaftClientFactory;
+pub(crate) use detour::DETOURS_AFTER;
 pub(crate) use no_peers::NoTransport;
 pub(crate) use server::AppendAssembler;
 
@@ -48,6 +51,8 @@ struct MemberContacts {
     removed: bool,
     /// The vote of the leader that asked this node to take over.
     transfer_from: Option<Vote>,
+    /// The voters through which this node also asks for votes.
+    detours: Vec<u64>,
 }
 
 /// An error from a request to another member.

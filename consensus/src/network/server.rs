@@ -97,6 +97,7 @@ impl Inner {
                 RaftResponse::Submitted(self.propose_locally(action, Instant::now() + within).await)
             }
             RaftRequest::ReadIndex => self.read_index().await,
+            RaftRequest::Detour { to, request } => self.pass_on(to, &request.0).await,
         }
     }
 
@@ -211,7 +212,7 @@ impl Inner {
         }
     }
 
-    async fn would_vote(&self, last: Option<LogId>) -> RaftResponse {
+    pub(super) async fn would_vote(&self, last: Option<LogId>) -> RaftResponse {
         let lease = self.lease;
         // A leader that has lost its quorum does not block an election.
         let quorum = self.quorum_ack_age().is_some_and(|age| age <= lease);
@@ -228,6 +229,9 @@ impl Inner {
     }
 
     async fn take_over(&self, vote: Vote) -> RaftResponse {
+        if !self.reaches_majority().await {
+            return RaftResponse::TakesOver(false);
+        }
         let me = self.identity.node_id;
         let allowed = self.read_raft_state(move |state| {
             let members = state.membership_state.effective().membership();

@@ -50,6 +50,11 @@ pub(crate) enum RaftRequest {
     },
     /// Asks the leader for the index that a linearizable read must wait for.
     ReadIndex,
+    /// Asks the receiver to pass an encoded request for a vote or a pre-vote on, and to return the response.
+    Detour {
+        to: u64,
+        request: Blob,
+    },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -119,6 +124,8 @@ pub(crate) enum RemoteFailure {
     NoQuorum,
     #[error("the request timed out on that node")]
     Deadline,
+    #[error("that node did not pass the request on, or got no response")]
+    NotPassedOn,
 }
 
 /// A byte string that serde copies in one step instead of byte by byte.
