@@ -283,6 +283,7 @@ impl Coordinator {
             handing_over,
             handed_over,
             unreachable: unreached,
+            destinations: self.registry.paths.map().destinations(),
             leaders: BTreeMap::new(),
         })
     }
@@ -336,7 +337,8 @@ impl Coordinator {
         leaders.update(&applied.catalog, &self.registry, &self.data_runtime);
         input.leaders = leaders.known();
         let applied = applied.clone();
-        consensus::offload(move || placement::plan(&applied.catalog, &input)).await
+        consensus::offload(move || placement::plan(&applied.catalog, &input.with_landings(&applied.catalog)))
+            .await
     }
 
     /// Waits for a relevant change of the catalog. Returns false if consensus has stopped.

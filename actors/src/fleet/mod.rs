@@ -5,6 +5,7 @@
 //! - `coordinator` receives the heartbeats and submits placement plans.
 //! - `liveness`, `load` and `reachability` track for the coordinator which nodes are alive, which of them keep up
 //!   with their partitions, and which nodes can reach a link's clusters.
+//! - `paths` finds the failed network paths on every node, and moves the Raft leadership around them.
 //! - `ownership_changes` tracks on every node which partitions have moved recently.
 //! - `source_leaders` reads the partition leaders by which the coordinator places partitions.
 //! - `lags` records in the catalog since when partitions have been far behind.
@@ -18,6 +19,7 @@ pub(crate) mod lags;
 pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod ownership_changes;
+mod paths;
 pub(crate) mod reachability;
 pub(crate) mod release;
 mod source_leaders;
@@ -31,12 +33,14 @@ use data_path::lease::NodeLease;
 use data_path::status::registry::StatusRegistry;
 use data_path::support::catalog_port::CatalogPort;
 use data_path::support::clock::Uptime;
+use kafka::client::Dial;
 use parking_lot::Mutex;
 use peers::Call;
 
 use coordinator::Coordinator;
 use heartbeat::sender::HeartbeatSender;
 use heartbeat::{CoordinatorRequest, CoordinatorResponse, NoLeaseReason};
+use paths::PathMonitor;
 
 /// How long a node waits to learn of live peers. Within three heartbeat intervals, the coordinator has
 /// received the peers' heartbeats and has responded to this node.
@@ -49,6 +53,7 @@ pub struct FleetMember {
     port: Arc<dyn CatalogPort>,
     coordinator: Arc<Coordinator>,
     heartbeat_sender: Arc<HeartbeatSender>,
+    paths: Arc<PathMonitor>,
     lease: Arc<NodeLease>,
     live_peers: Arc<Mutex<u32>>,
 }
@@ -58,10 +63,18 @@ impl FleetMember {
         port: Arc<dyn CatalogPort>,
         clock: Uptime,
         peers: Arc<dyn Call>,
+        dial: Arc<dyn Dial>,
         lease: Arc<NodeLease>,
         status_registry: Arc<StatusRegistry>,
     ) -> Self {
         let coordinator = Arc::new(Coordinator::new(port.clone(), clock.clone(), status_registry.clone()));
+        let paths = Arc::new(PathMonitor::new(
+            port.clone(),
+            clock.clone(),
+            peers.clone(),
+            dial,
+            status_registry.clone(),
+        ));
         let live_peers = Arc::default();
         let heartbeat_sender = HeartbeatSender {
             port: port.clone(),
@@ -74,7 +87,7 @@ impl FleetMember {
             standing: Arc::default(),
         };
         update_lease(&*port, &lease);
-        Self { port, coordinator, heartbeat_sender: Arc::new(heartbeat_sender), lease, live_peers }
+        Self { port, coordinator, heartbeat_sender: Arc::new(heartbeat_sender), paths, lease, live_peers }
     }
 
     /// Runs until the future is dropped or consensus stops. The future must be polled promptly, because a
@@ -83,6 +96,7 @@ impl FleetMember {
         tokio::select! {
             () = self.heartbeat_sender.run() => {}
             () = self.coordinator.run() => {}
+            () = self.paths.run() => {}
             () = self.follow_applied() => {}
         }
     }
@@ -109,6 +123,7 @@ impl FleetMember {
                 self.coordinator.on_load(from, report, standing)
             }
             Ok(CoordinatorRequest::Distances(distances)) => self.coordinator.on_distances(from, distances),
+            Ok(CoordinatorRequest::Paths(wanted)) => self.paths.on_probe(&wanted),
             Err(error) => CoordinatorResponse::NoLease(NoLeaseReason::Malformed(error.to_string())),
         };
         response.encode().into()

@@ -14,7 +14,7 @@ pub const REACHABILITY_REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// The minimum time that a change of reachability must last. A node loses its partitions only after a cluster
 /// has been unreachable for this long, and receives partitions again only after the cluster has been
 /// reachable for this long. Broker restarts and flapping networks therefore move nothing.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
+pub const SETTLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The reachability reports that the coordinator has received, by node and link.
 #[derive(Debug, Default)]

@@ -104,7 +104,14 @@ impl Engine {
         let Clocks { wall, uptime } = clocks;
         let lease = NodeLease::new(uptime.clone());
         let status_registry = Arc::new(StatusRegistry::new(wall.clone(), lease.clone()));
-        let member = FleetMember::new(port.clone(), uptime, peers, lease.clone(), status_registry.clone());
+        let member = FleetMember::new(
+            port.clone(),
+            uptime,
+            peers,
+            dial.clone(),
+            lease.clone(),
+            status_registry.clone(),
+        );
         MEMORY_MAX.series([]).set(credit.node_bytes_max as f64);
         // Prometheus sees the first increase of a counter only if the counter was 0 before.
         MISSED_DELETIONS.series([]).increment(0);

@@ -58,8 +58,9 @@ impl Coordinator {
         let is_live = |node| matches!(nodes.get(&node), Some(NodeLiveness::Live { .. }));
         let unreachable = term.reachability.unreached(now, catalog, is_live);
         let slow = term.loads.slow().into_keys().collect();
-        let moves =
-            managers::plan(catalog, &PlacementInput { now, nodes, unreachable, slow, ..Default::default() });
+        let destinations = self.registry.paths.map().destinations();
+        let input = PlacementInput { now, nodes, unreachable, slow, destinations, ..Default::default() };
+        let moves = managers::plan(catalog, &input);
         term.losing_links = moves.iter().flat_map(|planned| &planned.lost).copied().collect();
         moves
     }

@@ -4,7 +4,10 @@
 
 pub mod sender;
 
+use std::collections::BTreeSet;
+
 use catalog::{NodeId, PartitionKey, codec};
+use data_path::status::paths::PathReport;
 use data_path::status::registry::{DistancesMs, ReachableLinks};
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +25,16 @@ pub enum CoordinatorRequest {
     Load(LoadReport, Standing),
     /// The node sends its distances with each report of its reachability. Version 0.4.0 responds with `Malformed`.
     Distances(DistancesMs),
+    /// Probes the path to any member. It asks for the member's own report, and for those of these nodes.
+    Paths(BTreeSet<NodeId>),
+}
+
+/// A node's report about its paths, which may have passed through other nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgedReport {
+    pub node: NodeId,
+    pub age_ms: u64,
+    pub report: PathReport,
 }
 
 /// Reports that a node is alive, and requests a lease.
@@ -52,6 +65,7 @@ pub enum CoordinatorResponse {
     Recorded,
     /// The response to a load report.
     Standing(Standing),
+    Paths(Vec<AgedReport>),
 }
 
 /// The reason why the coordinator granted no lease or rejected a request.
@@ -134,6 +148,23 @@ mod tests {
                 "0101050102"
             ]
         );
+    }
+
+    #[test]
+    fn a_probe_and_its_response_keep_their_encoding() {
+        use catalog::placement::destination::Access;
+        let link = fixture::link(&[]).id;
+        let report = PathReport {
+            responding: [NodeId(2)].into(),
+            silent: [NodeId(3)].into(),
+            without_source: [link].into(),
+            without_destination: [].into(),
+            destinations: [("w".into(), Access::Recovering)].into(),
+            failovers: ["x".into()].into(),
+        };
+        assert_eq!(CoordinatorRequest::Paths([NodeId(7)].into()).encode(), [1, 4, 1, 7]);
+        let response = CoordinatorResponse::Paths(vec![AgedReport { node: NodeId(7), age_ms: 9, report }]);
+        assert_eq!(response.encode(), [1, 4, 1, 7, 9, 1, 2, 1, 3, 1, 1, b'l', 0, 1, 1, b'w', 4, 1, 1, b'x']);
     }
 
     #[test]

@@ -201,6 +201,7 @@ fn on_response(
         // help.
         CoordinatorResponse::Recorded
         | CoordinatorResponse::Standing(_)
+        | CoordinatorResponse::Paths(_)
         | CoordinatorResponse::NoLease(NoLeaseReason::Malformed(_)) => true,
         CoordinatorResponse::NoLease(reason) => {
             tracing::debug!(%reason, "the coordinator granted no lease");

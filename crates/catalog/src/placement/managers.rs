@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::destination::Probed;
 use super::{MOVE_COOLDOWN, MoveReason, NodeLiveness, PlacementInput};
 use crate::fleet::NodeState;
 use crate::model::{Catalog, Link, LinkId, MirrorStatus, NodeId};
@@ -49,22 +50,29 @@ impl Planner<'_> {
             (None, None) => self.catalog.nodes.keys().copied().collect(),
         };
         lost.retain(|node| self.is_gone(*node));
-        let node = self.best_node(link)?;
+        let probed = Probed::of(link, self.input);
+        let node = self.best_node(link, &probed)?;
         let reason = match link.manager.named() {
             None => MoveReason::New,
             Some(_) if !lost.is_empty() => MoveReason::OwnerLost,
             Some(named) if self.is_gone(named) => MoveReason::ReceiverGone,
+            Some(named) if probed.cut_off.contains(&named) && self.may_reach(&probed, node) => {
+                MoveReason::OwnerCutOff
+            }
             Some(named) => self.reason_to_leave(link, named, node)?,
         };
         Some(ManagerMove { link: link.id.clone(), epoch: link.manager.epoch(), node, lost, reason })
     }
 
-    /// A drained node is better than none, because a stopped link still has steps to take.
-    fn best_node(&self, link: &Link) -> Option<NodeId> {
+    /// A drained node is better than none, and better than one without the destination, because a stop still has steps
+    /// to take there.
+    fn best_node(&self, link: &Link, probed: &Probed) -> Option<NodeId> {
         let live = self.catalog.nodes.iter().filter(|(id, _)| self.input.is_live(**id));
         let best = live.min_by_key(|&(&id, node)| {
             (
                 node.state == NodeState::Stopping,
+                probed.cut_off.contains(&id),
+                !self.may_reach(probed, id),
                 node.state == NodeState::Draining,
                 self.is_cut_off(link, id),
                 self.input.slow.contains(&id),
@@ -72,6 +80,13 @@ impl Planner<'_> {
             )
         });
         best.map(|(id, _)| *id)
+    }
+
+    /// A working node without a probe is assumed to reach the destination, because it may run 0.4.0.
+    fn may_reach(&self, probed: &Probed, node: NodeId) -> bool {
+        let is_doubtful = probed.undecided.contains(&node) || probed.cut_off.contains(&node);
+        probed.reaching.contains(&node)
+            || !is_doubtful && self.catalog.nodes[&node].state == NodeState::Active
     }
 
     fn reason_to_leave(&self, link: &Link, from: NodeId, to: NodeId) -> Option<MoveReason> {

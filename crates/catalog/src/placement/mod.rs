@@ -11,12 +11,14 @@
 //! - `distance`: moves the partitions with gaps to nodes near the destination.
 //! - `balance`: gradually moves other partitions, when the imbalance justifies it.
 //! - [`managers`]: a separate plan for the managers of links.
+//! - [`destination`]: which nodes reach a link's destination.
 //! - [`voters`]: a separate plan for the Raft membership.
 //! - `limits`: the thresholds and rate limits.
 //! - `shutdown`: the final handovers of a node that is shutting down.
 
 mod affinity;
 mod balance;
+pub mod destination;
 mod distance;
 mod limits;
 pub mod managers;
@@ -71,6 +73,8 @@ pub struct PlacementInput {
     pub handed_over: Option<Duration>,
     /// The links whose clusters are unreachable from some of the nodes that may accept partitions.
     pub unreachable: BTreeMap<LinkId, CutOffNodes>,
+    /// What the nodes' probes of each destination have found. Nodes probe only during a failure or a stop.
+    pub destinations: BTreeMap<Arc<str>, BTreeMap<NodeId, destination::Access>>,
     /// The known leaders at each link's source.
     pub leaders: BTreeMap<LinkId, TopicLeaders>,
     /// The known round trips from the nodes to each link's destination.

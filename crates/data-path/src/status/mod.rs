@@ -14,6 +14,7 @@ pub mod load;
 pub mod metrics;
 pub mod outages;
 pub mod partition;
+pub mod paths;
 pub mod problem;
 pub(crate) mod progress;
 pub mod readings;

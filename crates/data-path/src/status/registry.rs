@@ -18,6 +18,7 @@ use crate::status::group_states::GroupStates;
 use crate::status::metrics::TopicCounters;
 use crate::status::outages;
 use crate::status::outages::Outage;
+use crate::status::paths::PathStatus;
 use crate::status::problem::{Problem, ProblemKind, Subject};
 use crate::status::progress;
 use crate::status::readings::Readings;
@@ -97,6 +98,7 @@ pub struct StatusRegistry {
     pub(super) lease: Arc<dyn LeaseStatus>,
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
+    pub paths: PathStatus,
     pub readings: Readings,
     pub counters: TopicCounters,
     slow_nodes: Mutex<BTreeMap<NodeId, String>>,
@@ -130,6 +132,7 @@ impl StatusRegistry {
             lease,
             inner: Mutex::default(),
             outages: Mutex::default(),
+            paths: PathStatus::default(),
             readings: Readings::default(),
             counters: TopicCounters::default(),
             slow_nodes: Mutex::default(),

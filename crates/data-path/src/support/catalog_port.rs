@@ -23,6 +23,7 @@ pub type SubmitTogetherFuture<'a> =
     Pin<Box<dyn Future<Output = Vec<Result<Outcome, SubmitError>>> + Send + 'a>>;
 pub type ReadFuture<'a> = Pin<Box<dyn Future<Output = Result<Arc<Applied>, SubmitError>> + Send + 'a>>;
 pub type ChangeFuture<'a> = Pin<Box<dyn Future<Output = Result<(), MemberError>> + Send + 'a>>;
+pub type TransferFuture<'a> = Pin<Box<dyn Future<Output = bool> + Send + 'a>>;
 
 /// The actors' interface to consensus. Tests inject their own implementation.
 pub trait CatalogPort: Send + Sync {
@@ -42,6 +43,10 @@ pub trait CatalogPort: Send + Sync {
     /// Returns the members of the Raft group, which the Raft leader uses to plan membership changes.
     fn members(&self) -> Option<RaftMembers>;
     fn change(&self, change: MembershipChange) -> ChangeFuture<'_>;
+    /// Hands the Raft leadership to a voter, and returns true if this node leads no longer.
+    fn transfer_leadership(&self, _successor: NodeId) -> TransferFuture<'_> {
+        Box::pin(std::future::ready(false))
+    }
 }
 
 impl CatalogPort for Consensus {
@@ -91,6 +96,10 @@ impl CatalogPort for Consensus {
             }
             changed
         })
+    }
+
+    fn transfer_leadership(&self, successor: NodeId) -> TransferFuture<'_> {
+        Box::pin(async move { self.yield_to_voter(successor).await.is_some() })
     }
 }
 

@@ -72,6 +72,30 @@ fn links_are_spread_over_the_nodes_that_can_manage_them() {
 }
 
 #[test]
+fn a_drained_node_manages_only_while_no_working_node_reaches_the_destination() {
+    use crate::placement::destination::Access::{Failed, Failing, Pending, Recovering, Works};
+    let mut catalog = fleet(1);
+    catalog.nodes.get_mut(&NODES[2]).unwrap().state = crate::NodeState::Draining;
+    for (results, managed) in [
+        ([Works, Works, Works], [1, 0, 0]),
+        ([Failed, Failed, Failed], [1, 0, 0]),
+        ([Failing, Works, Works], [1, 0, 0]),
+        ([Failed, Works, Works], [0, 1, 0]),
+        ([Failed, Failed, Pending], [0, 1, 0]),
+        ([Failed, Failed, Works], [0, 0, 1]),
+        ([Recovering, Failed, Works], [0, 0, 1]),
+        ([Works, Failed, Works], [1, 0, 0]),
+    ] {
+        let destinations = [(Arc::default(), NODES.into_iter().zip(results).collect())].into();
+        assert_eq!(
+            settle(&mut catalog, &PlacementInput { destinations, ..all_live() }),
+            managed,
+            "{results:?}"
+        );
+    }
+}
+
+#[test]
 fn the_first_manager_waits_for_all_nodes_and_invalidates_their_epochs() {
     let mut catalog = fleet(1);
     let assignment = Some(Assignment { node: NODES[1], epoch: 7, unclean: false });
