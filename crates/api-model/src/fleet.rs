@@ -23,10 +23,15 @@ pub struct FleetBody {
     /// The reason why consensus has stopped on this node. Null while it runs.
     #[schema(required = true)]
     pub stopped: Option<String>,
-    /// Present if too few voters respond to this node. `raft_leader` is then only the last known leader.
+    /// Present if too few voters respond to this node, and to each voter that it reaches. `raft_leader` is then only the
+    /// last known leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub lost_majority: Option<LostMajority>,
+    /// Present while this node knows of a failed network path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub split: Option<Split>,
     pub nodes: Vec<NodeRow>,
     #[serde(default)]
     #[schema(required = true)]
@@ -35,6 +40,33 @@ pub struct FleetBody {
     pub links: u64,
     pub mirror_topics: u64,
     pub mirror_partitions: u64,
+}
+
+/// The failed network paths of a fleet. A node that has stopped looks like one whose paths have all failed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Split {
+    pub failed_paths: Vec<FailedPaths>,
+    pub failovers: Vec<FailoverNodes>,
+    /// `failed_paths` in words.
+    pub messages: Vec<String>,
+    /// Which node to ask for a failover, or how to recover.
+    pub advice: Vec<String>,
+}
+
+/// What one node cannot reach.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailedPaths {
+    pub node: String,
+    pub nodes: Vec<String>,
+    /// The clusters that another node can use, and this one cannot. It is empty for a drained node.
+    pub clusters: Vec<String>,
+}
+
+/// The nodes that reach both a destination and a voter with a majority, and so can fail over to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailoverNodes {
+    pub cluster: String,
+    pub nodes: Vec<String>,
 }
 
 /// The state of a node that reaches no majority of the voters.

@@ -59,7 +59,8 @@ pub use failback::{
     TruncatedPartition,
 };
 pub use fleet::{
-    AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, LostMajority, NodeRow,
+    AssignmentRow, AuthorityRow, CreateJoinToken, FailedPaths, FailoverNodes, FleetBody, JoinTokenBody,
+    LostMajority, NodeRow, Split,
 };
 pub use forecasts::{CopyProgress, FillForecast, TopicFill};
 pub use gaps::{EstimatedGaps, FillersRow};

@@ -165,6 +165,8 @@ pub struct FleetSnapshot {
     pub starting: BTreeSet<NodeId>,
     /// The nodes that the coordinator has found slow, with their descriptions.
     pub slow_nodes: BTreeMap<NodeId, String>,
+    /// The pairs of running nodes that cannot reach each other.
+    pub failed_paths: BTreeSet<(NodeId, NodeId)>,
     /// The mirrors whose source topic this node has just failed to read. Their owners may not know that yet.
     pub unreadable_sources: BTreeSet<MirrorKey>,
 }
@@ -369,6 +371,17 @@ impl FleetSnapshot {
             Some(problem) => format!("{wait} ({})", problem.detail),
             None => wait,
         }
+    }
+
+    /// Names a failed path between two running nodes, and counts the others.
+    pub fn failed_paths_message(&self, catalog: &Catalog) -> Option<String> {
+        let (one, other) = self.failed_paths.first()?;
+        let more = match self.failed_paths.len() - 1 {
+            0 => String::new(),
+            more => format!(" (and {more} more)"),
+        };
+        let (one, other) = (node_name(catalog, *one), node_name(catalog, *other));
+        Some(format!("the network path between nodes {one} and {other}{more} has failed"))
     }
 
     /// Returns a message with the error if `node` did not respond.

@@ -189,8 +189,11 @@ fn remove_prompt(row: &NodeRow, lost: bool) -> String {
 
 /// A node names the last leader that it knew, even if that leader is silent or has no majority.
 pub(crate) fn is_leader_gone(nodes: &[NodeRow]) -> bool {
-    LostMajority::of(nodes).is_some()
-        || nodes.iter().any(|node| node.raft_role == RaftRole::Leader && node.state == NodeState::Silent)
+    LostMajority::of(nodes).is_some() || is_leader_silent(nodes)
+}
+
+pub(crate) fn is_leader_silent(nodes: &[NodeRow]) -> bool {
+    nodes.iter().any(|node| node.raft_role == RaftRole::Leader && node.state == NodeState::Silent)
 }
 
 pub(crate) fn role(node: &NodeRow, is_leader_gone: bool) -> String {

@@ -2,7 +2,7 @@
 
 use api_model::states::{Health, LinkState, MirrorStatus};
 use api_model::text::{printable, quote};
-use api_model::{FleetBody, LinkRow, LostMajority, NodeRow, OperationKind, OperationState};
+use api_model::{FleetBody, LinkRow, LostMajority, NodeRow, OperationKind, OperationState, Split};
 use clap::Args;
 
 use super::Remote;
@@ -45,6 +45,12 @@ fn outage(link: &LinkRow) -> Option<String> {
     })
 }
 
+fn failed_paths(split: &Split) -> String {
+    let paths = split.messages.iter().map(|message| format!("\n  {}", printable(message)));
+    let advice = split.advice.iter().map(|advice| format!("\n{}", printable(advice)));
+    format!("Network paths have failed, or nodes have stopped:{}", paths.chain(advice).collect::<String>())
+}
+
 fn slow_node(node: &NodeRow) -> Option<String> {
     let message = printable(node.slow_message.as_ref()?);
     Some(format!(
@@ -59,17 +65,19 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let blocks = links.iter().filter_map(|link| {
         block::notice(&link.link_name, &link.destination_cluster, link.operation.as_ref()?)
     });
-    // An older node sends no `lost_majority`.
-    let lost = LostMajority::of(&fleet.nodes);
+    // An older node sends no `lost_majority`. During a split, another voter can have the majority that this node lacks.
+    let lost =
+        if fleet.split.is_some() { fleet.lost_majority.clone() } else { LostMajority::of(&fleet.nodes) };
     let recovery =
         lost.iter().map(|lost| format!("{}\n{}\n  {}", lost.message, printable(&lost.fix), lost.command));
     let urgent = recovery
         .chain(super::node::starting_notice(&fleet.nodes))
+        .chain(fleet.split.iter().map(failed_paths))
         .chain(links.iter().filter_map(outage))
         .chain(blocks)
         .chain(fleet.nodes.iter().filter_map(slow_node));
     let urgent: String = urgent.map(|notice| notice + "\n\n").collect();
-    let is_leader_gone = super::node::is_leader_gone(&fleet.nodes);
+    let is_leader_gone = lost.is_some() || super::node::is_leader_silent(&fleet.nodes);
     let protection = if links.is_empty() {
         String::new()
     } else {
@@ -189,6 +197,14 @@ Start or reconnect the silent voters (n0, n1). If they are lost for good, stop t
 The source";
         assert!(text.starts_with(expected), "{text}");
         assert!(text.contains("Raft leader    none within reach") && !text.contains("LEADER"), "{text}");
+    }
+
+    #[test]
+    fn a_split_names_its_paths_and_advises_no_recovery_while_a_neighbour_has_the_majority() {
+        let split = json!({"failed_paths": [], "failovers": [], "messages": ["a cannot reach b"], "advice": ["Ask c."]});
+        let text = show(&FleetBody { split: serde_json::from_value(split).unwrap(), ..fleet(2) }, &[]);
+        let expected = "Network paths have failed, or nodes have stopped:\n  a cannot reach b\nAsk c.\n\n";
+        assert!(text.starts_with(expected) && !text.contains("node recover"), "{text}");
     }
 
     #[test]

@@ -11,6 +11,7 @@ import { overviewPage } from './pages/overview.js';
 import { topicPage } from './pages/topic.js';
 import { leaderOf } from './stage.js';
 import { clearPageState, h, mount, redraw } from './ui/dom.js';
+import { sentence } from './ui/format.js';
 import { button, command, empty, icon, notice } from './ui/widgets.js';
 
 const THEME = 'lockstep.theme';
@@ -64,8 +65,14 @@ function sidebar(section, fleet) {
 function fleetProblem(fleet) {
   const lost = fleet.lost_majority;
   if (lost && !fleet.stopped) return notice('bad', h('strong', lost.message), h('p', lost.fix), command(lost.command));
+  if (fleet.split && !fleet.stopped && !leaderOf(fleet)) return notice('bad', 'This node reaches no Raft leader, so its data may be old.');
   const problem = fleet.stopped ?? (leaderOf(fleet) ? null : 'The fleet has no Raft leader');
   return problem && notice('bad', `${problem}. This node accepts no change, and its data may be old.`);
+}
+
+function failedPaths({ messages, advice }) {
+  return notice('warn', h('strong', 'Network paths have failed, or nodes have stopped.'),
+    [...messages.map(sentence), ...advice].map(line => h('p', line)));
 }
 
 function view() {
@@ -82,6 +89,7 @@ function view() {
     sidebar(parts[0] === 'links' ? '' : parts[0], fleet),
     h('main.stack', { tabindex: -1 },
       fleet && fleetProblem(fleet),
+      fleet?.split && failedPaths(fleet.split),
       page(parts)),
     dialog());
 }

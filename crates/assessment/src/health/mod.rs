@@ -72,7 +72,10 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
         _ if link.is_paused() => OFF,
         // The opposite link uses the same clusters, and reports their outages.
         Some((_, view)) if catalog.routes().successor(link).is_some() => {
-            match (Facts { catalog, link, snapshot }).link_error() {
+            match (Facts { catalog, link, snapshot })
+                .link_error()
+                .or_else(|| snapshot.failed_paths_message(catalog))
+            {
                 Some(error) => Health::Degraded.because(error),
                 None if view.state == LinkState::Active => OK,
                 None => OFF,
@@ -247,11 +250,12 @@ fn outage(catalog: &Catalog, node: NodeId, view: &ObservedLink) -> Option<Assess
     Some(health.because(format!("node {} cannot use the link: {errors}", node_name(catalog, node))))
 }
 
-/// Returns DEGRADED if any node cannot use the link. Such a node cannot take over the link's partitions.
+/// Returns DEGRADED if any node cannot use the link or reach a running node. It may be unable to take over the link's
+/// partitions.
 fn degraded(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Option<Assessment> {
     let views = snapshot.link_views.get(&link.id).into_iter().flatten();
-    let reasons: Vec<String> =
-        views.filter_map(|(node, view)| outage(catalog, *node, view)?.reason).collect();
+    let outages = views.filter_map(|(node, view)| outage(catalog, *node, view)?.reason);
+    let reasons: Vec<String> = outages.chain(snapshot.failed_paths_message(catalog)).collect();
     (!reasons.is_empty()).then(|| Health::Degraded.because(reasons.join("; ")))
 }
 

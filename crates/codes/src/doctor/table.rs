@@ -65,6 +65,8 @@ table! {
          save the settings with 'lockstep export'. Delete each link from it with --failover-mirrors, each link to it \
          with --abandon-mirrors, and then the cluster. Create the cluster, links and mirrors again.";
 
+    PathsFailed { failovers: &'a str } in Network: Warning =>
+        format!("Start any node that has stopped, and check the routes and firewalls of the others.{failovers}");
     NodeSlow in Network: Warning =>
         "Check the network and the CPU of this node. To keep all work off it until it is repaired, drain it.";
     NodeDistant in Network: Warning =>

@@ -112,9 +112,10 @@ pub const HEALTH: Family = Family {
             name: "DEGRADED",
             meaning: "The link or the mirror has a risk of the severity ERROR. Or the named node cannot use \
                 the link, and could not take over its partitions. Or a partition is a minute behind, and its \
-                lag has grown in each of the last two minutes. Or the log cleaner leaves fillers in place.",
+                lag has grown in each of the last two minutes. Or the log cleaner leaves fillers in place. \
+                Or the network path between two running nodes has failed.",
             consequence: "Records are arriving, but a failover or the loss of a node may go badly.",
-            fix: "For a risk, 'lockstep status' shows the fix. Give a named node network access or its \
+            fix: "For a risk or a path, 'lockstep status' shows the fix. Give a named node network access or its \
                 missing file: or env: secret. For a growing lag, lift the limit that the reason names, or \
                 see docs/size-and-tune.md.",
         },

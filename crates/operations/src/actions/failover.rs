@@ -23,6 +23,14 @@ pub fn start<'a>(
     validate_only: bool,
 ) -> BoxFuture<'a, ApiResult<LinkOperationRow>> {
     Box::pin(async move {
+        let known = find_link(&api.catalog().catalog, cluster, name)?.clone();
+        if !validate_only {
+            let waited = api.await_leader_for_failover(&known.destination).await;
+            // A repeated request shows the last known progress even without a leader.
+            if !known.has_operation(OperationKind::Failover, false) {
+                waited?;
+            }
+        }
         let applied = api.catalog();
         let catalog = &applied.catalog;
         let link = find_link(catalog, cluster, name)?;

@@ -80,6 +80,10 @@ pub fn apply<'a>(
     validate_only: bool,
 ) -> BoxFuture<'a, ApiResult<TopicOutcomes>> {
     Box::pin(async move {
+        if action == MirrorAction::FailOver && !validate_only {
+            let destination = find_link(&api.catalog().catalog, cluster, link)?.destination.clone();
+            api.await_leader_for_failover(&destination).await?;
+        }
         let applied = api.catalog();
         let link = find_link(&applied.catalog, cluster, link)?;
         let topics = select_topics(link, selection, true)?;

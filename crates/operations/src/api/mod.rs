@@ -3,6 +3,7 @@
 //! - `preflight` has the checks against brokers that several operations run.
 //! - `audit` proposes changes in the name of the caller.
 //! - `alter` and `paging` validate requests.
+//! - `paths` describes failed network paths, and waits for a Raft leader during a failover.
 //! - `secrets` encrypts and hides the secrets in configs.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -11,6 +12,7 @@
 pub(crate) mod alter;
 pub mod audit;
 pub mod paging;
+mod paths;
 pub(crate) mod preflight;
 pub(crate) mod secrets;
 
@@ -133,6 +135,7 @@ impl Api {
         let nodes = applied.catalog.nodes.iter();
         let silent = nodes.filter(|(id, _)| voters.contains(*id) && snapshot.unresponsive.contains_key(*id));
         LostMajority::among(voters.len(), silent.map(|(_, node)| node.name.to_string()).collect())
+            .filter(|_| !self.has_majority_despite_split())
     }
 
     /// Converts the error of a proposal. If the fleet lacks a majority, the message says how to recover.
@@ -141,6 +144,14 @@ impl Api {
         let mut error = ApiError::from(error);
         if has_no_leader && let Some(lost) = self.lost_majority().await {
             error.message = format!("the fleet has no Raft leader. {lost}");
+        } else if has_no_leader
+            && let Some(split) = self.split(&self.catalog().catalog, &[])
+            && self.has_majority_despite_split()
+        {
+            error.message = format!(
+                "this node reaches no Raft leader, because {}; try again, or ask another node",
+                split.messages.join(", and ")
+            );
         }
         error
     }

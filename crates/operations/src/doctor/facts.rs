@@ -197,6 +197,7 @@ pub struct LinkFacts {
     pub destination: ClusterFacts,
     /// True if a majority of the voters responds, which every command needs.
     pub has_majority: bool,
+    pub split: Option<api_model::Split>,
     pub source_topics: Option<Vec<String>>,
     pub source_groups: Option<Vec<String>>,
     pub dry_run: Option<Result<MirrorPlan, PreflightError>>,

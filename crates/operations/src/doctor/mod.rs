@@ -62,7 +62,8 @@ async fn link(api: &Api, catalog: &Catalog, link: &Link, topic: Option<&str>) ->
     let mut facts = LinkFacts {
         source: at_source,
         destination: at_destination,
-        has_majority: matches!(majority, Ok(Ok(_))),
+        has_majority: matches!(majority, Ok(Ok(_))) || api.has_majority_despite_split(),
+        split: api.split(catalog, &[link]),
         ..LinkFacts::default()
     };
     facts.source.own_principals = own_principals_of(&link.configs);
@@ -202,7 +203,7 @@ async fn cluster(
         facts.needs = grants::of_trial(&facts).grants(Side::Destination);
     }
     gather::inspect(&client, &mut facts, false, Instant::now() + QUESTIONS_TIMEOUT).await;
-    Ok(checks::cluster(catalog, cluster, &facts, trial))
+    Ok(checks::cluster(catalog, cluster, &facts, trial, api.split(catalog, &[]).as_ref()))
 }
 
 async fn try_and_store(

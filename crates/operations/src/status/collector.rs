@@ -9,6 +9,7 @@ use assessment::measures::FleetMeasures;
 use assessment::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, link_owners, reporters};
 use bytes::Bytes;
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
+use data_path::status::paths::PathMap;
 use data_path::status::registry::StatusRegistry;
 use peers::{Call, Service, Tls};
 use runtime::clock::WallClock;
@@ -57,6 +58,11 @@ impl StatusCollector {
     /// Returns a collector that waits `factor` times as long for each response.
     pub(crate) fn with_timeout_factor(&self, factor: u32) -> Self {
         Self { response_timeout: self.response_timeout * factor, ..self.clone() }
+    }
+
+    /// Returns what this node knows about the fleet's paths, which is nothing until its data plane has started.
+    pub fn paths(&self) -> Arc<PathMap> {
+        self.registry.get().map(|registry| registry.paths.map()).unwrap_or_default()
     }
 
     /// Returns this node's response to a status request from any node, including itself.
@@ -197,6 +203,7 @@ impl StatusCollector {
         let taken_at_ms =
             self.registry.get().map_or_else(|| WallClock::system().now_ms(), |registry| registry.now_ms());
         let mut snapshot = FleetSnapshot { taken_at_ms, ..FleetSnapshot::default() };
+        snapshot.failed_paths = self.paths().failed_between_running();
         let links = question.links.iter().filter_map(|id| catalog.links.get(id));
         snapshot.link_owners = links.map(|link| (link.id.clone(), link_owners(link))).collect();
         let name = |node: NodeId| {

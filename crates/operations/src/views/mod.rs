@@ -19,6 +19,7 @@ pub(crate) mod omissions;
 mod partitions;
 pub(crate) mod preparation;
 pub(crate) mod relays;
+pub(crate) mod split;
 pub mod stop_result;
 #[cfg(test)]
 mod tests;

@@ -69,7 +69,7 @@ fn blockers(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
 /// Returns what may delay a failover, depending on which node runs it and on whether it needs a fence.
 fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     let destination = &facts.destination;
-    let mut found = Vec::new();
+    let mut found = Vec::from_iter(facts.snapshot.failed_paths_message(scope.catalog));
     let cut_off = destination
         .reach
         .iter()

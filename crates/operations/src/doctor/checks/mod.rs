@@ -8,6 +8,7 @@ mod clusters;
 mod failover;
 pub(super) mod mirrors;
 mod network;
+mod paths;
 mod problems;
 mod relays;
 mod schemas;
@@ -17,7 +18,7 @@ use std::cmp::Reverse;
 use std::fmt::Display;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
-use api_model::{AclGrant, DoctorReport, Finding, text};
+use api_model::{AclGrant, DoctorReport, Finding, Split, text};
 use assessment::protection::Facts;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Cluster};
@@ -42,6 +43,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
     let protection = assessed.to_row(scope.link);
     let failover = failover::forecast(scope, facts, &protection);
     let mut findings = vec![
+        paths::failed(facts.split.as_ref()),
         relays::relay(source),
         clusters::connection(source, |flags| update(source, flags)),
         clusters::connection(destination, |flags| update(destination, flags)),
@@ -117,12 +119,14 @@ pub fn cluster(
     cluster: &Cluster,
     facts: &ClusterFacts,
     trial: Option<Result<(), String>>,
+    split: Option<&Split>,
 ) -> DoctorReport {
     let links = || catalog.links.values().filter(|link| link.destination == cluster.name);
     let links_to = links().count();
     let mirrors = links().flat_map(|link| link.mirrors.values()).map(|mirror| &**mirror);
     let is_source = catalog.links.values().any(|link| link.source_cluster_id == cluster.cluster_id);
     let findings = [
+        paths::failed(split),
         relays::relay(facts),
         clusters::connection(facts, |flags| shell::lockstep("cluster update", &cluster.name, flags)),
         clusters::rebuilt(catalog, facts),
