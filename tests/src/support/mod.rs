@@ -9,6 +9,7 @@ pub mod machine;
 #[cfg(feature = "differential")]
 pub mod masking_proxy;
 pub mod namespace;
+pub mod places;
 pub mod ports;
 pub mod process;
 #[cfg(feature = "witness")]

@@ -7,6 +7,7 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use harness::support::namespace::Namespace;
+use harness::support::places::Places;
 use harness::support::sandbox::{PACKAGE_VARIABLE, Sandbox};
 use harness::support::scenario::SEED_VARIABLE;
 
@@ -16,7 +17,9 @@ use crate::{dist, exec, modules, released, setup};
 /// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 /// These modules create network namespaces, which needs root.
-const NAMESPACE_MODULES: [&str; 2] = ["firewalled_source", "openapi_conformance"];
+const NAMESPACE_MODULES: [&str; 3] = ["firewalled_source", "openapi_conformance", PLACES_MODULE];
+/// This module also delays the packets between its namespaces.
+const PLACES_MODULE: &str = "split_regions";
 const PACKAGE_MODULE: &str = "debian_package";
 /// These modules boot machines or run a kubelet in a [`Sandbox`]. They run only when they are named.
 const SANDBOX_MODULES: [&str; 2] = ["chart_pods", PACKAGE_MODULE];
@@ -116,6 +119,8 @@ pub fn needs_sandbox(module: &str) -> bool {
 pub fn check_available(module: &str) -> Result<()> {
     if needs_sandbox(module) {
         Sandbox::check_available()
+    } else if short_name(module) == PLACES_MODULE {
+        Places::check_available()
     } else if NAMESPACE_MODULES.contains(&short_name(module)) {
         Namespace::check_available()
     } else {
@@ -126,7 +131,7 @@ pub fn check_available(module: &str) -> Result<()> {
 /// Names the modules that cannot run on this machine, with the reason.
 pub fn unavailable() -> Option<String> {
     let error = Namespace::check_available().err()?;
-    Some(format!("the modules {}: {error:#}", NAMESPACE_MODULES.join(" and ")))
+    Some(format!("the modules {}: {error:#}", NAMESPACE_MODULES.join(", ")))
 }
 
 /// Refuses a name that is no module. nextest would ignore it if another name matched.

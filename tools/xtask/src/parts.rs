@@ -78,6 +78,7 @@ pub fn all() -> Result<Vec<Part>> {
     parts.extend([
         Part { name: "sim-seeds", steps: simulations(Build::Optimised, &sim::FULL_SEEDS) },
         Part { name: "sim-features", steps: simulations(Build::Optimised, &sim::FULL_FEATURES) },
+        Part { name: "sim-splits", steps: simulations(Build::Optimised, &sim::FULL_SPLITS) },
     ]);
     Ok(parts)
 }

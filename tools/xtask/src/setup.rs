@@ -28,7 +28,7 @@ const KERBEROS_PACKAGES: [&str; 4] = ["krb5-admin-server", "krb5-kdc", "krb5-use
 /// A check that lacks one of these Debian packages is named as left out.
 const OPTIONAL_PACKAGES: [(Tier, &str); 3] = [
     (Tier::Kafka, "docker-compose python3-venv systemd"),
-    (Tier::Full, "dpkg-dev iproute2 mmdebstrap nftables"),
+    (Tier::Full, "dpkg-dev iproute2 mmdebstrap nftables vde-switch vde-wirefilter"),
     (Tier::Nightly, "buildah"),
 ];
 /// The tools from conda-forge, as program and package. The versions are fixed, because new versions have new lints.

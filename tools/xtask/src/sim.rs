@@ -49,6 +49,9 @@ pub const FULL_FEATURES: [&str; 13] = [
     "waves --count=4",
     "cuts --first=48 --count=1 --twice",
 ];
+/// The full check's runs with failed paths: every case between places, and one round of those between single hosts.
+pub const FULL_SPLITS: [&str; 3] =
+    ["splits --count=128", "paths --count=40", "paths --first=52 --count=1 --twice"];
 
 /// Returns the nightly runs that repeat a fresh seed, play its scenes, and sample its transitions.
 pub fn search(seed: u64) -> [String; 3] {
@@ -84,6 +87,8 @@ pub fn run_nightly(minutes: u64) -> Result<()> {
         format!("two-fleets --first={seed} --count=40"),
         format!("round-trips --first={seed} --count=40"),
         format!("waves --first={seed} --count=30"),
+        format!("splits --first={seed} --count=128"),
+        format!("paths --first={seed} --count=200"),
         format!("drills --first={seed} --count=40"),
         format!("ordered --first={seed} --count=60"),
         format!("cuts --first={seed} --count=85"),

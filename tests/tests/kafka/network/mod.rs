@@ -1,4 +1,4 @@
-//! Slow networks, load balancers, racks, relays and the memory bound of a node.
+//! Slow and split networks, load balancers, racks, relays and the memory bound of a node.
 
 mod firewalled_source;
 mod follower_fetching;
@@ -6,3 +6,4 @@ mod idle_connections;
 mod memory_bound;
 mod relayed_link;
 mod slow_link;
+mod split_regions;
