@@ -33,8 +33,8 @@ pub fn shown(kind: ProblemKind) -> Shown {
         Stopped | SourceUnavailable | ClusterUnusable | TopicNotMirrored | MirrorNotReady
         | AwaitsPreparation | SourceTopicMissing | Paused | AutoCreatePaused | NotAuthorized
         | Misconfigured | TopicExists | Failed | AutoCreateFailed | GroupInUse | SyncWithoutFilters
-        | SyncOff | HeldForReaders | LossNotChecked | Behind | OffsetsNotOrdered | OffsetsOld
-        | SchemaSyncFailed | SchemaSyncOff => Shown::OnLink,
+        | SyncOff | HeldForReaders | LossNotChecked | Behind | CrowdedOut | OffsetsNotOrdered
+        | OffsetsOld | SchemaSyncFailed | SchemaSyncOff => Shown::OnLink,
         PossibleApplicationState | SchemaSyncAffectsStop | NewestSchemasNotAwaited => Shown::InForecast,
         UncountedLoss | StopRemark | StoppedWithoutOrder | StopNote => Shown::InResult,
         SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
