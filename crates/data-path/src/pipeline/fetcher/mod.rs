@@ -337,7 +337,9 @@ impl FetcherTask {
                 behind.push(source.clone());
             }
         }
-        self.read_pacer.set_unwritten(queued_bytes, awaits_credit);
+        if turn == Turn::All {
+            self.read_pacer.set_unwritten(queued_bytes, awaits_credit);
+        }
         // The entries are sorted, so building the map in bulk is much faster than inserting them one by one.
         let mut wanted = BTreeMap::from_iter(wanted);
         if wanted.is_empty() || self.read_ahead.should_delay(queued_bytes, Instant::now()) {

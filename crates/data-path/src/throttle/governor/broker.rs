@@ -27,6 +27,11 @@ const ROUND_TRIP_DIVISOR: u32 = 8;
 const JITTER_FACTOR: u32 = 4;
 /// A broker's own work, such as its replication, explains this much jitter.
 const BROKER_JITTER_MAX: Duration = Duration::from_millis(4);
+/// The bursts of clients look like a jittery path, and a starved client queues little more than a socket buffer. A path's
+/// jitter therefore counts only up to the time in which the clients write these bytes, or an eighth of the round trip.
+const JITTER_CLIENT_BYTES: f64 = 4.0 * 1024.0;
+/// The clients' highest rate falls by this factor with each poll.
+const CLIENT_RATE_DECAY: f64 = 0.9;
 /// A delay counts as a pause of the broker if it exceeds twice the target by this time.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// Batches that take this long are too rare to wait for a second delayed one.
@@ -59,6 +64,8 @@ pub struct BrokerControl {
     /// A probe meets the queues and the jitter of the network and of this node, but needs no disk and no replica.
     probe_delays: DelayEstimator,
     path_jitter: Duration,
+    /// The recent rate at which the cluster's clients write, if it is known.
+    client_bytes_per_second: Option<f64>,
     /// The window does not grow before this time, because the probes have met a queue.
     queued_until: Duration,
     /// The size of the last request's largest batch, as far as it is known.
@@ -94,6 +101,7 @@ impl Default for BrokerControl {
             marker_delays: DelayEstimator::default(),
             probe_delays: DelayEstimator::default(),
             path_jitter: Duration::ZERO,
+            client_bytes_per_second: None,
             queued_until: Duration::ZERO,
             batch_bytes: 0,
             pauses: Pauses::default(),
@@ -162,12 +170,24 @@ impl BrokerControl {
         }
         let probe = self.probe_delays.measure(now, 0, 0, latency);
         self.path_jitter = probe.jitter;
-        let fullness = probe.queue.div_duration_f64(TARGET_MAX + probe.jitter * JITTER_FACTOR);
+        let fullness =
+            probe.queue.div_duration_f64(TARGET_MAX + probe.jitter.min(self.jitter_max()) * JITTER_FACTOR);
         self.queued_until = Duration::ZERO;
         if fullness > 1.0 {
             self.queued_until = now + PROBE_AGE_MAX;
             self.window.cut(now, latency, fullness);
         }
+    }
+
+    pub fn record_client_rate(&mut self, bytes_per_second: Option<f64>) {
+        let remembered = self.client_bytes_per_second.unwrap_or(0.0) * CLIENT_RATE_DECAY;
+        self.client_bytes_per_second = bytes_per_second.map(|rate| rate.max(remembered));
+    }
+
+    /// Returns the most jitter behind which no starved client can hide.
+    fn jitter_max(&self) -> Duration {
+        let seconds = self.client_bytes_per_second.map_or(0.0, |rate| JITTER_CLIENT_BYTES / rate.max(1.0));
+        Duration::from_secs_f64(seconds).max(self.round_trip / ROUND_TRIP_DIVISOR).max(BROKER_JITTER_MAX)
     }
 
     /// Sets the byte rate that the cluster has configured for Lockstep's user, if that is known.
@@ -331,7 +351,8 @@ impl BrokerControl {
         let least = few_batches.clamp(TARGET_MIN, TARGET_MAX);
         let work = delay.base.saturating_sub(self.round_trip);
         // Only the probes can show that more jitter does not come from a busy broker.
-        let for_jitter = delay.jitter.min(BROKER_JITTER_MAX.max(self.path_jitter * 2)) * JITTER_FACTOR;
+        let for_jitter = delay.jitter.min((self.path_jitter * 2).clamp(BROKER_JITTER_MAX, self.jitter_max()))
+            * JITTER_FACTOR;
         let for_work = (work / WORK_DIVISOR).min(WORK_TARGET_MAX);
         least.max(for_work).max(self.round_trip / ROUND_TRIP_DIVISOR) + for_jitter
     }

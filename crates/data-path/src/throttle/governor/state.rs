@@ -145,7 +145,13 @@ impl GovernorState {
         }
         let have_clients_appeared = !had_clients && self.has_clients(now);
         let by_broker = writes.and_then(|writes| writes.by_broker.as_ref());
+        let client_rate = match self.clients {
+            ClientActivity::Writing(bytes_per_second) => bytes_per_second,
+            ClientActivity::Idle => Some(0.0),
+            ClientActivity::Unknown => None,
+        };
         for (broker, (control, _)) in &mut self.brokers {
+            control.record_client_rate(client_rate);
             let observed = by_broker.and_then(|all| all.get(broker).copied());
             control.record_poll(now, covered, observed, shares.of_broker(*broker));
             if have_clients_appeared {
@@ -237,9 +243,12 @@ impl GovernorState {
         }
     }
 
-    /// Records the throttle time of a fetch.
+    /// Records the throttle time of a fetch, if the quota is known to be that of the whole user. The log sizes do not
+    /// show the other nodes' reads, so each connection estimates any other quota better on its own.
     pub fn on_throttle(&mut self, now: Moment, broker: i32, throttle: Duration) {
-        self.broker(broker).0.on_throttle(now.uptime, throttle);
+        if self.quota.is_some() {
+            self.broker(broker).0.on_throttle(now.uptime, throttle);
+        }
     }
 
     /// Returns true if only a configured quota makes the requests wait.
@@ -431,6 +440,17 @@ mod tests {
         assert_eq!(state.wait(at(1_090), 1, 0, BACKLOG), Some(ms(8)));
         state.set_quota(None);
         assert_eq!(state.wait(at(1_090), 1, 0, BACKLOG), None);
+    }
+
+    #[test]
+    fn only_the_quota_of_the_whole_user_makes_reads_yield() {
+        for quota in [None, Some(1e9)] {
+            let state = &mut GovernorState::new(End::Source);
+            state.set_quota(quota);
+            state.on_throttle(at(900), 1, ms(50));
+            poll(state, 1_000, ClientActivity::Writing(None), None);
+            assert_eq!(state.paces_quota(at(1_000), 1), quota.is_some());
+        }
     }
 
     #[test]

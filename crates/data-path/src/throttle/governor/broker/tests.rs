@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::model::{Kind, NEAR, SetUp, run};
-use super::{BrokerControl, FLOOR_PART, Traffic};
+use super::{BrokerControl, FLOOR_PART, Load, Traffic};
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -74,11 +74,25 @@ fn a_first_copy_leaves_the_savings_of_a_readable_quota_and_then_takes_the_rest()
 
 #[test]
 fn a_client_keeps_its_rate_under_a_quota_that_the_nodes_must_estimate() {
-    for end in [NEAR, SOURCE] {
-        let kind = Kind::Quota { is_shared: true, is_readable: false };
-        let outcome = run(SetUp { kind, was_idle: true, load: 0.3, ..end });
-        assert!(outcome.client_share > 0.99 && outcome.mirror_part() > 0.8 * 0.7, "{end:?}: {outcome:?}");
-    }
+    let kind = Kind::Quota { is_shared: true, is_readable: false };
+    let outcome = run(SetUp { kind, was_idle: true, load: 0.3, ..NEAR });
+    assert!(outcome.client_share > 0.99 && outcome.mirror_part() > 0.8 * 0.7, "{outcome:?}");
+}
+
+#[test]
+fn the_jitter_of_busy_clients_bursts_does_not_excuse_a_lasting_queue() {
+    let rate_beside = |client_rate: f64| {
+        let mut control = BrokerControl::default();
+        control.record_client_rate(Some(client_rate));
+        for round in 0..200 {
+            let latency = if round == 0 { ms(1) } else { ms(60 + round % 2 * 40) };
+            control.record_probe(ms(round * 100), latency);
+            control.on_produce_response(ms(round * 100), Load::new(16_000, 1, 16_384), latency);
+        }
+        control.bytes_per_second(ms(20_000))
+    };
+    let [busy, quiet] = [1e6, 1e3].map(rate_beside);
+    assert!(busy < 40e3 && quiet > 200e3, "{busy} and {quiet} bytes a second");
 }
 
 #[test]

@@ -189,6 +189,7 @@ impl World {
     }
 
     fn poll(&mut self, nodes: &mut [Node]) {
+        let client_rate = self.traffic.client_bytes / (TICK * POLL_TICKS).as_secs_f64();
         let observed =
             Some(std::mem::take(&mut self.traffic)).filter(|_| self.set_up.source_growth.is_none());
         let share = 1.0 / self.set_up.nodes as f64;
@@ -200,6 +201,7 @@ impl World {
             if self.is_limited() {
                 node.control.record_probe(self.now, self.one_way() + queue + self.one_way());
             }
+            node.control.record_client_rate(Some(client_rate));
             node.control.record_poll(self.now, TICK * POLL_TICKS, observed, share);
             if self.set_up.was_idle && self.now == CLIENT_NOTICED_AT {
                 node.control.restart();
