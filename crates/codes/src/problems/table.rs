@@ -304,7 +304,7 @@ table! {
     CrowdedOut(Warning, None) in Behind:
         "A mirror's lag has grown for two minutes, while it yields to a cluster's own clients.",
         "A failover loses more records with every minute.",
-        "Give that cluster more capacity, or mirror fewer topics. To put the link before the clients, run 'lockstep \
+        "Give that cluster more capacity, or mirror fewer topics. To catch up at its clients' expense, run 'lockstep \
          link update LINK --config throttle.client.writes.first=false' for the destination, or set \
          throttle.source.clients.first=false for the source.";
     RefusedConfig(Error, HidesLoss) in RefusedConfig:
