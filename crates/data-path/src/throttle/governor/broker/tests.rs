@@ -59,7 +59,8 @@ fn the_time_slices_of_a_throttled_disk_do_not_pass_for_jitter() {
     for (bytes_per_second, load, nodes) in [(4e6, 0.3, 1), (4e6, 0.7, 3), (20e6, 0.3, 3), (20e6, 0.7, 1)] {
         let set_up = SetUp { kind: Kind::ThrottledDisk, bytes_per_second, load, nodes, ..NEAR };
         let outcome = run(set_up);
-        assert!(outcome.client_share > 0.99 && outcome.client_wait < ms(100), "{set_up:?}: {outcome:?}");
+        let wait_max = if load < 0.5 { ms(30) } else { ms(100) };
+        assert!(outcome.client_share > 0.99 && outcome.client_wait < wait_max, "{set_up:?}: {outcome:?}");
     }
 }
 
