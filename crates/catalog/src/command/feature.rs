@@ -59,6 +59,8 @@ pub enum Feature {
     RepartitionPurges,
     /// A promotion can take a part of its link, and a promoted mirror keeps its saved positions.
     Waves,
+    /// The catalog keeps what each cluster has of its own, and what has reached it through which links.
+    Homes,
 }
 
 impl Feature {
@@ -85,6 +87,7 @@ impl Feature {
             | Self::ReadOnlyMirrors
             | Self::RepartitionPurges
             | Self::Waves => 20,
+            Self::Homes => 22,
         }
     }
 }

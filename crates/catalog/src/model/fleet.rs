@@ -13,9 +13,9 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// when all members have recorded the level that it needs ([`crate::Action::level`]).
 ///
 /// The two builds of version 0.1.0 have the levels 17 and 18. Version 0.2.0 has level 19, 0.3.0 has level 20, and 0.4.0
-/// has level 21. The next new command needs level 22. [`crate::upgrade`] has the oldest level that may run beside this
+/// has level 21. Level 22 is not released yet. [`crate::upgrade`] has the oldest level that may run beside this
 /// build, and [`crate::Feature`] has the earlier levels that the replay of an old log depends on.
-pub const LEVEL: u32 = 21;
+pub const LEVEL: u32 = 22;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -1,4 +1,6 @@
 //! Catalog format 18, which is the derived encoding of the model as version 0.3.0 had it.
+//!
+//! Format 19 only appends fields to a link and to a mirror. The types that contain those are therefore generic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -37,21 +39,32 @@ use crate::writers::Writers;
 use crate::{PersistentMap, PersistentSet};
 use crate::{link_operation, model};
 
-type Mirrors = BTreeMap<Arc<str>, MirrorTopic>;
+/// A frozen layout of the model type `T`.
+pub(in crate::codec) trait Layout<T>: for<'a> From<&'a T> + Into<T> {}
 
-fn freeze(mirrors: &PersistentMap<Arc<str>, Arc<model::MirrorTopic>>) -> Mirrors {
+impl<T, L: for<'a> From<&'a T> + Into<T>> Layout<T> for L {}
+
+pub(in crate::codec) type Catalog = CatalogOf<Link<MirrorTopic>>;
+
+type Mirrors<M> = BTreeMap<Arc<str>, M>;
+
+fn freeze<M: Layout<model::MirrorTopic>>(
+    mirrors: &PersistentMap<Arc<str>, Arc<model::MirrorTopic>>,
+) -> Mirrors<M> {
     mirrors.iter().map(|(name, mirror)| (name.clone(), mirror.as_ref().into())).collect()
 }
 
-fn thaw(mirrors: Mirrors) -> PersistentMap<Arc<str>, Arc<model::MirrorTopic>> {
+fn thaw<M: Layout<model::MirrorTopic>>(
+    mirrors: Mirrors<M>,
+) -> PersistentMap<Arc<str>, Arc<model::MirrorTopic>> {
     mirrors.into_iter().map(|(name, mirror)| (name, Arc::new(mirror.into()))).collect()
 }
 
 #[derive(Serialize, Deserialize)]
-pub(in crate::codec) struct Catalog {
+pub(in crate::codec) struct CatalogOf<L> {
     nodes: BTreeMap<NodeId, Node>,
     clusters: BTreeMap<Arc<str>, Arc<Cluster>>,
-    links: BTreeMap<LinkId, Link>,
+    links: BTreeMap<LinkId, L>,
     fleet: Fleet,
     deleted_mirrors: BTreeMap<LinkId, Arc<PersistentSet<Arc<str>>>>,
     acls: BTreeMap<LinkId, Arc<AclRecord>>,
@@ -67,7 +80,7 @@ pub(in crate::codec) struct Catalog {
     read_only: ReadOnlyDenies,
 }
 
-impl From<&model::Catalog> for Catalog {
+impl<L: Layout<model::Link>> From<&model::Catalog> for CatalogOf<L> {
     fn from(new: &model::Catalog) -> Self {
         Self {
             nodes: new.nodes.clone(),
@@ -90,8 +103,8 @@ impl From<&model::Catalog> for Catalog {
     }
 }
 
-impl From<Catalog> for model::Catalog {
-    fn from(old: Catalog) -> Self {
+impl<L: Layout<model::Link>> From<CatalogOf<L>> for model::Catalog {
+    fn from(old: CatalogOf<L>) -> Self {
         Self {
             nodes: old.nodes,
             clusters: old.clusters,
@@ -115,7 +128,7 @@ impl From<Catalog> for model::Catalog {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Link {
+pub(in crate::codec) struct Link<M> {
     id: LinkId,
     name: Arc<str>,
     destination: Arc<str>,
@@ -123,21 +136,21 @@ struct Link {
     source_cluster_id: Arc<str>,
     destination_cluster_id: Arc<str>,
     configs: BTreeMap<String, String>,
-    mirrors: Mirrors,
+    mirrors: Mirrors<M>,
     has_used_filler_records: bool,
     risks: Risks,
-    operations: Operations,
+    operations: Operations<M>,
     cuts: LinkCuts,
     schemas: SchemaSync,
     schema_scope: SchemaScope,
     manager: LinkManager,
-    kept_copies: Mirrors,
+    kept_copies: Mirrors<M>,
     deleted_mirror_ids: PersistentMap<Arc<str>, TopicId>,
     is_preparing: bool,
     ownership: LinkOwnership,
 }
 
-impl From<&model::Link> for Link {
+impl<M: Layout<model::MirrorTopic>> From<&model::Link> for Link<M> {
     fn from(new: &model::Link) -> Self {
         Self {
             id: new.id.clone(),
@@ -163,8 +176,8 @@ impl From<&model::Link> for Link {
     }
 }
 
-impl From<Link> for model::Link {
-    fn from(old: Link) -> Self {
+impl<M: Layout<model::MirrorTopic>> From<Link<M>> for model::Link {
+    fn from(old: Link<M>) -> Self {
         Self {
             id: old.id,
             name: old.name,
@@ -191,7 +204,7 @@ impl From<Link> for model::Link {
 }
 
 #[derive(Serialize, Deserialize)]
-struct MirrorTopic {
+pub(in crate::codec) struct MirrorTopic {
     name: Arc<str>,
     source_topic: Arc<str>,
     source_topic_id: TopicId,
@@ -288,13 +301,13 @@ impl From<MirrorTopic> for model::MirrorTopic {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Operations {
+struct Operations<M> {
     number: u64,
-    latest: Option<LinkOperation>,
+    latest: Option<LinkOperation<M>>,
     has_ended_auto_create: bool,
 }
 
-impl From<&link_operation::Operations> for Operations {
+impl<M: Layout<model::MirrorTopic>> From<&link_operation::Operations> for Operations<M> {
     fn from(new: &link_operation::Operations) -> Self {
         Self {
             number: new.number,
@@ -304,8 +317,8 @@ impl From<&link_operation::Operations> for Operations {
     }
 }
 
-impl From<Operations> for link_operation::Operations {
-    fn from(old: Operations) -> Self {
+impl<M: Layout<model::MirrorTopic>> From<Operations<M>> for link_operation::Operations {
+    fn from(old: Operations<M>) -> Self {
         Self {
             number: old.number,
             latest: old.latest.map(|latest| Arc::new(latest.into())),
@@ -315,12 +328,12 @@ impl From<Operations> for link_operation::Operations {
 }
 
 #[derive(Serialize, Deserialize)]
-struct LinkOperation {
+struct LinkOperation<M> {
     kind: OperationKind,
     phase: Phase,
     started_at_ms: i64,
     back: Option<LinkId>,
-    topics: BTreeMap<Arc<str>, OperationTopic>,
+    topics: BTreeMap<Arc<str>, OperationTopic<M>>,
     unmirrored: Names,
     may_miss_topics: bool,
     had_ended_auto_create: bool,
@@ -329,7 +342,7 @@ struct LinkOperation {
     is_wave: bool,
 }
 
-impl From<&link_operation::LinkOperation> for LinkOperation {
+impl<M: Layout<model::MirrorTopic>> From<&link_operation::LinkOperation> for LinkOperation<M> {
     fn from(new: &link_operation::LinkOperation) -> Self {
         Self {
             kind: new.kind,
@@ -347,8 +360,8 @@ impl From<&link_operation::LinkOperation> for LinkOperation {
     }
 }
 
-impl From<LinkOperation> for link_operation::LinkOperation {
-    fn from(old: LinkOperation) -> Self {
+impl<M: Layout<model::MirrorTopic>> From<LinkOperation<M>> for link_operation::LinkOperation {
+    fn from(old: LinkOperation<M>) -> Self {
         Self {
             kind: old.kind,
             phase: old.phase,
@@ -366,26 +379,26 @@ impl From<LinkOperation> for link_operation::LinkOperation {
 }
 
 #[derive(Serialize, Deserialize)]
-struct OperationTopic {
+struct OperationTopic<M> {
     source_topic: Arc<str>,
     failback: Option<TopicFailback>,
     state: TopicState,
-    promoted: Option<MirrorTopic>,
+    promoted: Option<M>,
 }
 
-impl From<&link_operation::OperationTopic> for OperationTopic {
+impl<M: Layout<model::MirrorTopic>> From<&link_operation::OperationTopic> for OperationTopic<M> {
     fn from(new: &link_operation::OperationTopic) -> Self {
         Self {
             source_topic: new.source_topic.clone(),
             failback: new.failback.clone(),
             state: new.state.clone(),
-            promoted: new.promoted.as_deref().map(MirrorTopic::from),
+            promoted: new.promoted.as_deref().map(M::from),
         }
     }
 }
 
-impl From<OperationTopic> for link_operation::OperationTopic {
-    fn from(old: OperationTopic) -> Self {
+impl<M: Layout<model::MirrorTopic>> From<OperationTopic<M>> for link_operation::OperationTopic {
+    fn from(old: OperationTopic<M>) -> Self {
         Self {
             source_topic: old.source_topic,
             failback: old.failback,

@@ -51,6 +51,7 @@ use crate::schema_scope::{ContextIds, SchemaScope};
 use crate::schemas::{ConflictKind, SchemaConflict, SchemaPhase, SchemaReport, SchemaSync};
 use crate::secret_keys::SecretKey;
 use crate::stop::{Stop, StopKind, StoppedPartition};
+use crate::stop_offsets::{StopOffset, StopOffsets, TopicOffsets};
 use crate::topic_checks::{TopicCheck, TopicFacts, TopicLayout};
 use crate::unfinished::{
     Owed, OwedConfig, OwedConfigs, OwedOffset, OwedOffsets, Unfinished, UnfinishedStop, UnfinishedStops,
@@ -259,4 +260,10 @@ pin! {
     UnfinishedStop { topic_id: TopicId, has_stopped: bool, revision: u64, steps: Unfinished }
     UnfinishedStops { topics: PersistentMap<Arc<str>, Arc<UnfinishedStop>>, bytes: usize, last_revision: u64 }
     UnpreparedPartition { partition: u32, broker: i32, offset: i64 }
+}
+
+// Format 19 and command level 21 share these types with the model.
+pin! {
+    StopOffset { offset: i64, metadata: String }
+    TopicOffsets { topic: Arc<str>, producer: ProducerIdentity, groups: StopOffsets }
 }

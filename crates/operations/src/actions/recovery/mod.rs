@@ -53,12 +53,6 @@ pub fn recover<'a>(
         let applied = api.catalog();
         let catalog = &applied.catalog;
         let destination = find_cluster(catalog, cluster)?;
-        // Every node decodes the record, which can have this build's format.
-        if catalog.level() < catalog::fleet::LEVEL {
-            return Err(ApiError::conflict(
-                "a node runs an older version; finish the upgrade of all nodes first",
-            ));
-        }
         let records = Records::at(api, destination)?;
         let id = records.find(catalog, &body.link).await?;
         let found = records.require(&id).await?;

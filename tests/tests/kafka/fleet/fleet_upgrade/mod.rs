@@ -23,7 +23,7 @@ use tests::wait_until;
 /// Lists the released binaries, separated as in `PATH`.
 const OLDER_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 /// The command level of the build under test.
-const LEVEL: u32 = 21;
+const LEVEL: u32 = 22;
 /// The command level of the previous release, which is the only one that runs beside this build.
 const PREVIOUS_LEVEL: u32 = 21;
 /// The command level of the first release.
