@@ -30,6 +30,8 @@ pub struct AccessFindings {
     pub unchecked: Vec<String>,
     /// The source's ACLs that reach beyond the link's prefix.
     pub beyond_prefix: Vec<String>,
+    /// The source's patterns that also open topics of the destination.
+    pub opened_topics: Vec<String>,
 }
 
 impl AccessFindings {
@@ -81,6 +83,7 @@ impl AccessFindings {
             .chain(&self.not_copied)
             .chain(&self.unchecked)
             .chain(&self.beyond_prefix)
+            .chain(&self.opened_topics)
             .cloned();
         self.grants_message().into_iter().chain(problems).collect()
     }

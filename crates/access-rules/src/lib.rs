@@ -3,6 +3,8 @@
 //!
 //! Each module imports only from those below it. A test checks this.
 //!
+//! - `way_back` describes what a reverse link carries and what it leaves.
+//! - `inventory` keeps the list of what a destination has of its own.
 //! - `after_move` predicts how a stop changes each user's access.
 //! - `stop` decides which ACLs a stop writes.
 //! - `patterns` decides when a prefixed or wildcard write grant arrives or is withdrawn.
@@ -15,6 +17,8 @@
 //! - `link` plans one round of a whole link.
 //! - `meaning` adapts a plan to what each ACL means at the destination.
 //! - `plan` decides what to create, delete and record.
+//! - `own_topics` finds the destination's own topics.
+//! - `homes` finds the ACLs that must not travel on.
 //! - `power` describes the ACLs that reach beyond a link's prefix.
 //! - `findings` describes the differences in access that remain.
 //! - `upstream` gives a copy of a copy the ACLs of its origin.
@@ -41,10 +45,13 @@ pub mod findings;
 #[doc(hidden)]
 pub mod fixture;
 pub mod grants;
+pub mod homes;
+pub mod inventory;
 pub mod link;
 pub mod meaning;
 pub mod mirrors;
 pub mod other_links;
+pub mod own_topics;
 pub mod patterns;
 pub mod placeholder;
 pub mod plan;
@@ -59,4 +66,5 @@ pub mod staging;
 pub mod stop;
 pub mod upstream;
 pub mod visibility;
+pub mod way_back;
 pub mod write_block;

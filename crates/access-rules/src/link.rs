@@ -10,10 +10,12 @@ use kafka::authorizer::Authorizer;
 
 use crate::findings::Holds;
 use crate::grants::is_literal_for;
+use crate::homes::Homes;
 use crate::meaning::holds::overrides;
 use crate::meaning::{AccessFacts, AccessInput};
 use crate::mirrors::DestinationMirrors;
-use crate::other_links::{acls_from_destination, read_only_denies, written_by_others};
+use crate::other_links::{read_only_denies, written_by_others};
+use crate::own_topics::OwnTopicInput;
 use crate::placeholder::is_placeholder;
 use crate::plan::{AclPlan, AclPlanInput};
 use crate::record;
@@ -43,13 +45,20 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
     let hidden = read_only_denies(catalog, &link.destination_cluster_id, None);
     let visible = (!hidden.is_empty()).then(|| &lists.destination.acls - &hidden);
     let OriginAcls { acls: at_source, expanded } = origin_acls(catalog, link, &lists.source.acls);
+    let renamed = &settings.prefix.at_destination(&at_source);
+    let at_destination = visible.as_ref().unwrap_or(&lists.destination.acls);
+    let recorded = &record::recorded(catalog, &link.id);
+    let (read, own_principals) = (&lists.facts.topics, &lists.own_principals);
+    let own_topics =
+        OwnTopicInput { catalog, link, read, at_source: renamed, at_destination, recorded, own_principals };
     let sync = AclPlanInput {
-        at_source: &settings.prefix.at_destination(&at_source),
-        at_destination: visible.as_ref().unwrap_or(&lists.destination.acls),
-        recorded: &record::recorded(catalog, &link.id),
+        at_source: renamed,
+        at_destination,
+        recorded,
         settings,
-        own_principals: &lists.own_principals,
-        from_destination: &acls_from_destination(catalog, link),
+        own_principals,
+        homes: &Homes::of(catalog, link, settings, renamed),
+        own_topics: &own_topics.find(),
         written_by_others: &written_by_others(catalog, link),
         mirrors: &DestinationMirrors::of(catalog, link),
         held: &Holds::new(),

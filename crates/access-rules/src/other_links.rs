@@ -7,32 +7,7 @@ use catalog::write_blocks::{BlockState, blocking_acl};
 use catalog::{Catalog, Link};
 use kafka::api::acls::Acl;
 
-use crate::prefix::ResourcePrefixes;
 use crate::record::{self, from_binding};
-
-/// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
-/// destination form. These ACLs originate from the destination. The source's write blocks count among them.
-pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {
-    let known = catalog
-        .routes()
-        .opposite(link)
-        .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
-        .chain(own_denies(catalog, &link.source_cluster_id))
-        .collect();
-    ResourcePrefixes::of(&link.configs).at_destination(&known)
-}
-
-/// Works like [`acls_from_destination`], but may leave out the ACLs that do not apply to the topic.
-pub fn topic_acls_from_destination(catalog: &Catalog, link: &Link, topic: &str) -> BTreeSet<Acl> {
-    let prefixes = ResourcePrefixes::of(&link.configs);
-    let Some(topic) = prefixes.topic_at_source(topic) else { return acls_from_destination(catalog, link) };
-    let known = catalog
-        .routes()
-        .opposite(link)
-        .flat_map(|other| record::recorded_for(catalog, &other.id, topic).into_keys())
-        .chain(own_denies_of(catalog, &link.source_cluster_id, topic));
-    prefixes.at_destination(&known.collect())
-}
 
 /// Returns the ACLs that other links wrote at the destination.
 pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<Acl> {

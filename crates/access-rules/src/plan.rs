@@ -12,7 +12,9 @@ use settings::link_keys;
 use crate::deny_overlap::MissingDenies;
 use crate::findings::{AccessFindings, Holds};
 use crate::grants::{applying_to, grants_write_by_pattern, narrowed};
+use crate::homes::{self, Homes};
 use crate::mirrors::DestinationMirrors;
+use crate::own_topics::{self, EarlierCopy, OwnTopics};
 use crate::placeholder::is_placeholder;
 use crate::power;
 use crate::record::RecordedAcls;
@@ -32,9 +34,8 @@ pub struct AclPlanInput<'a> {
     pub settings: &'a AclSettings,
     /// Lockstep's own principals in both clusters, including those of the destination's other links.
     pub own_principals: &'a BTreeSet<String>,
-    /// The ACLs that a link in the opposite direction copied to the source. They originate from this
-    /// destination.
-    pub from_destination: &'a BTreeSet<Acl>,
+    pub homes: &'a Homes,
+    pub own_topics: &'a OwnTopics,
     /// The ACLs that other links wrote at the destination.
     pub written_by_others: &'a BTreeSet<Acl>,
     pub mirrors: &'a DestinationMirrors,
@@ -82,6 +83,10 @@ enum DesiredState {
     Skipped(String),
     /// The ACL would give power over the destination.
     Barred,
+    /// The ACL would open a topic that is the destination's own.
+    OnOwnTopic(EarlierCopy),
+    /// The ACL goes round a ring that has links of another fleet.
+    Circling,
     /// The source does not have the ACL, or the sync does not select it.
     Absent,
 }
@@ -103,6 +108,8 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
             DesiredState::Absent if restricting.contains(acl) => plan.skip(input, acl, NOT_SELECTED.into()),
             DesiredState::Absent => plan.remove(input, acl),
             DesiredState::Barred => plan.bar(input, acl),
+            DesiredState::OnOwnTopic(earlier) => plan.keep_off_own_topic(input, acl, earlier),
+            DesiredState::Circling => drop(plan.errors.insert(acl.clone(), homes::CIRCLING.into())),
             DesiredState::Skipped(_) | DesiredState::Withheld(_) if input.is_created_pattern(acl) => {}
             DesiredState::Skipped(why) => plan.skip(input, acl, why),
             DesiredState::Withheld(why) => plan.withhold(input, acl, why),
@@ -140,10 +147,10 @@ impl AclPlanInput<'_> {
     fn with_guards(&self) -> BTreeSet<Acl> {
         let selected = self.at_source.iter().filter(|acl| self.is_selected(acl));
         let written = self.recorded.keys().filter(|acl| self.at_destination.contains(*acl));
-        let exported = self.from_destination.intersection(self.at_destination);
+        let exported = self.homes.not_carried.intersection(self.at_destination);
         // Two opposite links must not keep each other's guards alive.
         let originals =
-            self.at_source.iter().filter(|acl| !self.is_guard(acl) || !self.from_destination.contains(*acl));
+            self.at_source.iter().filter(|acl| !self.is_guard(acl) || !self.homes.not_carried.contains(*acl));
         selected
             .chain(written)
             .chain(exported)
@@ -166,13 +173,13 @@ impl AclPlanInput<'_> {
             || (self.mirrors.has_records && recovery_topics::is_guard(acl))
     }
 
-    /// Returns true unless the ACL is for one of Lockstep's principals or originates from this destination.
+    /// Returns true unless the ACL is for one of Lockstep's principals or must not travel on this link.
     pub fn is_syncable(&self, acl: &Acl) -> bool {
         // Each cluster with staging topics or records needs its own guards.
         let is_own_guard =
             self.is_guard(acl) && (self.at_source.contains(acl) || self.recorded.contains_key(acl));
         !self.own_principals.contains(&*acl.principal)
-            && (is_own_guard || !self.from_destination.contains(acl))
+            && (is_own_guard || !self.homes.not_carried.contains(acl))
     }
 
     /// Returns true if mode `mirror` deletes this destination ACL when the source does not have it.
@@ -237,7 +244,7 @@ impl AclPlanInput<'_> {
             DesiredState::Withheld(_) => true,
             // The pattern may still arrive.
             DesiredState::Skipped(_) => grants_write_by_pattern(acl),
-            DesiredState::Wanted | DesiredState::Barred | DesiredState::Absent => false,
+            _ => false,
         });
         withheld.flat_map(|acl| unmeant.limiting(acl)).collect()
     }
@@ -248,6 +255,12 @@ impl AclPlanInput<'_> {
         }
         if self.is_barred(acl) {
             return DesiredState::Barred;
+        }
+        if let Some(earlier) = self.own_topics.opened_by(acl).filter(|_| !self.settings.names(acl)) {
+            return DesiredState::OnOwnTopic(earlier);
+        }
+        if homes::is_circling(self.settings, acl) && !self.mirrors.contains(&acl.resource_name) {
+            return DesiredState::Circling;
         }
         if !is_bounded(acl) {
             return DesiredState::Skipped(format!("has a name of more than {ACL_NAME_BYTES_MAX} bytes"));
@@ -318,6 +331,22 @@ impl AclPlan {
             }
             (Some(_), _) => self.record(acl, None),
             (None, false) => drop(self.remarks.insert(acl.clone(), power::NOT_COPIED.into())),
+            (None, true) => {}
+        }
+    }
+
+    fn keep_off_own_topic(&mut self, input: AclPlanInput<'_>, acl: &Acl, earlier: EarlierCopy) {
+        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
+            (Some(AclState::Written), true) => match earlier {
+                EarlierCopy::Withdrawn => {
+                    self.delete(input, acl, "it opens a topic that is the destination's own")
+                }
+                EarlierCopy::Reported => drop(self.errors.insert(acl.clone(), own_topics::REPORTED.into())),
+                EarlierCopy::Kept => drop(self.remarks.insert(acl.clone(), own_topics::KEPT.into())),
+            },
+            (Some(AclState::Intended), true) => self.record(acl, Some(AclState::Written)),
+            (Some(_), _) => self.record(acl, None),
+            (None, false) => drop(self.remarks.insert(acl.clone(), own_topics::NOT_COPIED.into())),
             (None, true) => {}
         }
     }
@@ -396,6 +425,11 @@ impl AclPlan {
                 self.delete(input, acl, "its topic is a mirror");
             }
             (Some(_), true) if input.replaces_pattern(acl) => {}
+            (Some(AclState::Written), true)
+                if input.homes.detoured.contains(acl) && input.settings.selects(acl) =>
+            {
+                self.delete(input, acl, "it has come on a detour through other links");
+            }
             // An ACL that no longer matches the filters is left unchanged.
             (_, true) if !input.is_selected(acl) => {}
             (Some(AclState::Intended), true) if input.settings.mode != AclSyncMode::Mirror => {

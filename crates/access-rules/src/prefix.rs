@@ -25,7 +25,11 @@ impl ResourcePrefixes {
     }
 
     pub fn at_destination(&self, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        at_source.iter().map(|acl| renamed(acl, self.name_at_destination(acl))).collect()
+        at_source.iter().map(|acl| self.one_at_destination(acl)).collect()
+    }
+
+    pub fn one_at_destination(&self, acl: &Acl) -> Acl {
+        renamed(acl, self.name_at_destination(acl))
     }
 
     /// Returns the source's form of a destination ACL, or `None` if the ACL applies to topics or groups
@@ -65,6 +69,14 @@ impl ResourcePrefixes {
     /// destination shares with others.
     pub fn leaves_unchanged(&self, acl: &Acl) -> bool {
         !self.topics.is_empty() && self.prefix_for(acl.resource_type).is_empty()
+    }
+
+    /// Returns how often the name of a destination ACL contains the prefix that the link gives it.
+    pub fn repetitions(&self, acl: &Acl) -> usize {
+        match self.prefix_for(acl.resource_type) {
+            "" => 0,
+            prefix => acl.resource_name.matches(prefix).count(),
+        }
     }
 
     fn prefix_for(&self, resource_type: ResourceType) -> &str {

@@ -110,6 +110,11 @@ impl AclSettings {
             && !self.filters.includes_by_type(acl)
     }
 
+    /// Returns true if a filter asks for the ACL by its resource name.
+    pub fn names(&self, acl: &Acl) -> bool {
+        self.prefix.at_source(acl).is_some_and(|acl| self.filters.includes_by_name(&acl))
+    }
+
     /// Returns true if the source's form of a destination ACL matches the filters.
     pub fn selects(&self, acl: &Acl) -> bool {
         self.prefix.at_source(acl).is_some_and(|acl| self.filters.includes(&acl))

@@ -2,6 +2,8 @@
 //!
 //! The map stores nothing. Each question is answered from the catalog, in a time that grows with the number of links.
 
+mod homes;
+
 use std::sync::Arc;
 
 use crate::{Catalog, Link, MirrorStatus, MirrorTopic};

@@ -132,6 +132,12 @@ impl AclFilters {
         self.0.iter().any(|filter| filter.matches(acl))
     }
 
+    /// Returns true if a filter with the ACL's own resource name matches it.
+    pub fn includes_by_name(&self, acl: &Acl) -> bool {
+        let is_named = |filter: &Filter| filter.name.as_deref() == Some(&*acl.resource_name);
+        self.0.iter().any(|filter| is_named(filter) && filter.matches(acl))
+    }
+
     /// Returns true if a filter that names the ACL's resource type matches it.
     pub fn includes_by_type(&self, acl: &Acl) -> bool {
         self.0.iter().any(|filter| filter.resource_type.is_some() && filter.matches(acl))

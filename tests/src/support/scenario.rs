@@ -65,6 +65,8 @@ impl Scenario {
         match body(&scenario) {
             Ok(()) => scenario.passed = true,
             Err(error) => {
+                // A CI host may cut long output, so the cause also comes before the logs.
+                eprintln!("{name}: {error:#}");
                 drop(scenario);
                 // Formatting with `{error:?}` would bury the causes under a backtrace.
                 let reasons: Vec<String> = error.chain().map(ToString::to_string).collect();

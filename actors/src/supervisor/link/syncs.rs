@@ -20,6 +20,7 @@ use crate::lifecycle::stop::evidence::UpstreamWatch;
 use crate::lifecycle::stop::finish::StopFinisher;
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
 use crate::schemas::{self, SchemaTask};
+use crate::sync::acls::own_resources::OwnResourceWatch;
 use crate::sync::acls::read_only::task::ReadOnlyTask;
 use crate::sync::acls::task::AclTask;
 use crate::sync::context::LinkContext;
@@ -77,6 +78,7 @@ impl LinkContext {
             self.internal("TopicListProbe", |context| runner::run(context, ListProbe::new(List::Topics))),
             self.rounds(|_| ListProbe::new(List::Groups)),
             self.rounds(|_| UpstreamWatch),
+            self.rounds(|_| OwnResourceWatch::default()),
         ]
     }
 

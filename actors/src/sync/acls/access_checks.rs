@@ -57,7 +57,13 @@ impl AclSync {
         if !findings.is_open {
             not_copied.extend(findings.grants_message());
         }
-        found.extend(findings.unchecked.iter().map(|what| Problem::of_link(ProblemKind::Remark, what)));
+        found.extend(
+            findings
+                .unchecked
+                .iter()
+                .chain(&findings.opened_topics)
+                .map(|what| Problem::of_link(ProblemKind::Remark, what)),
+        );
         let risk = (!not_copied.is_empty()).then(|| ObservedRisk::new(not_copied.join("; ")));
         let outdated = findings.outdated.as_ref().map(ObservedRisk::new);
         let changes = vec![

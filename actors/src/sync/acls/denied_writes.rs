@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use access_rules::denied_writes::{BlanketDenies, has_risk};
-use access_rules::other_links::acls_from_destination;
+use access_rules::homes::Homes;
 use access_rules::record;
 use access_rules::scope::{Scope, Scopes};
 use access_rules::settings::AclSettings;
@@ -42,8 +42,8 @@ pub async fn forecast(
     let scopes = Scopes { source: scope.clone(), destination: scope };
     let snapshot = read_both(source, destination, &scopes, &BTreeSet::new(), 0).await.ok()?;
     let at_destination = &snapshot.lists.destination.acls;
-    let at_source =
-        &settings.prefix.at_destination(&snapshot.lists.source.acls) - &acls_from_destination(catalog, link);
+    let at_source = settings.prefix.at_destination(&snapshot.lists.source.acls);
+    let at_source = &at_source - &Homes::of(catalog, link, &settings, &at_source).not_carried;
     let recorded = record::recorded(catalog, &link.id);
     let coming = at_source
         .difference(at_destination)

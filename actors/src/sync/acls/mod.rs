@@ -20,6 +20,9 @@
 //! - `access_checks`: plans a round with those facts, and reports its findings.
 //! - `writer`: changes the destination's ACLs, and their record in the catalog.
 //! - `upcoming`: withholds write access to the topics that auto-create is about to mirror.
+//! - `own_topics`: reads whether a topic without a mirror has records, before a grant is copied onto it.
+//! - `own_resources`: keeps the link's list of what its destination has of its own.
+//! - [`way_back`]: describes the ACLs that a reverse link would carry and leave.
 //! - [`at_stop`]: writes the withheld ACLs when mirrors stop.
 //! - [`patterns`]: creates and withdraws the prefixed and wildcard grants of stopped topics.
 //! - `attempt`: sends the requests of those two modules.
@@ -38,6 +41,8 @@ mod authorizers;
 pub mod denied_writes;
 #[cfg(test)]
 mod fake_kafka;
+pub(crate) mod own_resources;
+mod own_topics;
 pub mod patterns;
 pub mod prerequisites;
 pub mod preview;
@@ -51,6 +56,7 @@ pub mod task;
 #[cfg(test)]
 mod tests;
 mod upcoming;
+pub mod way_back;
 pub mod write_block;
 mod writer;
 

@@ -19,7 +19,7 @@ use kafka::{Client, Connection, Error};
 use settings::link_keys;
 
 use super::authorizers::{Clusters, is_probe};
-use super::upcoming;
+use super::{own_topics, upcoming};
 use crate::sync::known_rules::LinkRules;
 use crate::sync::problems::{self, Request};
 use crate::sync::side::Side;
@@ -172,7 +172,15 @@ pub(super) async fn plan_with_local(
     lists: &mut AclLists,
 ) -> Result<AclPlan, Problem> {
     lists.facts.local.clear();
-    let draft = plan_link(catalog, link, settings, lists);
+    lists.facts.topics.clear();
+    let mut draft = plan_link(catalog, link, settings, lists);
+    let granted = Box::pin(own_topics::read_granted(clusters.destination, catalog, link, &draft)).await;
+    if let Ok(granted) = &granted
+        && !granted.topics.is_empty()
+    {
+        lists.facts.topics = granted.topics.clone();
+        draft = plan_link(catalog, link, settings, lists);
+    }
     let mirrors = DestinationMirrors::of(catalog, link);
     // The advice to grant Lockstep a pattern names the local resources that the grant would close.
     let advises_pattern = |kind| {
@@ -201,6 +209,7 @@ pub(super) async fn plan_with_local(
         plan.errors.extend(on_groups.into_iter().map(|acl| (acl, why.clone())));
     }
     upcoming::withhold(clusters, catalog, link, settings, &mut plan).await;
+    own_topics::postpone(catalog, link, &granted, &mut plan);
     Ok(plan)
 }
 

@@ -17,9 +17,10 @@ use kafka::authorizer::overlap;
 pub use self::compare::{AccessChange, CHANGES_MAX};
 use self::compare::{Move, Side};
 use crate::grants::{applying_to, grants_write, is_part_of, narrowed};
+use crate::homes::Homes;
 use crate::link::AclLists;
 use crate::mirrors::has_returning_clients;
-use crate::other_links::{acls_from_destination, own_denies, read_only_denies, written_by_others};
+use crate::other_links::{own_denies, read_only_denies, written_by_others};
 use crate::placeholder::is_placeholder;
 use crate::plan::AclPlan;
 use crate::settings::AclSettings;
@@ -63,8 +64,8 @@ pub fn predict(
     for deny in read_only_denies(catalog, &link.destination_cluster_id, None) {
         lists.destination.acls.remove(&deny);
     }
-    let mut copied =
-        &settings.prefix.at_destination(&lists.source.acls) - &acls_from_destination(catalog, link);
+    let at_source = settings.prefix.at_destination(&lists.source.acls);
+    let mut copied = &at_source - &Homes::of(catalog, link, settings, &at_source).not_carried;
     copied.retain(|acl| settings.selects(acl) && !lists.own_principals.contains(&*acl.principal));
     let is_return = mirrors.iter().any(|mirror| catalog.routes().leads_home(link, mirror));
     let exported = if is_return { exported(catalog, link, &lists.destination.acls) } else { BTreeSet::new() };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::MirrorTopic;
+use catalog::acls::AclState;
 use kafka::api::acls::Operation::{Alter, Read};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 use kafka::authorizer::inquiry::OPEN_KEY;
@@ -29,6 +30,7 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
     };
     add_holds(&mut found, input, held);
     found.beyond_prefix = beyond_prefix(input.sync);
+    found.opened_topics = opened_topics(input.sync, plan);
     found.not_copied.extend(unsynced_patterns(input.sync, plan));
     for (side, rules) in [("source", &input.facts.source), ("destination", &input.facts.destination)] {
         if let Some(class) = &rules.custom_class {
@@ -52,6 +54,13 @@ pub fn of(input: AccessInput<'_>, plan: &AclPlan, held: &Holds) -> AccessFinding
     add_closed_mirrors(&mut found, input, &destination);
     found.exposures.extend(admitted_readers(input, &destination, plan));
     found
+}
+
+fn opened_topics(sync: AclPlanInput<'_>, plan: &AclPlan) -> Vec<String> {
+    let written = sync.recorded.iter().filter(|(_, state)| **state == AclState::Written).map(|(acl, _)| acl);
+    let copied: BTreeSet<&Acl> =
+        written.chain(&plan.create).filter(|acl| !plan.delete.contains(*acl)).collect();
+    sync.own_topics.describe_patterns(copied.into_iter())
 }
 
 fn beyond_prefix(sync: AclPlanInput<'_>) -> Vec<String> {

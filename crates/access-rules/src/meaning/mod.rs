@@ -19,6 +19,7 @@ use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 use kafka::authorizer::{Authorizer, Requester, Resource, Rules, host};
 
 use crate::findings::{Hold, Holds};
+use crate::own_topics::ReadTopics;
 use crate::plan::{self, AclPlan, AclPlanInput};
 
 /// The inputs of a plan, and what is known of both authorizers.
@@ -117,6 +118,8 @@ pub struct AccessFacts {
     pub destination: Rules,
     /// The destination's topics and groups that Lockstep does not mirror. They are listed only if a plan depends on them.
     pub local: BTreeSet<Resource>,
+    /// The topics without a mirror whose offsets were read for this plan.
+    pub topics: ReadTopics,
     /// True if the ACL lists are not narrowed to the link's filters.
     pub has_all_acls: bool,
 }

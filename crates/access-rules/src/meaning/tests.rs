@@ -44,6 +44,7 @@ fn case(rules: Rules, at_source: &[&str], at_destination: &[&str]) -> Case {
         destination: rules,
         local: [topic("local")].into(),
         has_all_acls: true,
+        ..AccessFacts::default()
     };
     let own_principals = ["User:lockstep".to_owned()].into();
     let lists = AclLists {

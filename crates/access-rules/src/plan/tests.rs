@@ -88,7 +88,8 @@ impl World {
             settings,
             own_principals: own,
             held: &Holds::new(),
-            from_destination,
+            homes: &Homes { not_carried: from_destination.clone(), ..Homes::default() },
+            own_topics: &OwnTopics::default(),
             written_by_others,
             mirrors,
         })

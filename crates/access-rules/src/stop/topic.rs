@@ -18,7 +18,7 @@ use super::plan::StopPlanInput;
 use crate::denied_writes::BlanketDenies;
 use crate::deny_overlap::MissingDenies;
 use crate::grants::{applying_to, grants_write, grants_write_by_pattern, narrowed};
-use crate::other_links::{acls_from_destination, topic_acls_from_destination};
+use crate::homes::Homes;
 use crate::record::{self, RecordedAcls};
 use crate::settings::AclSettings;
 
@@ -42,7 +42,7 @@ impl<'a> SetInput<'a> {
             mirror,
             at_source: self.at_source.map(|all| applying_to(all, &mirror.name)),
             recorded: record::recorded_for(self.catalog, &self.link.id, &mirror.name),
-            from_destination: topic_acls_from_destination(self.catalog, self.link, &mirror.name),
+            homes: Homes::of_topic(self.catalog, self.link, self.settings, &mirror.name),
         }
     }
 }
@@ -61,7 +61,7 @@ pub struct TopicAcls<'a> {
     pub mirror: &'a MirrorTopic,
     at_source: Option<BTreeSet<Acl>>,
     pub recorded: RecordedAcls,
-    from_destination: BTreeSet<Acl>,
+    homes: Homes,
 }
 
 impl TopicAcls<'_> {
@@ -73,7 +73,7 @@ impl TopicAcls<'_> {
             recorded: &self.recorded,
             settings: self.input.settings,
             own_principals: self.input.own_principals,
-            from_destination: &self.from_destination,
+            from_destination: &self.homes.not_carried,
             is_former_source: self.input.catalog.routes().leads_home(self.input.link, self.mirror),
             unexpanded: &NONE,
         }
@@ -134,7 +134,9 @@ impl TopicAcls<'_> {
         }
         let mut outcome = TopicOutcome::default();
         if destination.is_listed {
-            for acl in plan.not_copied_back(&present) {
+            for acl in
+                plan.not_copied_back(&present).iter().filter(|acl| !self.homes.left_behind.contains(*acl))
+            {
                 remarks.push(format!(
                     "{acl} was not copied back, because this cluster has revoked the ACL that it came from; create it \
                      manually if clients need it"
@@ -191,7 +193,7 @@ impl SetInput<'_> {
             return BTreeSet::new();
         }
         let mut denies = match self.at_source {
-            Some(all) => all - &acls_from_destination(self.catalog, self.link),
+            Some(all) => all - &Homes::of(self.catalog, self.link, self.settings, all).not_carried,
             None => record::denies(self.catalog, &self.link.id),
         };
         denies.retain(|acl| {

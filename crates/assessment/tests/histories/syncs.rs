@@ -42,6 +42,7 @@ pub fn acl_lists(clusters: &Clusters, link: &Link) -> AclLists {
             destination: CLOSED,
             local: BTreeSet::new(),
             has_all_acls: true,
+            ..AccessFacts::default()
         },
     }
 }

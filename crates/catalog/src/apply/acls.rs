@@ -132,6 +132,7 @@ impl Catalog {
     /// Stores the record, or removes it if it is empty. A build that predates ACL records can read only a
     /// catalog without them.
     fn set_acls(&mut self, link: &LinkId, record: AclRecord) {
+        self.follow_acl_record(link, &record);
         match record.is_empty() {
             true => drop(self.acls.remove(link)),
             false => drop(self.acls.insert(link.clone(), Arc::new(record))),

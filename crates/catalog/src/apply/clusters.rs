@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::{ApplyResult, replace};
 use crate::command::{CommandError, Outcome};
+use crate::homes::LinkHomes;
 use crate::model::{Catalog, Cluster, Link, MirrorStatus};
 
 impl Catalog {
@@ -59,6 +60,7 @@ impl Catalog {
                 let idle = changed.link_mut(&link.id)?;
                 idle.destination_cluster_id = id.clone();
                 idle.kept_copies.clear();
+                idle.homes = LinkHomes { way_back: idle.homes.way_back.take(), ..LinkHomes::default() };
                 changed.acls.remove(&link.id);
                 changed.unfinished.remove(&link.id);
             } else if *link.source_cluster_id == *expected_id {

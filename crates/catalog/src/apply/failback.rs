@@ -223,6 +223,7 @@ impl Catalog {
             self.link_mut(&key.link)?.mirrors.remove(&key.topic);
         }
         self.exclude_from_auto_create(&of.link, stopped.source_topic.clone(), stopped.source_topic_id);
+        self.mark_way_back(&of.link, &key.link);
         self.create_mirror(new, at_ms)?;
         self.failback_schemas(&of, &key.link)?;
         let topic = self.existing_topic(topic_id, ends);

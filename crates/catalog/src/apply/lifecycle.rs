@@ -170,6 +170,7 @@ impl Catalog {
 
     pub(super) fn delete_mirror(&mut self, key: &MirrorKey) -> ApplyResult {
         if self.link_mut(&key.link)?.kept_copies.remove(&key.topic).is_some() {
+            self.remember_former_mirror(key);
             return Ok(Outcome::Done);
         }
         let mirror = self.mirror_mut(key)?;
@@ -204,6 +205,7 @@ impl Catalog {
         link.change_scope();
         self.restored_offsets.remove(key);
         self.forget_unfinished(key);
+        self.remember_former_mirror(key);
         if let Some(kind) = stopped {
             self.remember_stopped(key, kind);
         } else if is_pending_failback {

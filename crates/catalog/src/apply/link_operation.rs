@@ -341,6 +341,7 @@ impl Catalog {
                 "is the reverse link, and has a running operation: wait until it ends",
             ));
         }
+        self.mark_way_back(&link.id, &id);
         // The groups of an earlier migration have long moved.
         if back.mirrors.is_empty() {
             self.link_mut(&id)?.carried_groups = Default::default();
@@ -546,7 +547,7 @@ impl Catalog {
         self.link_mut(&link.id)?.operations.latest.as_mut().map(Arc::make_mut).ok_or_else(|| stale(link))
     }
 
-    fn link_before_change(&self, id: &LinkId) -> Result<Arc<Link>, CommandError> {
+    pub(super) fn link_before_change(&self, id: &LinkId) -> Result<Arc<Link>, CommandError> {
         self.links.get(id).cloned().ok_or_else(|| CommandError::not_found("link", &id.0))
     }
 }

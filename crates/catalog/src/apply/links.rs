@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{ApplyResult, fillers, replace};
 use crate::Feature;
 use crate::command::{CommandError, NewLink, Outcome};
+use crate::homes::LinkHomes;
 use crate::model::{Catalog, Cluster, Link, LinkId, MirrorStatus};
 
 impl Catalog {
@@ -69,6 +70,7 @@ impl Catalog {
             ownership: Default::default(),
             risks: Default::default(),
             carried_groups: Default::default(),
+            homes: LinkHomes { knows_all_mirrors: self.supports(Feature::Homes), ..LinkHomes::default() },
         };
         self.links.insert(new.id, Arc::new(link));
         Ok(Outcome::Done)
@@ -125,12 +127,13 @@ impl Catalog {
 
     pub(super) fn delete_link(&mut self, id: &LinkId) -> ApplyResult {
         let link = self.links.get(id).ok_or_else(|| CommandError::not_found("link", &id.0))?;
+        let link = link.clone();
         if link.is_taken() {
-            let link = link.clone();
             self.forget_taken_mirrors(&link)?;
         } else {
-            check_has_ended(link)?;
+            check_has_ended(&link)?;
         }
+        self.pass_on_homes(&link);
         self.links.remove(id);
         self.acls.remove(id);
         self.unfinished.remove(id);

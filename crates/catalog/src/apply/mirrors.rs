@@ -71,6 +71,7 @@ impl Catalog {
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
         self.forget_stopped(&new.mirror);
+        self.forget_own_topic(&new.mirror);
         self.forget_unfinished_of_topic(&new.mirror);
         self.unblock_destination(&new.mirror);
         Ok(Outcome::Done)

@@ -14,6 +14,7 @@ mod failback;
 mod fillers;
 mod first_copy;
 mod fleet;
+mod homes;
 mod invariants;
 mod lifecycle;
 mod link_operation;
@@ -246,6 +247,7 @@ impl Catalog {
                 self.recover_link(link, &record, ownership, cause)
             }
             Action::RecordStopOffsets { link, topics } => self.record_stop_offsets(&link, topics),
+            Action::RecordOwnResources { link, changes } => self.record_own_resources(&link, changes),
             Action::RecordTakeover { link, takeover } => self.record_takeover(&link, takeover),
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),

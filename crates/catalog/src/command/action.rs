@@ -591,6 +591,11 @@ pub enum Action {
         link: LinkId,
         topics: Vec<crate::stop_offsets::TopicOffsets>,
     },
+    /// Changes the list of what a link's destination has of its own. It does nothing while the link's clients are there.
+    RecordOwnResources {
+        link: LinkId,
+        changes: crate::homes::OwnChanges,
+    },
 }
 
 impl Action {

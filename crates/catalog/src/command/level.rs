@@ -1,18 +1,19 @@
 //! The command level that each action needs.
 
 use super::{Action, CommandError};
-use crate::Catalog;
 use crate::upgrade::OLDEST_PEER_LEVEL;
+use crate::{Catalog, Feature};
 
 impl Action {
     /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action, but at least [`OLDEST_PEER_LEVEL`].
     ///
     /// An action needs an arm here if the previous release cannot decode it or would misread it. The cause may be a new
     /// variant of `Action` or of a type inside it, or a new config key. The arm returns the level of a
-    /// [`Feature`](crate::Feature).
+    /// [`Feature`].
     pub fn level(&self) -> u32 {
         match self.inner() {
             Self::Batch { actions } => actions.iter().map(Self::level).fold(OLDEST_PEER_LEVEL, u32::max),
+            Self::RecordOwnResources { .. } => Feature::Homes.level(),
             _ => OLDEST_PEER_LEVEL,
         }
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::PersistentMap;
 use crate::stop::StopKind;
+use crate::{Link, PersistentMap};
 
 /// The maximum number of changes in one command.
 pub const ACL_CHANGES_MAX: usize = 1_000;
@@ -27,6 +27,7 @@ pub const LEVEL_19_MAX: usize = 20_000;
 
 /// The codes of the Kafka protocol.
 const TOPIC: i8 = 2;
+const GROUP: i8 = 3;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
@@ -94,6 +95,24 @@ impl AclBinding {
 
     pub fn is_bounded(&self) -> bool {
         [&self.resource_name, &self.principal, &self.host].iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
+    }
+
+    /// Returns the form that a link's ACL has at the link's source, or `None` if it is outside the link's prefix.
+    pub fn at_source_of(&self, link: &Link) -> Option<Self> {
+        let prefix = match self.resource_type {
+            TOPIC => link.prefix(),
+            GROUP => Link::group_prefix(&link.configs),
+            _ => "",
+        };
+        if prefix.is_empty() {
+            return Some(self.clone());
+        }
+        let (pattern_type, name) = match (self.pattern_type, self.resource_name.strip_prefix(prefix)?) {
+            (PREFIXED, "") => (LITERAL, "*"),
+            (_, "") => return None,
+            found => found,
+        };
+        Some(Self { pattern_type, resource_name: name.into(), ..self.clone() })
     }
 
     /// Returns true if the ACL is a literal ACL for exactly this topic.

@@ -3,6 +3,7 @@
 //! - [`fleet`]: members, certificate authorities, join tokens and handovers.
 //! - [`events`]: the history of changes, with their causes and initiators.
 //! - [`audit`]: the changes that callers of the API requested, and the attempts that the API refused.
+//! - [`homes`]: what a destination has of its own, and the routes of ACLs.
 //! - [`stop`]: promotion and failover.
 //! - [`stop_offsets`]: the committed offsets to which a revert returns groups.
 //! - [`unfinished`]: the ACLs, configs and offsets that a stop still owes its topic.
@@ -40,6 +41,7 @@ mod failure;
 pub mod fill;
 pub mod fillers;
 pub mod fleet;
+pub mod homes;
 mod ids;
 mod link;
 pub mod link_operation;

@@ -60,6 +60,7 @@ impl LinkRecord {
             manager: Default::default(),
             ownership: Default::default(),
             carried_groups: Default::default(),
+            homes: Default::default(),
             ..link.clone()
         };
         // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.

@@ -169,6 +169,13 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
         } else if let Some(why) = (!is_named).then(|| chain.obstacle(topic)).flatten() {
             let remark = format!("is not mirrored onwards: {why}");
             plan.remarks.insert(topic.as_str().into(), remark);
+        } else if !is_named && catalog.routes().stays_behind(link, topic) {
+            let remark = format!(
+                "stays in its cluster, which had it before the clients came; to mirror it, run 'lockstep mirror create \
+                 {topic} --link {}'",
+                link.name
+            );
+            plan.remarks.insert(topic.as_str().into(), remark);
         } else if catalog.skips_topic(link, topic, topic_id) {
             let remark =
                 "isn't mirrored again: its mirror was deleted; to mirror it, create the mirror manually";

@@ -134,6 +134,7 @@ pub(crate) fn submit<'a>(
         };
         let mut link = Link {
             carried_groups: Default::default(),
+            homes: Default::default(),
             id: new.id.clone(),
             name: new.name.clone(),
             destination: new.destination.clone(),

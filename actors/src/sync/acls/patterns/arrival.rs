@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use access_rules::deny_overlap::MissingDenies;
 use access_rules::grants::{Topics, covers_any, is_literal_for, matching};
+use access_rules::inventory::is_known_as_used;
 use access_rules::mirrors::DestinationMirrors;
 use access_rules::patterns::{Obstacle, Obstacles, PatternInput, closed_mirrors, risk, unwritten};
 use access_rules::scope::Scope;
@@ -263,7 +264,10 @@ impl Check<'_> {
         {
             // A reverse link's copy of the destination's own topic does not make that topic the source's.
             let own = names.iter().filter(|name| self.catalog.routes().reversal(self.link, name).is_none());
-            let at_source = own.map(|name| self.link.mirror_name(name).into()).collect();
+            // Neither does an equal name.
+            let renamed = own.map(|name| self.link.mirror_name(name));
+            let at_source =
+                renamed.filter(|name| !is_known_as_used(self.link, name)).map(Into::into).collect();
             obstacles = PatternInput { at_source: Some(&at_source), ..input }.obstacles(&missing);
         }
         Ok(Checked { connection, present, obstacles })

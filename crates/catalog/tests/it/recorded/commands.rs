@@ -331,6 +331,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecoverLink { link: events::LinkName { name: "l".into(), destination: "w".into() }, record: vec![1], ownership: Default::default() },
         Action::ReplaceCluster { name: "east".into(), expected_id: "old".into(), cluster_id: "new".into() },
         Action::RecordStopOffsets { link: LinkId("l".into()), topics: vec![stop_offsets::TopicOffsets { topic: "t".into(), producer: ProducerIdentity { producer_id: 2, producer_epoch: 3 }, groups: [("g".into(), [(1, stop_offsets::StopOffset { offset: 4, metadata: "m".into() })].into())].into() }] },
+        Action::RecordOwnResources { link: LinkId("l".into()), changes: catalog::homes::OwnChanges { topics: vec![("t".into(), Some(catalog::homes::OwnTopic::Used))], acls: Vec::new(), has_other_fleet: true } },
     ]
 }
 

@@ -42,6 +42,7 @@ pub struct FailbackFacts<'a> {
     pub back: Arc<Link>,
     pub is_back_new: bool,
     pub schema_warnings: Vec<String>,
+    pub way_back_warnings: Vec<String>,
     pub mirrors: Vec<MirrorFacts<'a>>,
     /// Only a failback of a link that has auto-create and no prefix looks for new topics.
     pub new_topics: Option<NewTopicFacts>,

@@ -12,9 +12,8 @@ use settings::tool_topics;
 
 use crate::api::Api;
 use crate::api::preflight::{CHECK_TIMEOUT, either_cluster_of, within};
-use crate::views::link_operation::source_name;
 
-/// Only the topics that a failback would copy are named, because the destination can have any number of its own.
+/// Only the selected topics that are new since the stop are named.
 pub(super) async fn warning(api: &Api, catalog: &Catalog, link: &Link) -> Option<String> {
     // The stop has ended the link's auto-create, so only its configs count.
     let filters = filters_of(&Link { configs: link.configs.clone(), ..Link::default() })?;
@@ -32,14 +31,13 @@ pub(super) async fn warning(api: &Api, catalog: &Catalog, link: &Link) -> Option
     names.retain(|name| {
         let is_copy = link.kept_copies.contains_key(name.as_str())
             || catalog.routes().mirrors_at(&link.destination_cluster_id, name).next().is_some();
-        filters.includes(name) && tool_topics::owner(name).is_none() && !is_copy
+        let was_there = link.homes.own.as_ref().is_some_and(|own| own.topics.contains_key(name.as_str()));
+        filters.includes(name) && tool_topics::owner(name).is_none() && !is_copy && !was_there
     });
     (!names.is_empty()).then(|| {
         format!(
-            "only '{destination}' has {}, which the revert keeps and a later failback copies to '{}'; delete what a \
-             drill has created",
+            "only '{destination}' has {}, which the revert keeps as that cluster's own; delete what a drill has created",
             text::named("topic", names.iter(), REVIEW_NAMES_MAX),
-            source_name(catalog, link)
         )
     })
 }

@@ -6,6 +6,7 @@
 //! - `whole_link` fails back every topic of a link, after the write block of `block`. `revert` does the same in the
 //!   original direction. Both get each topic's outcome from `topics`.
 //! - `mirrors` fails back single mirrors, for [`reverse`] and for `restore`. `restore` also exports what it would delete.
+//! - `way_back` says what the reverse link carries besides the mirrors, and what it leaves.
 //! - `needs` checks the grants and settings for the method of each topic.
 //! - `reverse_link` chooses or creates the link in the opposite direction, and `reverse_syncs` derives its configs.
 
@@ -23,6 +24,7 @@ pub mod revert;
 #[cfg(test)]
 pub(super) mod tests;
 pub(super) mod topics;
+mod way_back;
 pub mod whole_link;
 
 use api_model::AlterMirrors;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::facts::{FailbackFacts, FailbackScope, MirrorFacts, NewTopicFacts, WriteAccess};
 use super::needs::{self, Swaps};
-use super::reverse_link;
+use super::{reverse_link, way_back};
 use crate::actions::{read_only, rebuilt_cluster, schema_sync};
 use crate::api::Api;
 use crate::error::{ApiError, ApiResult};
@@ -38,6 +38,10 @@ where
         let link = scope.link;
         let is_back_new = matches!(back, ReverseLink::New(_));
         let (mut catalog, back) = reverse_link::with_link(&api.catalog().catalog, back)?;
+        if scope.kind != OperationKind::Revert {
+            catalog.mark_way_back(&link.id, &back.id);
+        }
+        let back = catalog.links[&back.id].clone();
         if let Err(error) = api.prepare_destination(&back).await {
             return Err(explain_outage(api, link, error.into()).await);
         }
@@ -76,6 +80,7 @@ where
             back: back.clone(),
             is_back_new,
             schema_warnings,
+            way_back_warnings: way_back::warnings(api, &catalog, scope, &back).await,
             mirrors,
             new_topics,
             writers_warning: None,

@@ -31,6 +31,7 @@ pub fn add_to(plan: &mut OperationPlan, mut facts: FailbackFacts<'_>) -> Vec<Pla
     }
     needs_check::add_to(plan, &facts.needs);
     plan.warnings.append(&mut facts.schema_warnings);
+    plan.warnings.append(&mut facts.way_back_warnings);
     let mirrors = mem::take(&mut facts.mirrors);
     let new_topics = facts.new_topics.take();
     let mut topics =

@@ -52,6 +52,10 @@ impl Clusters {
         &self.0["west"]
     }
 
+    pub fn named(&self, name: &str) -> &TestCluster {
+        &self.0[name]
+    }
+
     /// Returns a dialer whose connections are not counted, for the data plane.
     pub fn uncounted(&self) -> Self {
         let uncounted =

@@ -18,6 +18,7 @@ mod events;
 mod failback;
 mod gap_samples;
 mod group_offsets;
+mod homes;
 mod lacks;
 mod link_clients;
 mod link_deletion;

@@ -90,6 +90,7 @@ pub fn facts<'a>(
         back,
         is_back_new,
         schema_warnings: Vec::new(),
+        way_back_warnings: Vec::new(),
         new_topics: None,
         writers_warning: None,
         read_only_warnings: Vec::new(),

@@ -1,0 +1,146 @@
+//! Finds the source's ACLs that a link must not copy, because of where they have their home (ADR 32).
+//!
+//! - An ACL never returns to a cluster that it came through.
+//! - A link leaves an ACL to a neighbour that brings it from nearer its home.
+//! - A way back leaves what its source had before the clients came.
+
+use std::collections::BTreeSet;
+
+use catalog::acls::{AclBinding, AclState};
+use catalog::homes::OwnAcl;
+use catalog::{Catalog, Link};
+use kafka::api::acls::Acl;
+
+use crate::grants::{has_same_resource, is_literal_for, range_starts};
+use crate::other_links::{own_denies, own_denies_of};
+use crate::prefix::ResourcePrefixes;
+use crate::record::{self, RecordedAcls, binding, from_binding};
+use crate::settings::AclSettings;
+
+/// A name that has got a link's prefix more often than this has passed the link again. The first repetition may be chance.
+const PREFIX_REPETITIONS_MAX: usize = 2;
+
+pub const CIRCLING: &str = "is not copied, because its name shows that it has passed this link before: links of another \
+     fleet lead back to this link's source. Narrow acl.filters on one link of that ring, and delete the copies";
+
+/// All ACLs are in their destination form.
+#[derive(Default)]
+pub struct Homes {
+    /// The ACLs that the link takes for no part of its source's rules. It copies none, and none holds an ALLOW back.
+    pub not_carried: BTreeSet<Acl>,
+    /// The part of `not_carried` that has reached the source on a detour through a third cluster. The link withdraws its
+    /// earlier copies, because they would keep each other alive after a revocation.
+    pub detoured: BTreeSet<Acl>,
+    /// The part of `not_carried` that a way back leaves at its source.
+    pub left_behind: BTreeSet<Acl>,
+}
+
+impl Homes {
+    /// `at_source` are the source's ACLs in their destination form.
+    pub fn of(catalog: &Catalog, link: &Link, settings: &AclSettings, at_source: &BTreeSet<Acl>) -> Self {
+        let mut homes = Self::of_records(catalog, link, |other| record::recorded(catalog, &other.id));
+        homes.add_denies(link, own_denies(catalog, &link.source_cluster_id).collect());
+        homes.add_left_behind(catalog, link, settings, at_source.iter().cloned());
+        homes
+    }
+
+    /// Works like [`Self::of`], but may leave out the ACLs that do not apply to this mirror topic.
+    pub fn of_topic(catalog: &Catalog, link: &Link, settings: &AclSettings, topic: &str) -> Self {
+        let Some(topic) = settings.prefix.topic_at_source(topic) else {
+            return Self::of(catalog, link, settings, &BTreeSet::new());
+        };
+        let mut homes =
+            Self::of_records(catalog, link, |other| record::recorded_for(catalog, &other.id, topic));
+        homes.add_denies(link, own_denies_of(catalog, &link.source_cluster_id, topic));
+        let mut candidates = BTreeSet::new();
+        if let Some(before) = catalog.routes().left_behind(link) {
+            for first in range_starts(topic) {
+                let rest = before.acls.range(binding(&first)..).filter_map(|(acl, _)| from_binding(acl));
+                candidates.extend(rest.take_while(|acl| has_same_resource(acl, &first)));
+            }
+            for other in catalog.routes().upstream(link) {
+                candidates.extend(record::recorded_for(catalog, &other.id, topic).into_keys());
+            }
+        }
+        homes.add_left_behind(
+            catalog,
+            link,
+            settings,
+            settings.prefix.at_destination(&candidates).into_iter(),
+        );
+        homes
+    }
+
+    fn of_records(catalog: &Catalog, link: &Link, recorded: impl Fn(&Link) -> RecordedAcls) -> Self {
+        let routes = catalog.routes();
+        let prefixes = ResourcePrefixes::of(&link.configs);
+        let mut homes = Self::default();
+        for arriving in routes.arriving_at(&link.source_cluster_id) {
+            let acls = recorded(arriving).into_keys();
+            if arriving.is_reverse_of(link) {
+                homes.not_carried.extend(acls.map(|acl| prefixes.one_at_destination(&acl)));
+                continue;
+            }
+            for acl in acls {
+                let copy = prefixes.one_at_destination(&acl);
+                let earlier = routes.acl_route(arriving, &binding(&acl));
+                let has_passed =
+                    |cluster: &str| *arriving.source_cluster_id == *cluster || earlier.contains(cluster);
+                // A mirror under a new name needs its grants, wherever the topic once was.
+                let is_for_new_name = !link.prefix().is_empty() && names_a_mirror(link, &copy);
+                let returns = has_passed(&link.destination_cluster_id) && !is_for_new_name;
+                let is_second_copy = routes.neighbours(link).any(|other| {
+                    has_passed(&other.source_cluster_id)
+                        && record::state(catalog, &other.id, &binding(&copy)) == Some(AclState::Written)
+                }) && !names_a_mirror(link, &copy);
+                if returns || is_second_copy {
+                    homes.detoured.insert(copy.clone());
+                    homes.not_carried.insert(copy);
+                }
+            }
+        }
+        homes
+    }
+
+    /// Adds the DENY ACLs with which Lockstep closes topics of the source.
+    fn add_denies(&mut self, link: &Link, denies: BTreeSet<Acl>) {
+        self.not_carried.extend(ResourcePrefixes::of(&link.configs).at_destination(&denies));
+    }
+
+    fn add_left_behind(
+        &mut self,
+        catalog: &Catalog,
+        link: &Link,
+        settings: &AclSettings,
+        candidates: impl Iterator<Item = Acl>,
+    ) {
+        let routes = catalog.routes();
+        let Some(before) = routes.left_behind(link) else { return };
+        let was_there = |acl: &AclBinding| {
+            before.acls.get(acl) == Some(&OwnAcl::OnlyHere)
+                || routes.upstream(link).any(|other| record::state(catalog, &other.id, acl).is_some())
+        };
+        for acl in candidates.filter(|acl| !self.not_carried.contains(acl) && !settings.names(acl)) {
+            let Some(original) = settings.prefix.at_source(&acl) else { continue };
+            let topic = &original.resource_name;
+            // The ACLs of a topic go where the topic goes, also if an operator has mirrored it by hand.
+            let stays = match is_literal_for(&original, topic) && routes.stays_behind(link, topic) {
+                true => !link.mirrors.contains_key(&acl.resource_name),
+                false => was_there(&binding(&original)),
+            };
+            if stays && record::state(catalog, &link.id, &binding(&acl)).is_none() {
+                self.left_behind.insert(acl);
+            }
+        }
+        self.not_carried.extend(self.left_behind.iter().cloned());
+    }
+}
+
+fn names_a_mirror(link: &Link, acl: &Acl) -> bool {
+    is_literal_for(acl, &acl.resource_name) && link.mirrors.contains_key(&acl.resource_name)
+}
+
+/// Returns true if the name of a destination ACL shows that it circles among links that this fleet does not know.
+pub fn is_circling(settings: &AclSettings, acl: &Acl) -> bool {
+    settings.prefix.repetitions(acl) > PREFIX_REPETITIONS_MAX
+}

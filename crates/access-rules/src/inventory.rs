@@ -1,0 +1,109 @@
+//! Turns a reading of the destination into changes of the link's list of its own topics and ACLs (ADR 32).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::homes::{OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, OwnTopic};
+use catalog::ownership::RECORD_PREFIX;
+use catalog::{Action, Catalog, Feature, Link, LinkId, PersistentMap};
+use kafka::api::acls::Acl;
+use settings::link_keys::AUTO_CREATE_ENABLE;
+
+use crate::grants::is_lockstep_topic;
+use crate::other_links::own_denies;
+use crate::own_topics::ReadTopics;
+use crate::prefix::ResourcePrefixes;
+use crate::record::{self, binding};
+use crate::settings::AclSettings;
+
+/// What the link's clusters have. The catalog that judges it must be at least as new, because a link records a mirror or an
+/// ACL before it creates one.
+#[derive(Default)]
+pub struct Reading {
+    /// The destination's topics, without those of the brokers themselves.
+    pub topics: ReadTopics,
+    /// The destination's ACLs. They are empty if the link syncs none.
+    pub acls: BTreeSet<Acl>,
+    /// The source's ACLs, if it has responded.
+    pub source_acls: Option<BTreeSet<Acl>>,
+}
+
+/// Returns true if the link needs a list, and may change it now.
+pub fn is_kept(catalog: &Catalog, link: &Link) -> bool {
+    let copies_new_things =
+        AUTO_CREATE_ENABLE.is_enabled(&link.configs) || AclSettings::of(&link.configs).is_some();
+    copies_new_things
+        && catalog.supports(Feature::Homes)
+        && !link.is_taken()
+        && !catalog.routes().has_moved_clients(link)
+}
+
+/// Returns true if a topic of the destination belongs in the link's list. The link has no business outside its prefix.
+pub fn is_listed(catalog: &Catalog, link: &Link, topic: &str) -> bool {
+    topic.starts_with(link.prefix()) && !is_lockstep_topic(topic) && !catalog.routes().was_mirror(link, topic)
+}
+
+/// Returns true if the link's list already says that the topic has records, so that no offsets need to be read.
+pub fn is_known_as_used(link: &Link, topic: &str) -> bool {
+    link.homes.own.as_ref().is_some_and(|own| own.topics.get(topic) == Some(&OwnTopic::Used))
+}
+
+impl Reading {
+    /// Returns the commands that bring the link's list up to date. An unchanged list needs none.
+    pub fn commands(&self, catalog: &Catalog, link: &Link) -> Vec<Action> {
+        let stored = link.homes.own.clone().unwrap_or_default();
+        let mut topics = self.topics.clone();
+        topics.retain(|topic, _| is_listed(catalog, link, topic));
+        let topics = differences(&stored.topics, topics);
+
+        let closing: BTreeSet<Acl> = own_denies(catalog, &link.destination_cluster_id).collect();
+        let at_source =
+            self.source_acls.as_ref().map(|acls| ResourcePrefixes::of(&link.configs).at_destination(acls));
+        let writers = Vec::from_iter(catalog.routes().arriving_at(&link.destination_cluster_id));
+        let mut acls = BTreeMap::new();
+        for acl in self.acls.difference(&closing) {
+            let key = binding(acl);
+            if !key.is_bounded()
+                || writers.iter().any(|other| record::state(catalog, &other.id, &key).is_some())
+            {
+                continue;
+            }
+            let state = match &at_source {
+                Some(at_source) if at_source.contains(acl) => OwnAcl::InBoth,
+                Some(_) => OwnAcl::OnlyHere,
+                None => stored.acls.get(&key).copied().unwrap_or(OwnAcl::OnlyHere),
+            };
+            acls.insert(key, state);
+        }
+        let acls = differences(&stored.acls, acls);
+
+        let has_other_fleet = self.has_other_fleet(catalog);
+        let is_new = link.homes.own.is_none() || has_other_fleet != stored.has_other_fleet;
+        let count = topics.len().max(acls.len()).div_ceil(OWN_CHANGES_MAX).max(usize::from(is_new));
+        let (mut topics, mut acls) = (topics.chunks(OWN_CHANGES_MAX), acls.chunks(OWN_CHANGES_MAX));
+        let command = |_| {
+            let topics = topics.next().unwrap_or_default().to_vec();
+            let acls = acls.next().unwrap_or_default().to_vec();
+            Action::RecordOwnResources {
+                link: link.id.clone(),
+                changes: OwnChanges { topics, acls, has_other_fleet },
+            }
+        };
+        (0..count).map(command).collect()
+    }
+
+    fn has_other_fleet(&self, catalog: &Catalog) -> bool {
+        let mut recorded_links = self.topics.keys().filter_map(|topic| topic.strip_prefix(RECORD_PREFIX));
+        recorded_links.any(|id| !catalog.links.contains_key(&LinkId(id.into())))
+    }
+}
+
+/// Returns the changes that lead from `stored` to as much of `wanted` as a list can hold. The removals come first.
+fn differences<K: Ord + Clone, V: Copy + Eq>(
+    stored: &PersistentMap<K, V>,
+    wanted: BTreeMap<K, V>,
+) -> Vec<(K, Option<V>)> {
+    let wanted: BTreeMap<K, V> = wanted.into_iter().take(OWN_MAX).collect();
+    let removed = stored.keys().filter(|key| !wanted.contains_key(key)).map(|key| (key.clone(), None));
+    let changed = wanted.iter().filter(|(key, value)| stored.get(*key) != Some(*value));
+    removed.chain(changed.map(|(key, value)| (key.clone(), Some(*value)))).collect()
+}

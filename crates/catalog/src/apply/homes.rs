@@ -1,0 +1,161 @@
+//! Keeps each link's [`LinkHomes`] in step with its readings, its ACL record and the other links.
+
+use std::sync::Arc;
+
+use super::ApplyResult;
+use crate::acls::{AclRecord, AclState};
+use crate::events::{EventKind, LinkChange, LinkName, TransitionCause};
+use crate::homes::{LinkHomes, OWN_CHANGES_MAX, OWN_MAX, OwnChanges, WayBack};
+use crate::{Catalog, CommandError, Feature, Link, LinkId, MirrorKey, Outcome, PersistentMap};
+
+impl Catalog {
+    pub(super) fn record_own_resources(&mut self, id: &LinkId, changes: OwnChanges) -> ApplyResult {
+        let link = self.link_before_change(id)?;
+        let OwnChanges { mut topics, mut acls, has_other_fleet } = changes;
+        if topics.len().max(acls.len()) > OWN_CHANGES_MAX {
+            let message = format!("the command has more than {OWN_CHANGES_MAX} changes");
+            return Err(CommandError::Invalid { field: "changes".into(), message });
+        }
+        // The reading may include what the moved clients have created.
+        if self.routes().has_moved_clients(&link) {
+            return Ok(Outcome::Unchanged);
+        }
+        topics.retain(|(topic, state)| state.is_none() || !link.mirrors.contains_key(topic));
+        acls.retain(|(acl, _)| acl.is_bounded());
+        let mut own = link.homes.own.clone().unwrap_or_default();
+        change_entries(&mut own.topics, topics);
+        change_entries(&mut own.acls, acls);
+        own.has_other_fleet = has_other_fleet;
+        if link.homes.own.as_ref() == Some(&own) {
+            return Ok(Outcome::Unchanged);
+        }
+        let has_whole_history = link.homes.own.is_none() && self.events_show_all_mirrors(&link);
+        let homes = &mut self.link_mut(id)?.homes;
+        homes.knows_all_mirrors |= has_whole_history;
+        homes.own = Some(own);
+        Ok(Outcome::Done)
+    }
+
+    /// Returns true if the events reach back to the creation of the link, and its destination has lost no link and no
+    /// mirror since. This is all that a link of an earlier release can know.
+    fn events_show_all_mirrors(&self, link: &Link) -> bool {
+        let name = LinkName::of(link);
+        for event in self.events.newest.iter().rev() {
+            match &event.kind {
+                EventKind::Link { link: created, change: LinkChange::Created } if *created == name => {
+                    return link.ownership.generation == 0;
+                }
+                EventKind::Link { link: deleted, change: LinkChange::Deleted }
+                    if deleted.destination == link.destination =>
+                {
+                    return false;
+                }
+                EventKind::Mirror { link: owner, change, .. }
+                    if owner.destination == link.destination
+                        && (change.to.is_none() || change.cause == TransitionCause::DeleteRequested) =>
+                {
+                    return false;
+                }
+                _ => {}
+            }
+        }
+        false
+    }
+
+    /// Notes that `back` takes the topics of `original` home. A plan calls this on its copy of the catalog.
+    pub fn mark_way_back(&mut self, original: &LinkId, back: &LinkId) {
+        let Some((original, back)) = self.links.get(original).zip(self.links.get(back)) else { return };
+        if self.supports(Feature::Homes) && self.routes().can_be_way_back(original, back) {
+            let (way_back, id) = (WayBack::Of(original.id.clone()), back.id.clone());
+            self.change_homes(&id, |homes| homes.way_back = Some(way_back));
+        }
+    }
+
+    pub(super) fn forget_own_topic(&mut self, key: &MirrorKey) {
+        let own = self.links.get(&key.link).and_then(|link| link.homes.own.as_ref());
+        if own.is_some_and(|own| own.topics.contains_key(&key.topic)) {
+            self.change_homes(&key.link, |homes| {
+                if let Some(own) = &mut homes.own {
+                    own.topics.remove(&key.topic);
+                }
+            });
+        }
+    }
+
+    /// Keeps the destination's links from taking the topic of a deleted mirror for the destination's own.
+    pub(super) fn remember_former_mirror(&mut self, key: &MirrorKey) {
+        let Some(link) = self.links.get(&key.link).filter(|_| self.supports(Feature::Homes)) else { return };
+        let has_written = |other: &&Link| {
+            let mut acls =
+                self.acls.get(&other.id).into_iter().flat_map(|record| record.literal_for(&key.topic));
+            acls.any(|(_, state)| *state != AclState::Withheld)
+        };
+        let writers = self.routes().arriving_at(&link.destination_cluster_id).filter(has_written);
+        for id in Vec::from_iter(writers.map(|other| other.id.clone())) {
+            self.change_homes(&id, |homes| {
+                homes.former_mirrors.insert(key.topic.clone());
+            });
+        }
+    }
+
+    /// Gives the remaining links what they must know of a link that is being deleted.
+    pub(super) fn pass_on_homes(&mut self, deleted: &Link) {
+        let record = self.acls.get(&deleted.id).cloned().unwrap_or_default();
+        for topic in deleted.mirrors.keys().chain(deleted.kept_copies.keys()).chain(record.stopped.keys()) {
+            self.remember_former_mirror(&deleted.key(topic));
+        }
+        let has_stopped = self.routes().has_stopped_mirror(deleted);
+        let way_back = Some(WayBack::Of(deleted.id.clone()));
+        for other in Vec::from_iter(self.links.values().cloned()) {
+            if other.homes.way_back == way_back {
+                let list = deleted.homes.own.clone();
+                self.change_homes(&other.id, |homes| homes.way_back = Some(WayBack::OfDeleted(list)));
+            }
+            // The moved clients may also use topics that never were mirrors.
+            if has_stopped && other.destination_cluster_id == deleted.destination_cluster_id {
+                self.change_homes(&other.id, |homes| homes.knows_all_mirrors = false);
+            }
+        }
+    }
+
+    /// Stores the routes of the ACLs that `record` adds to the link's, and forgets what belongs to those that it removes.
+    pub(super) fn follow_acl_record(&mut self, id: &LinkId, record: &AclRecord) {
+        let Some(link) = self.links.get(id).filter(|_| self.supports(Feature::Homes)) else { return };
+        let before = self.acls.get(id).cloned().unwrap_or_default();
+        let mut homes = link.homes.clone();
+        for change in record.acls.changes_since(&before.acls) {
+            let acl = change.key;
+            if change.before.is_none() {
+                let route = self.routes().acl_route(link, acl);
+                if !route.is_empty() {
+                    homes.acl_routes.insert(acl.clone(), route);
+                }
+            } else if change.after.is_none() {
+                homes.acl_routes.remove(acl);
+                if record.literal_for(&acl.resource_name).next().is_none() {
+                    homes.former_mirrors.remove(&acl.resource_name);
+                }
+            }
+        }
+        if homes != link.homes {
+            self.change_homes(id, |stored| *stored = homes);
+        }
+    }
+
+    fn change_homes(&mut self, id: &LinkId, change: impl FnOnce(&mut LinkHomes)) {
+        if let Some(link) = self.links.get_mut(id) {
+            change(&mut Arc::make_mut(link).homes);
+        }
+    }
+}
+
+/// A full list takes no new entry. The plan of a way back then names that entry among those that it carries.
+fn change_entries<K: Ord + Clone, V: Clone>(list: &mut PersistentMap<K, V>, changes: Vec<(K, Option<V>)>) {
+    for (key, value) in changes {
+        match value {
+            None => drop(list.remove(&key)),
+            Some(value) if list.len() < OWN_MAX || list.contains_key(&key) => drop(list.insert(key, value)),
+            Some(_) => {}
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! Says where a topic or an ACL has its home, and through which clusters an ACL has come.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::Routes;
+use crate::acls::AclBinding;
+use crate::homes::{OwnResources, WayBack};
+use crate::{Link, MirrorStatus};
+
+impl<'a> Routes<'a> {
+    /// Returns true while clients that have moved on this link may be working at its destination.
+    pub fn has_moved_clients(self, link: &Link) -> bool {
+        if link.mirrors.values().any(|mirror| mirror.status == MirrorStatus::Stopped || mirror.is_reverting) {
+            return true;
+        }
+        if !self.has_stopped_mirror(link) {
+            return false;
+        }
+        let mut theirs = self.opposite(link).flat_map(|other| other.mirrors.values());
+        link.mirrors.is_empty()
+            || theirs.any(|mirror| {
+                mirror.status != MirrorStatus::Stopped && self.has_left(link, &mirror.source_topic)
+            })
+    }
+
+    /// Returns true if a mirror of the link has stopped, and its topic has not become a mirror of this link again.
+    pub fn has_stopped_mirror(self, link: &Link) -> bool {
+        let record = self.catalog.acls.get(&link.id);
+        record.is_some_and(|record| !record.stopped.is_empty() || record.stopped_unnamed > 0)
+            || link.mirrors.values().any(|mirror| mirror.is_fenced())
+    }
+
+    /// Returns true if a topic of the link's destination is a mirror, or is known to have been one.
+    pub fn was_mirror(self, link: &Link, topic: &str) -> bool {
+        link.homes.former_mirrors.contains(topic)
+            || self.arriving_at(&link.destination_cluster_id).any(|other| {
+                other.mirrors.contains_key(topic)
+                    || other.kept_copies.contains_key(topic)
+                    || self.has_left(other, topic)
+            })
+    }
+
+    /// Returns true if `back` is not marked yet, and takes the topics of `original` towards their home.
+    pub(crate) fn can_be_way_back(self, original: &Link, back: &Link) -> bool {
+        let leaves_home = original.homes.way_back != Some(WayBack::Of(back.id.clone()));
+        let is_free = !matches!(back.homes.way_back, Some(WayBack::Of(_)));
+        // A link that mirrors or has moved topics of its own has a job besides the way back. Among two links of an earlier
+        // release, only the default name tells which is which.
+        let is_unused =
+            back.mirrors.is_empty() && back.operations.number == 0 && !self.has_stopped_mirror(back);
+        let has_default_name = *back.name == format!("{}-back", original.name);
+        leaves_home && is_free && (is_unused || has_default_name)
+    }
+
+    /// Returns what the source of a way back had before the clients came, if that was recorded.
+    pub fn left_behind(self, back: &'a Link) -> Option<&'a OwnResources> {
+        match back.homes.way_back.as_ref()? {
+            WayBack::Of(original) => self.catalog.links.get(original)?.homes.own.as_ref(),
+            WayBack::OfDeleted(list) => list.as_ref(),
+        }
+    }
+
+    /// Returns true if the link is a way back, and its source topic did not come with the clients and was not made since.
+    pub fn stays_behind(self, back: &'a Link, topic: &str) -> bool {
+        let Some(before) = self.left_behind(back) else { return false };
+        let is_of_third_cluster =
+            self.upstream(back).any(|other| other.mirrors.contains_key(topic) || self.has_left(other, topic));
+        let has_come =
+            self.opposite(back).any(|other| other.mirrors.contains_key(topic) || self.has_left(other, topic));
+        (before.topics.contains_key(topic) || is_of_third_cluster) && !has_come
+    }
+
+    /// Returns the Kafka cluster ids through which an ACL has come to the link's source. The ACL has its destination form.
+    pub fn acl_route(self, link: &Link, acl: &AclBinding) -> Arc<BTreeSet<Arc<str>>> {
+        if let Some(stored) = link.homes.acl_routes.get(acl) {
+            return stored.clone();
+        }
+        // A record of an earlier release has no routes, so the walk follows the records themselves.
+        let mut clusters = BTreeSet::new();
+        let mut open = vec![(link, acl.clone())];
+        let mut seen = BTreeSet::from([&link.id]);
+        while let Some((later, acl)) = open.pop() {
+            let Some(acl) = acl.at_source_of(later) else { continue };
+            for earlier in self.arriving_at(&later.source_cluster_id) {
+                let record = self.catalog.acls.get(&earlier.id);
+                if !record.is_some_and(|record| record.acls.contains_key(&acl)) || !seen.insert(&earlier.id) {
+                    continue;
+                }
+                clusters.insert(earlier.source_cluster_id.clone());
+                match earlier.homes.acl_routes.get(&acl) {
+                    Some(stored) => clusters.extend(stored.iter().cloned()),
+                    None => open.push((earlier, acl.clone())),
+                }
+            }
+        }
+        Arc::new(clusters)
+    }
+}

@@ -1,0 +1,288 @@
+//! Tests that each cluster keeps its own topics and ACLs, with the whole data plane between lived-in clusters.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use access_rules::fixture::acl;
+use catalog::ownership::RECORD_PREFIX;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::TestNode;
+use super::clusters::TestCluster;
+
+/// Every task has two rounds within this time, and a revocation passes three links.
+const SETTLED: Duration = Duration::from_secs(75);
+const OUT: &str = "clusters/west/links/east-west";
+const BACK: &str = "clusters/east/links/east-west-back";
+
+const EAST_WRITES_AUDIT: &str = "ALLOW User:east-app ALL TOPIC LITERAL audit *";
+const WEST_WRITES_AUDIT: &str = "ALLOW User:west-app WRITE TOPIC LITERAL audit *";
+const READS_ORDERS: &str = "ALLOW User:reader READ TOPIC LITERAL orders *";
+const OLD_DENY: &str = "DENY User:reader READ TOPIC LITERAL orders *";
+const JOINS: &str = "ALLOW User:reader READ GROUP LITERAL app *";
+
+fn stored(text: &str) -> broker::Acl {
+    let acl = acl(text);
+    broker::Acl {
+        resource_type: acl.resource_type.code(),
+        pattern_type: acl.pattern_type.code(),
+        resource_name: acl.resource_name.to_string(),
+        principal: acl.principal.to_string(),
+        host: acl.host.to_string(),
+        operation: acl.operation.code(),
+        permission: acl.permission.code(),
+    }
+}
+
+impl TestCluster {
+    fn grant(&self, texts: &[&str]) {
+        self.with(|state| state.acls.as_mut().unwrap().extend(texts.iter().map(|text| stored(text))));
+    }
+
+    fn revoke(&self, text: &str) {
+        assert!(self.with(|state| state.acls.as_mut().unwrap().remove(&stored(text))));
+    }
+
+    fn has_acl(&self, text: &str) -> bool {
+        self.with(|state| state.acls.as_ref().unwrap().contains(&stored(text)))
+    }
+
+    fn names_granted_to(&self, principal: &str) -> BTreeSet<String> {
+        self.with(|state| {
+            let own = state.acls.iter().flatten().filter(|acl| acl.principal == principal);
+            own.map(|acl| acl.resource_name.clone()).collect()
+        })
+    }
+}
+
+impl TestNode {
+    async fn lived_in(level: u32, clusters: &[&str]) -> Self {
+        let node = Self::start_at_level(level).await;
+        for name in clusters {
+            assert_eq!(node.create_cluster(name).await.status, 201);
+        }
+        node.east().add_topic("orders");
+        node.start_data_plane().await;
+        node
+    }
+
+    /// Both clusters have their own topic `audit`.
+    async fn with_namesakes(level: u32) -> Self {
+        let node = Self::lived_in(level, &["east", "west"]).await;
+        for (cluster, grant) in [(node.east(), EAST_WRITES_AUDIT), (node.west(), WEST_WRITES_AUDIT)] {
+            cluster.add_topic("audit");
+            cluster.grant(&[grant]);
+        }
+        node.east().grant(&[READS_ORDERS]);
+        node
+    }
+
+    /// Creates a link that syncs all ACLs, and mirrors these topics.
+    async fn link_up(
+        &self,
+        name: &str,
+        (source, destination): (&str, &str),
+        topics: &[&str],
+        configs: &[(&str, &str)],
+    ) {
+        let usual = [
+            ("source.cluster", source),
+            ("acl.sync.enable", "true"),
+            ("acl.filters", settings::acl_filters::EXAMPLE),
+        ];
+        let configs: std::collections::BTreeMap<_, _> = usual.iter().chain(configs).copied().collect();
+        let configs =
+            Vec::from_iter(configs.iter().map(|(name, value)| json!({"name": name, "value": value})));
+        let selection = if topics.is_empty() { json!({}) } else { json!({"topics": topics}) };
+        let path = format!("/kafka/v3/clusters/{destination}/links?link_name={name}");
+        let created = self.post(&path, json!({"configs": configs, "selection": selection})).await;
+        assert_eq!(created.status, 201, "{created:?}");
+    }
+
+    async fn link_east_west(&self, topics: &[&str]) {
+        self.link_up("east-west", ("east", "west"), topics, &[]).await;
+        sleep(SETTLED).await;
+    }
+
+    async fn tasks(&self) -> String {
+        self.get(&format!("/kafka/v3/{OUT}?include_tasks=true")).await.body["tasks"].to_string()
+    }
+
+    /// Runs an operation to its end, and returns its plan.
+    async fn operate(&self, link: &str, verb: &str, body: Value) -> String {
+        let path = format!("/lockstep/v1/{link}/operation");
+        let plan = self.post(&format!("{path}:{verb}?validate_only=true"), body.clone()).await.body;
+        let started = self.post(&format!("{path}:{verb}"), body).await;
+        assert!(started.status < 300, "{started:?}");
+        let row = self.wait_for(&path, |row| row["operation"]["state"] != "RUNNING").await;
+        assert_eq!(row["operation"]["state"], "DONE", "{row:#}");
+        plan.to_string()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_grant_is_copied_onto_a_topic_of_the_destination() {
+    // A fleet with a node of the previous release keeps no list.
+    for level in [catalog::fleet::LEVEL, catalog::upgrade::OLDEST_PEER_LEVEL] {
+        let node = TestNode::with_namesakes(level).await;
+        let reads_empty = "ALLOW User:reader READ TOPIC LITERAL prepared *";
+        node.west().add_empty_topic("prepared");
+        node.east().grant(&[reads_empty]);
+        node.link_east_west(&["orders"]).await;
+        assert!(!node.west().has_acl(EAST_WRITES_AUDIT));
+        assert!(node.west().has_acl(READS_ORDERS) && node.west().has_acl(reads_empty));
+        let tasks = node.tasks().await;
+        assert!(tasks.contains("the destination has its own topic of that name"), "{tasks}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_filter_that_names_a_topic_of_the_destination_copies_its_grants() {
+    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    let filters = r#"{"aclFilters":[{"resourceFilter":{"name":"audit"},"accessFilter":{}}]}"#;
+    node.link_up("east-west", ("east", "west"), &["orders"], &[("acl.filters", filters)]).await;
+    sleep(SETTLED).await;
+    assert!(node.west().has_acl(EAST_WRITES_AUDIT));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_names_a_pattern_that_opens_a_topic_of_the_destination() {
+    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    node.east().grant(&["ALLOW User:reader READ TOPIC LITERAL * *"]);
+    let body = json!({"configs": [{"name": "source.cluster", "value": "east"}], "selection": {"all": true}});
+    let plan =
+        node.post("/kafka/v3/clusters/west/links?link_name=east-west&validate_only=true", body).await.body;
+    assert!(
+        plan.to_string().contains("also opens topics that are the destination's own: 'audit'"),
+        "{plan:#}"
+    );
+}
+
+/// A link that syncs only ACLs makes the copy, which its first mirror turns into an earlier copy.
+#[tokio::test(start_paused = true)]
+async fn an_earlier_copy_is_withdrawn_only_if_the_topic_never_was_a_mirror() {
+    for has_other_fleet in [false, true] {
+        let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+        if has_other_fleet {
+            node.west().add_topic(&format!("{RECORD_PREFIX}unknown"));
+        }
+        node.link_east_west(&[]).await;
+        assert!(node.west().has_acl(EAST_WRITES_AUDIT));
+        node.create_mirror("orders").await;
+        sleep(SETTLED).await;
+        assert_eq!(node.west().has_acl(EAST_WRITES_AUDIT), has_other_fleet);
+        assert_eq!(
+            node.tasks().await.contains("cannot know that the topic never was a mirror"),
+            has_other_fleet
+        );
+        assert!(node.west().has_acl(WEST_WRITES_AUDIT));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_migrated_topic_keeps_its_grants_when_its_link_is_deleted() {
+    let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
+    node.east().add_topic("payments");
+    node.east().grant(&["ALLOW User:shop WRITE TOPIC LITERAL orders *"]);
+    node.link_up("first", ("east", "west"), &["orders"], &[]).await;
+    node.link_east_west(&["payments"]).await;
+    node.operate("clusters/west/links/first", "promote", json!({})).await;
+    assert!(node.delete("/kafka/v3/clusters/west/links/first").await.status < 300);
+    sleep(SETTLED).await;
+    assert!(node.west().has_acl(READS_ORDERS));
+    let link = node.get(&format!("/kafka/v3/{OUT}")).await.body;
+    assert_eq!(link["protection"]["level"], "PROTECTED", "{link:#}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_way_back_carries_only_what_is_new_since_the_stop() {
+    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let (east, west) = (node.east(), node.west());
+    east.grant(&[READS_ORDERS]);
+    node.link_east_west(&["*"]).await;
+    for trip in ["first", "second"] {
+        // No regular reading sees these before the failover.
+        let (own, new) = (format!("own-{trip}"), format!("new-{trip}"));
+        let [writes_own, writes_new] =
+            [&own, &new].map(|topic| format!("ALLOW User:app WRITE TOPIC LITERAL {topic} *"));
+        west.add_topic(&own);
+        west.grant(&[OLD_DENY, &writes_own]);
+        node.operate(OUT, "failover", json!({})).await;
+        west.add_topic(&new);
+        west.grant(&[&writes_new]);
+
+        let plan = node.operate(OUT, "failback", json!({"discard": true})).await;
+        let carried = format!("since the stop: {}", acl(&writes_new));
+        let left = format!(
+            "the topic stays in its cluster, which had it before the clients came; to mirror it, run 'lockstep mirror create {own}"
+        );
+        for text in [&carried, &left, "these ACLs stay on 'west'", &acl(OLD_DENY).to_string()] {
+            assert!(plan.contains(text), "{text} is missing in {plan}");
+        }
+        sleep(SETTLED).await;
+        let back = node.get(&format!("/kafka/v3/{BACK}")).await.body;
+        assert_eq!(back["protection"]["level"], "PROTECTED", "{back:#}");
+        node.operate(BACK, "promote", json!({"reverse": true})).await;
+        sleep(SETTLED).await;
+
+        assert!(east.topic_id(&new).is_some() && east.has_acl(&writes_new) && east.has_acl(READS_ORDERS));
+        assert!(east.topic_id(&own).is_none() && !east.has_acl(&writes_own) && !east.has_acl(OLD_DENY));
+        assert!(west.has_acl(&writes_own) && west.has_acl(OLD_DENY));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_way_back_outlasts_its_original() {
+    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    node.west().add_topic("own");
+    node.west().grant(&[OLD_DENY]);
+    node.link_east_west(&["*"]).await;
+    let plan = node.operate(OUT, "promote", json!({"reverse": true})).await;
+    assert!(plan.contains("'west' keeps its own topic 'own' to itself"), "{plan}");
+    assert!(node.delete(&format!("/kafka/v3/{OUT}")).await.status < 300);
+    sleep(SETTLED).await;
+    assert!(node.east().topic_id("own").is_none() && !node.east().has_acl(OLD_DENY));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_acl_returns_around_a_ring_or_a_mesh() {
+    let ring = [("east", "west"), ("west", "south"), ("south", "east")];
+    let mesh = [ring, ring.map(|(from, to)| (to, from))].concat();
+    for links in [&ring[..], &mesh] {
+        let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west", "south"]).await;
+        node.east().grant(&[READS_ORDERS, JOINS]);
+        for (from, to) in links {
+            let prefix = format!("{from}.");
+            node.link_up(&format!("{from}-{to}"), (from, to), &[], &[("cluster.link.prefix", &prefix)]).await;
+        }
+        sleep(SETTLED).await;
+        assert_eq!(node.east().names_granted_to("User:reader"), ["app", "orders"].map(String::from).into());
+        assert!(node.clusters.named("south").has_acl(JOINS));
+
+        node.east().revoke(JOINS);
+        for _ in 0..SETTLED.as_secs() {
+            sleep(Duration::from_secs(1)).await;
+            assert!(!node.east().has_acl(JOINS), "the revoked grant has returned");
+        }
+        assert!(!node.west().has_acl(JOINS) && !node.clusters.named("south").has_acl(JOINS));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ring_that_another_fleet_closes_stops_growing() {
+    let node = TestNode::lived_in(catalog::fleet::LEVEL, &["east", "west"]).await;
+    let other =
+        TestNode::start_beside(node.clusters.clone(), node.api.clock.clone(), catalog::fleet::LEVEL).await;
+    for name in ["east", "west"] {
+        assert_eq!(other.create_cluster(name).await.status, 201);
+    }
+    other.start_data_plane().await;
+    node.east().grant(&[READS_ORDERS]);
+    node.link_up("east-west", ("east", "west"), &[], &[("cluster.link.prefix", "east.")]).await;
+    other.link_up("west-east", ("west", "east"), &[], &[("cluster.link.prefix", "west.")]).await;
+    sleep(SETTLED).await;
+    assert_eq!(node.east().names_granted_to("User:reader").len(), 3);
+    let tasks = node.tasks().await;
+    assert!(tasks.contains("links of another fleet lead back"), "{tasks}");
+}
