@@ -45,7 +45,7 @@ impl fmt::Display for Obstacle {
             Self::Additive => write!(f, "{ACL_SYNC_MODE}=additive could not withdraw it from a later mirror"),
             Self::StagingTopic => f.write_str("it would open a staging topic"),
             Self::LocalTopic(topic) => {
-                write!(f, "it would open the destination's topic '{topic}', which the source lacks")
+                write!(f, "it would open the destination's own topic '{topic}'")
             }
             Self::UnknownTopic(topic) => {
                 write!(

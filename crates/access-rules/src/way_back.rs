@@ -46,7 +46,7 @@ impl AclCargo {
         if !self.carried.is_empty() {
             let acls = listed(&self.carried);
             lines.push(match self.has_record {
-                true => format!("'{to}' gets the ACLs that were made on '{from}' since the stop: {acls}"),
+                true => format!("'{to}' gets the ACLs that are new on '{from}': {acls}"),
                 false => format!(
                     "it is not recorded what '{from}' had before the stop, so '{to}' gets all its selected ACLs: {acls}; to \
                      leave some out, create the reverse link with narrower acl.filters"

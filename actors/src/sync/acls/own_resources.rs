@@ -30,6 +30,9 @@ use crate::sync::runner::{LinkTask, Schedule};
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The interval while the link has no list. A new link can fail over within seconds.
 const FIRST_INTERVAL: Duration = Duration::from_secs(5);
+/// A link with more mirrors than this collects changes of the catalog, because each look visits all of them.
+const FEW_MIRRORS: usize = 100;
+const COLLECTION_TIME: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 pub(crate) struct OwnResourceWatch {
@@ -68,6 +71,12 @@ impl LinkTask for OwnResourceWatch {
         } else {
             Schedule::Every(INTERVAL * context.clusters.size().factor())
         }
+    }
+
+    /// The last reading competes with the stop, so it starts at once. The stop of many mirrors takes long enough anyway.
+    fn collection_time(context: &LinkContext) -> Duration {
+        let has_many = context.applied_link().is_some_and(|link| link.mirrors.len() > FEW_MIRRORS);
+        if has_many { COLLECTION_TIME } else { Duration::ZERO }
     }
 
     async fn round(&mut self, context: &LinkContext, applied: &Applied, link: &Arc<Link>) -> Vec<Problem> {

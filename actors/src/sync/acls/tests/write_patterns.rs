@@ -84,7 +84,7 @@ async fn a_pattern_stays_expanded_while_it_would_open_a_topic_that_the_source_la
         world.destination.add_topics(&["organs"]);
         assert!(stop(&world, "orders", kind).await.expect("a risk").contains("topic 'organs'"));
         assert!(
-            world.round().await.remarks[&subject(&acl(PREFIX))].detail.contains("which the source lacks")
+            world.round().await.remarks[&subject(&acl(PREFIX))].detail.contains("destination's own topic")
         );
         assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED]));
         world.source.add_topics(&["organs"]);

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::TestNode;
-use super::clusters::TestCluster;
+use super::clusters::{Network, TestCluster};
 
 /// Every task has two rounds within this time, and a revocation passes three links.
 const SETTLED: Duration = Duration::from_secs(75);
@@ -202,18 +202,20 @@ async fn the_way_back_carries_only_what_is_new_since_the_stop() {
     east.grant(&[READS_ORDERS]);
     node.link_east_west(&["*"]).await;
     for trip in ["first", "second"] {
-        // No regular reading sees these before the failover.
+        east.set_network(Network::Refuses);
         let (own, new) = (format!("own-{trip}"), format!("new-{trip}"));
         let [writes_own, writes_new] =
             [&own, &new].map(|topic| format!("ALLOW User:app WRITE TOPIC LITERAL {topic} *"));
         west.add_topic(&own);
         west.grant(&[OLD_DENY, &writes_own]);
+        sleep(SETTLED).await;
         node.operate(OUT, "failover", json!({})).await;
+        east.set_network(Network::Open);
         west.add_topic(&new);
         west.grant(&[&writes_new]);
 
         let plan = node.operate(OUT, "failback", json!({"discard": true})).await;
-        let carried = format!("since the stop: {}", acl(&writes_new));
+        let carried = format!("new on 'west': {}", acl(&writes_new));
         let left = format!(
             "the topic stays in its cluster, which had it before the clients came; to mirror it, run 'lockstep mirror create {own}"
         );
@@ -238,11 +240,14 @@ async fn the_way_back_outlasts_its_original() {
     node.west().add_topic("own");
     node.west().grant(&[OLD_DENY]);
     node.link_east_west(&["*"]).await;
+    // Only the reading at the start of the stop finds this topic.
+    node.west().add_topic("recent");
     let plan = node.operate(OUT, "promote", json!({"reverse": true})).await;
     assert!(plan.contains("'west' keeps its own topic 'own' to itself"), "{plan}");
     assert!(node.delete(&format!("/kafka/v3/{OUT}")).await.status < 300);
     sleep(SETTLED).await;
     assert!(node.east().topic_id("own").is_none() && !node.east().has_acl(OLD_DENY));
+    assert!(node.east().topic_id("recent").is_none());
 }
 
 #[tokio::test(start_paused = true)]
