@@ -5,9 +5,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use kafka_protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
 use kafka_protocol::messages::{
-    DescribeShareGroupOffsetsRequest, GroupId, ShareGroupHeartbeatRequest, TopicName,
+    AlterShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequest, GroupId, ShareGroupHeartbeatRequest,
+    TopicName,
 };
 use test_client::BlockingConnection;
 use tests::kafka::artifacts::Artifacts;
@@ -52,6 +56,23 @@ pub fn wait_start(bootstrap: &str, group: &'static str, topic: &str, expected: i
         ensure!(found.map(|found| found.partitions[0].start_offset) == Some(expected), "{response:?}");
         Ok(())
     })
+}
+
+/// Stores the start offset of a group without members. A broker does not store it with every acknowledgement.
+pub fn store_start(bootstrap: &str, group: &'static str, topic: &'static str, offset: i64) -> Result<()> {
+    let partition = AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset);
+    let starts = AlterShareGroupOffsetsRequestTopic::default()
+        .with_topic_name(TopicName(topic.into()))
+        .with_partitions(vec![partition]);
+    let request = AlterShareGroupOffsetsRequest::default()
+        .with_group_id(GroupId(group.into()))
+        .with_topics(vec![starts]);
+    wait_until(&format!("the start of '{group}' is stored"), LIMIT, || {
+        let response = connect(bootstrap)?.call(0, &request)?;
+        ensure!(response.error_code == 0, "{response:?}");
+        Ok(())
+    })?;
+    wait_start(bootstrap, group, topic, offset)
 }
 
 /// Runs `body` while the group has a member that fetches nothing.

@@ -19,7 +19,7 @@ use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::support::scenario::Scenario;
 use tests::wait_until;
 
-use self::clients::{receives, wait_start, with_member};
+use self::clients::{receives, store_start, wait_start, with_member};
 use crate::lifecycle::way_back::{exits_with, has, run};
 
 const VERSION: &str = "4.4.0";
@@ -78,6 +78,8 @@ impl Sites {
     /// The link is paused meanwhile, because a pass that overlaps with a write may repeat the group's last records.
     fn add_jobs(&mut self, count: u32) -> Result<()> {
         self.run("link pause east-west")?;
+        // The pause does not end a pass that has begun.
+        wait_rounds(&self.link.node, LINK, Task::GroupOffsets, 0)?;
         write_keyed(&self.east, JOBS, 0, count)?;
         self.run("link resume east-west")?;
         self.link.settle(JOBS, LIMIT)
@@ -102,6 +104,8 @@ impl Sites {
 fn a_backlog_survives_a_drill_and_a_failover() {
     Scenario::share("share-failover", |scenario| {
         let mut sites = Sites::start(scenario)?;
+        // Lockstep may fall back to the stored start at any time, and this test allows no repeated record.
+        store_start(&sites.east, WORKERS, JOBS, 20)?;
         // This group starts at `latest`, and has acknowledged nothing.
         with_member(&sites.east, "idle", JOBS, || wait_start(&sites.east, "idle", JOBS, -1))?;
         sites.sync_groups()?;
