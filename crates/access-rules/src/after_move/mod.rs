@@ -35,6 +35,8 @@ pub struct Prediction {
     pub changes: Vec<AccessChange>,
     /// Names what a failover would miss without that round.
     pub failover_warning: Option<String>,
+    /// The source's patterns that also open topics of the destination.
+    pub opened_topics: Vec<String>,
 }
 
 /// Compares the access after the link's next round, whose `plan` follows from `lists`, and the stop of the mirrors.
@@ -78,7 +80,12 @@ pub fn predict(
         own_principals: &lists.own_principals,
         exported: &exported,
     };
-    Ok(Prediction { changes: planned_move.changes(), failover_warning: describe_pending(&plan) })
+    let failover_warning = describe_pending(&plan);
+    Ok(Prediction {
+        changes: planned_move.changes(),
+        failover_warning,
+        opened_topics: plan.findings.opened_topics,
+    })
 }
 
 fn describe_pending(plan: &AclPlan) -> Option<String> {

@@ -100,7 +100,11 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// Encodes the catalog. While a member cannot read [`CATALOG_VERSION`], this uses the format before it, provided that
 /// this format can represent the contents.
 pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
-    released::encode(catalog).unwrap_or_else(|| encode_as(CATALOG_VERSION, catalog))
+    released::encode(catalog).unwrap_or_else(|| encode_current_catalog(catalog))
+}
+
+pub(crate) fn encode_current_catalog(catalog: &Catalog) -> Vec<u8> {
+    encode_as(CATALOG_VERSION, catalog)
 }
 
 /// Encodes the fields that format 18 has, and leaves out all others.

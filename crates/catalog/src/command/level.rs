@@ -1,6 +1,7 @@
 //! The command level that each action needs.
 
 use super::{Action, CommandError};
+use crate::recovery::LinkRecord;
 use crate::upgrade::OLDEST_PEER_LEVEL;
 use crate::{Catalog, Feature};
 
@@ -14,6 +15,9 @@ impl Action {
         match self.inner() {
             Self::Batch { actions } => actions.iter().map(Self::level).fold(OLDEST_PEER_LEVEL, u32::max),
             Self::RecordOwnResources { .. } => Feature::Homes.level(),
+            Self::RecoverLink { record, .. } if LinkRecord::has_current_format(record) => {
+                Feature::Homes.level()
+            }
             _ => OLDEST_PEER_LEVEL,
         }
     }

@@ -65,6 +65,6 @@ pub struct OwnChanges {
 pub enum WayBack {
     /// The clients have left on this link, which has the list.
     Of(LinkId),
-    /// That link was deleted, and had this list.
+    /// That link was deleted or lost with its fleet, and had this list.
     OfDeleted(Option<OwnResources>),
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{COUNTER_MARGIN, LinkRecord};
 use crate::cuts::{LinkCuts, MirrorCut, STAGING_PREFIX, Verdict};
+use crate::homes::{LinkHomes, WayBack};
 use crate::link_operation::{Operations, Phase};
 use crate::risks::RiskKind;
 use crate::schemas::SchemaSync;
@@ -60,7 +61,7 @@ impl LinkRecord {
             manager: Default::default(),
             ownership: Default::default(),
             carried_groups: Default::default(),
-            homes: Default::default(),
+            homes: of_homes(catalog, link),
             ..link.clone()
         };
         // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.
@@ -77,6 +78,12 @@ impl LinkRecord {
         let rest = of_catalog(catalog, &recorded, keeps);
         Self { link: recorded, rest }
     }
+}
+
+/// A way back must go on leaving its source's own topics and ACLs. A new fleet can read the rest from the clusters.
+fn of_homes(catalog: &Catalog, link: &Link) -> LinkHomes {
+    let before = catalog.routes().left_behind(link).filter(|_| !link.mirrors.is_empty());
+    LinkHomes { way_back: before.map(|list| WayBack::OfDeleted(Some(list.clone()))), ..LinkHomes::default() }
 }
 
 /// No operation is recorded. It may have ended since, and the consent to its deletions must not come from a topic.

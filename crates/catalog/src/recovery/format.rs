@@ -1,5 +1,6 @@
 //! Encodes a record as [`MAGIC`], [`VERSION`] and one zstd frame with a checksum. The frame holds a catalog snapshot
-//! in format 18, so that version 0.3.0 can recover a link that sets no newer key.
+//! in format 18, so that version 0.3.0 can recover a link that sets no newer key. Only the record of a way back needs the
+//! current format, for the list of what that link leaves behind.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -39,13 +40,25 @@ impl LinkRecord {
         check::record(self).map_err(RecordError::Damaged)?;
         let mut catalog = self.rest.clone();
         catalog.links.insert(self.link.id.clone(), Arc::new(self.link.clone()));
-        let snapshot = codec::encode_catalog_18(&catalog);
+        let snapshot = match self.link.homes.way_back {
+            Some(_) => codec::encode_current_catalog(&catalog),
+            None => codec::encode_catalog_18(&catalog),
+        };
         check_snapshot(&snapshot)?;
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);
         bytes.extend(compress(&snapshot).map_err(damaged)?);
         check_size(&bytes, ENCODED_BYTES_MAX)?;
         Ok(bytes)
+    }
+
+    /// Returns true if these bytes hold a snapshot in a format that the previous release cannot read.
+    pub(crate) fn has_current_format(bytes: &[u8]) -> bool {
+        let Some([VERSION, frame @ ..]) = bytes.strip_prefix(MAGIC) else { return false };
+        let mut format = [0];
+        let read =
+            zstd::Decoder::with_buffer(frame).and_then(|mut snapshot| snapshot.read_exact(&mut format));
+        read.is_ok() && format == [codec::CATALOG_VERSION]
     }
 
     /// Decodes a record from outside. The caller must check its names and configs, whose rules the catalog lacks.

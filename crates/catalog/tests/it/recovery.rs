@@ -84,6 +84,18 @@ fn recovered(old: &Catalog) -> Catalog {
 }
 
 #[test]
+fn a_recovered_way_back_knows_what_it_leaves_behind() {
+    let mut old = old_fleet(&[]);
+    assert_eq!(recovery(&old, "west").level(), upgrade::OLDEST_PEER_LEVEL);
+    let before =
+        homes::OwnResources { topics: [("own".into(), homes::OwnTopic::Used)].into(), ..Default::default() };
+    link_mut(&mut old).homes.way_back = Some(homes::WayBack::OfDeleted(Some(before)));
+    assert_eq!(recovery(&old, "west").level(), Feature::Homes.level());
+    let new = recovered(&old);
+    assert!(new.routes().stays_behind(&new.links[&id()], "own"));
+}
+
+#[test]
 fn a_recovered_link_is_paused_and_has_what_its_failover_needs() {
     let mut old = old_fleet(&[(Link::READ_ONLY_KEY, "true")]);
     let writers = vec![DeniedWriter { topic: "orders".into(), principal: "User:local".into() }];

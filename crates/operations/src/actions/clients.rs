@@ -62,13 +62,13 @@ pub async fn before_stop(
     }
     let is_down = snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available)
         || running.iter().all(|mirror| snapshot.unreadable_sources.contains(&link.key(&mirror.name)));
-    let (comparison, failover_warning) = match is_down {
-        true => (not_compared("the source cannot be read"), None),
+    let (comparison, access_warnings) = match is_down {
+        true => (not_compared("the source cannot be read"), AccessWarnings::default()),
         false => compare(api, catalog, link, &running, stop_forecast::time_limit(kind)).await,
     };
-    let mut warnings = Vec::new();
+    let mut warnings = access_warnings.opened_topics;
     if kind == StopKind::FailOver {
-        warnings.extend(failover_warning);
+        warnings.extend(access_warnings.of_failover);
     }
     warnings.extend(view::warnings(&comparison));
     warnings.extend(unchecked_return(link, &running, &comparison));
@@ -98,17 +98,23 @@ fn unchecked_return(link: &Link, mirrors: &[&MirrorTopic], comparison: &ClientCo
     })
 }
 
-/// Also returns [`Prediction::failover_warning`].
+/// The parts of a [`Prediction`] that only a plan shows.
+#[derive(Default)]
+pub struct AccessWarnings {
+    of_failover: Option<String>,
+    opened_topics: Vec<String>,
+}
+
 pub fn compare<'a>(
     api: &'a Api,
     catalog: &'a Catalog,
     link: &'a Link,
     mirrors: &'a [&'a MirrorTopic],
     limit: Duration,
-) -> BoxFuture<'a, (ClientComparison, Option<String>)> {
+) -> BoxFuture<'a, (ClientComparison, AccessWarnings)> {
     Box::pin(async move {
         let Ok((source, destination)) = api.clients.both(catalog, link) else {
-            return (not_compared("a cluster's configs are invalid"), None);
+            return (not_compared("a cluster's configs are invalid"), AccessWarnings::default());
         };
         let bootstrap = destination.bootstrap();
         let tools = KafkaTools { cluster: &link.destination, bootstrap: Some(&bootstrap) };
@@ -127,13 +133,16 @@ pub fn compare<'a>(
             within(limit, Box::pin(clusters.group_configs())),
             access
         );
-        let failover_warning = access.iter().flatten().find_map(|found| found.failover_warning.clone());
+        let warnings = access.iter().flatten().next().map(|found| AccessWarnings {
+            of_failover: found.failover_warning.clone(),
+            opened_topics: found.opened_topics.clone(),
+        });
         let access =
             access.map(|found| (ACCESS, found.map(|found| differences::access(&found.changes, tools))));
         let configs = configs.transpose().map(|found| (GROUP_CONFIGS, found));
         (
             combine([(USERS, logins), (QUOTAS, quotas)].into_iter().chain(access).chain(configs)),
-            failover_warning,
+            warnings.unwrap_or_default(),
         )
     })
 }
