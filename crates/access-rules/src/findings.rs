@@ -30,7 +30,7 @@ pub struct AccessFindings {
     pub unchecked: Vec<String>,
     /// The source's ACLs that reach beyond the link's prefix.
     pub beyond_prefix: Vec<String>,
-    /// The source's patterns that also open topics of the destination.
+    /// The source's grants that also open topics or groups of the destination.
     pub opened_topics: Vec<String>,
 }
 

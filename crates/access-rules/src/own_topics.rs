@@ -9,7 +9,8 @@ use api_model::limits::EXAMPLES_MAX;
 use catalog::acls::AclState;
 use catalog::homes::OwnTopic;
 use catalog::{Catalog, Link};
-use kafka::api::acls::{Acl, Permission};
+use kafka::api::acls::{Acl, Permission, ResourceType};
+use kafka::authorizer::Resource;
 
 use crate::findings::named;
 use crate::grants::{Topics, applying_to, grants_write, is_literal_for, is_lockstep_topic, matching};
@@ -166,6 +167,37 @@ impl OwnTopics {
         }
         lines
     }
+}
+
+/// Describes the grants among `copied` that cover one of the destination's own groups. They are copied all the same, because
+/// the source's consumers need their group after a failover.
+pub fn describe_groups(copied: &BTreeSet<Acl>, own_groups: &BTreeSet<String>) -> Vec<String> {
+    let describe = |acl: &Acl| {
+        let from_first =
+            own_groups.range(Resource::of(acl).prefix().unwrap_or(&acl.resource_name).to_owned()..);
+        let covered = Vec::from_iter(
+            from_first.take_while(|group| acl.covers(group)).map(|group| format!("'{group}'")),
+        );
+        covered.first()?;
+        Some(format!(
+            "the source's {acl} also opens groups that the destination already has: {}; if they belong to other \
+             applications, rename them, or give the link's groups a prefix",
+            named(&covered)
+        ))
+    };
+    let mut all = copied.iter().filter(|acl| is_group_grant(acl)).filter_map(describe);
+    let mut lines = Vec::from_iter(all.by_ref().take(PATTERNS_NAMED_MAX));
+    let more = all.count();
+    if more > 0 {
+        lines.push(format!(
+            "{more} more of the source's grants also open groups that the destination already has"
+        ));
+    }
+    lines
+}
+
+pub fn is_group_grant(acl: &Acl) -> bool {
+    (acl.resource_type, acl.permission) == (ResourceType::Group, Permission::Allow)
 }
 
 /// Each of these patterns has a line in a plan.

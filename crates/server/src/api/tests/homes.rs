@@ -147,12 +147,17 @@ async fn a_filter_that_names_a_topic_of_the_destination_copies_its_grants() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_plan_names_a_pattern_that_opens_a_topic_of_the_destination() {
+async fn the_plan_names_the_grants_that_open_a_topic_or_a_group_of_the_destination() {
     let node = TestNode::with_namesakes(catalog::fleet::LEVEL).await;
-    node.east().grant(&["ALLOW User:reader READ TOPIC LITERAL * *"]);
+    node.east().grant(&["ALLOW User:reader READ TOPIC LITERAL * *", JOINS]);
+    node.west().commit("app", "audit", 0, 1);
     let body = json!({"configs": [{"name": "source.cluster", "value": "east"}], "selection": {"all": true}});
     let plan =
         node.post("/kafka/v3/clusters/west/links?link_name=east-west&validate_only=true", body).await.body;
+    assert!(
+        plan.to_string().contains("also opens groups that the destination already has: 'app'"),
+        "{plan:#}"
+    );
     assert!(
         plan.to_string().contains("also opens topics that are the destination's own: 'audit'"),
         "{plan:#}"
