@@ -327,6 +327,9 @@ impl Catalog {
             self.apply_part(Action::CreateLink(new), cause)?;
             // Auto-create would report each topic that the operation has not reached yet.
             self.link_mut(&id)?.operations.has_ended_auto_create = true;
+            self.begin_following(&id, link)?;
+        } else {
+            self.follow_for_trip(&id, link, cause.at_ms)?;
         }
         let back = self.link_before_change(&id)?;
         if !back.is_reverse_of(link) {

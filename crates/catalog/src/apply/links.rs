@@ -71,6 +71,8 @@ impl Catalog {
             risks: Default::default(),
             carried_groups: Default::default(),
             homes: LinkHomes { knows_all_mirrors: self.supports(Feature::Homes), ..LinkHomes::default() },
+            following: None,
+            abandoned_offsets: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
         Ok(Outcome::Done)

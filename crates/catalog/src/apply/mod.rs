@@ -14,6 +14,7 @@ mod failback;
 mod fillers;
 mod first_copy;
 mod fleet;
+mod following;
 mod homes;
 mod invariants;
 mod lifecycle;
@@ -138,7 +139,11 @@ impl Catalog {
                 self.create_link_both_ways(forward, reverse)
             }
             Action::AlterLinkConfigs { link: id, expected, configs } => {
-                self.alter_link_configs(id, expected, configs, at_ms)
+                self.alter_with_followers(id, expected, configs, at_ms)
+            }
+            Action::SetOwnKeys { link, keys } => self.set_own_keys(&link, keys),
+            Action::RecordAbandonedOffsets { link, found, forgotten } => {
+                Ok(self.link_mut(&link)?.record_abandoned(found, &forgotten, at_ms))
             }
             Action::DeleteLink { link } => self.delete_link(&link).inspect(|_| self.forget_unused_clusters()),
             Action::CreateMirror(mirror) => self.create_mirror(mirror, at_ms),

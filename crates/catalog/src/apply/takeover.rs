@@ -21,6 +21,7 @@ impl Catalog {
     pub(super) fn check_link_is_owned(&self, action: &Action) -> Result<(), CommandError> {
         let id = match action {
             Action::AlterLinkConfigs { link, .. }
+            | Action::SetOwnKeys { link, .. }
             | Action::RequestOperation { link, .. }
             | Action::RequestPreparation { link, .. }
             | Action::RetryUnfinished { link, .. }

@@ -596,6 +596,17 @@ pub enum Action {
         link: LinkId,
         changes: crate::homes::OwnChanges,
     },
+    /// Replaces the keys in which a reverse link does not follow its original. It changes no value.
+    SetOwnKeys {
+        link: LinkId,
+        keys: std::collections::BTreeSet<String>,
+    },
+    /// Begins and ends the waits after which the sync removes offsets that the source lacks.
+    RecordAbandonedOffsets {
+        link: LinkId,
+        found: Vec<crate::abandoned::GroupInTopic>,
+        forgotten: Vec<crate::abandoned::GroupInTopic>,
+    },
 }
 
 impl Action {

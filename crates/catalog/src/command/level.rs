@@ -18,6 +18,7 @@ impl Action {
             Self::RecoverLink { record, .. } if LinkRecord::has_current_format(record) => {
                 Feature::Homes.level()
             }
+            Self::SetOwnKeys { .. } | Self::RecordAbandonedOffsets { .. } => Feature::Homes.level(),
             _ => OLDEST_PEER_LEVEL,
         }
     }

@@ -42,6 +42,9 @@ pub struct Link {
     /// back to its source.
     pub carried_groups: crate::PersistentSet<Arc<str>>,
     pub homes: crate::homes::LinkHomes,
+    /// The stored relation of a reverse link to its original. [`crate::Catalog::original_of`] also knows older ones.
+    pub following: Option<crate::following::Following>,
+    pub abandoned_offsets: crate::abandoned::AbandonedOffsets,
 }
 
 impl Link {

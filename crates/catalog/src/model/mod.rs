@@ -8,6 +8,7 @@
 //! - [`stop_offsets`]: the committed offsets to which a revert returns groups.
 //! - [`unfinished`]: the ACLs, configs and offsets that a stop still owes its topic.
 //! - [`failback`], [`adoption`]: how a topic that already holds records becomes a mirror.
+//! - [`following`]: the configs that a reverse link takes from its original.
 //! - [`preparation`]: the new mirrors that wait for prepared directories on the brokers.
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
 //! - [`fillers`]: the filler records that the destination's log cleaner has yet to remove.
@@ -16,6 +17,7 @@
 //! - [`risks`]: what tasks have observed that weakens a link's protection.
 //! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
+//! - [`abandoned`]: the times since which a source has lacked synced offsets.
 //! - [`ordering`]: the mirrors for which group offsets wait.
 //! - [`cuts`]: the consistent cut on which a failover lands.
 //! - [`deleted_topics`]: the copies of the topics that a source has deleted.
@@ -28,6 +30,7 @@
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
 //! - [`persistent`]: the collections for everything that grows with the number of topics.
 
+pub mod abandoned;
 pub mod acls;
 pub mod adoption;
 pub mod audit;
@@ -41,6 +44,7 @@ mod failure;
 pub mod fill;
 pub mod fillers;
 pub mod fleet;
+pub mod following;
 pub mod homes;
 mod ids;
 mod link;

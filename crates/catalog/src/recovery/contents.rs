@@ -62,6 +62,8 @@ impl LinkRecord {
             ownership: Default::default(),
             carried_groups: Default::default(),
             homes: of_homes(catalog, link),
+            following: None,
+            abandoned_offsets: Default::default(),
             ..link.clone()
         };
         // The record holds no operation, so an unfinished revert is recorded as the stop that it would undo.

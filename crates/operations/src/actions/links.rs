@@ -135,6 +135,8 @@ pub(crate) fn submit<'a>(
         let mut link = Link {
             carried_groups: Default::default(),
             homes: Default::default(),
+            following: None,
+            abandoned_offsets: Default::default(),
             id: new.id.clone(),
             name: new.name.clone(),
             destination: new.destination.clone(),
