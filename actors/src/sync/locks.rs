@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use data_path::support::partition_locks::PartitionLocks;
+use offset_rules::arrivals::Arrivals;
 use offset_rules::ledger::Ledger;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
@@ -35,6 +36,7 @@ pub struct SyncLocks {
     pub(crate) authorizers: LinkRules,
     /// The remark about the share groups that the last round could not sync. A failover cannot ask the source.
     pub(crate) share_group_remark: Mutex<Option<String>>,
+    pub(crate) config_arrivals: Mutex<Arrivals>,
 }
 
 impl SyncLocks {
@@ -51,6 +53,7 @@ impl SyncLocks {
             ready_for_acls: ReadyMirrors::default(),
             authorizers: LinkRules::default(),
             share_group_remark: Mutex::default(),
+            config_arrivals: Mutex::default(),
         })
     }
 

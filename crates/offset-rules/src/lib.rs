@@ -4,12 +4,14 @@
 //! Each module imports only from those below it. A test checks this.
 //!
 //! - `share` turns the progress of share groups into positions.
+//! - `arrivals` spares the group configs that never were copies.
 //! - `coverage` finds the offsets of selected groups that no link syncs.
 //! - `revert` undoes the commits that groups have made since a stop.
 //! - `reset` makes a group follow the source again.
 //! - `late` brings a group forward after a promotion.
 //! - `owed` decides whether a stop may still commit a stored offset.
 //! - `restored` decides which offsets a restore keeps.
+//! - `expiry` removes the copies of offsets that the source has lacked for a month.
 //! - `removal` removes the copies of offsets that the source has deleted.
 //! - `back` copies clients' commits on a mirror to its source topic.
 //! - `follow` plans the commits of one group in a round or a stop.
@@ -22,8 +24,10 @@
 // The simulation runs this crate, so randomness and time must be injected.
 #![warn(clippy::disallowed_methods)]
 
+pub mod arrivals;
 pub mod back;
 pub mod coverage;
+pub mod expiry;
 pub mod follow;
 pub mod kept;
 pub mod late;

@@ -21,6 +21,11 @@ const OFFSET_RESET: Config = ("share.auto.offset.reset", "latest");
 /// These configs decide which records a group receives.
 const COPIED_CONFIGS: [Config; 2] = [OFFSET_RESET, ("share.isolation.level", "read_uncommitted")];
 
+/// Returns true if the group has a value other than the default in a config that Lockstep copies.
+pub fn has_copied_config(configs: &GroupConfigs) -> bool {
+    COPIED_CONFIGS.iter().any(|config| value(configs, *config) != config.1)
+}
+
 /// How far a group has come in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {

@@ -4,13 +4,24 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{ApiKey, DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use kafka_protocol::messages::{
+    ApiKey, DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+};
 use kafka_protocol::protocol::StrBytes;
 
 use super::alter_configs::INCREMENTAL_ALTER_CONFIGS;
 use super::topics::DESCRIBE_CONFIGS;
 use crate::error::{Error, ErrorCode};
-use crate::net::connection::{Connection, Gate};
+use crate::net::bounds_check::Field::{Array, I8, I16, I32, Str, Tags};
+use crate::net::connection::versions::api;
+use crate::net::connection::{Api, Connection, Gate};
+
+pub(crate) static LIST_CONFIG_RESOURCES: Api = api!(
+    ListConfigResources,
+    versions: [1],
+    flexible_from: 0,
+    response: &[I32, I16, Array(&[Str, I8, Tags]), Tags]
+);
 
 const GROUP_RESOURCE: i8 = 32;
 /// The source of a value that is set on the group itself.
@@ -26,6 +37,22 @@ pub fn are_offered(connection: &Connection) -> bool {
     let versions =
         connection.offered().and_then(|offered| offered.get(&(ApiKey::ConsumerGroupDescribe as i16)));
     versions.is_some_and(|(_, max)| *max >= 1)
+}
+
+/// Returns true from Kafka 4.1, where [`list`] works.
+pub fn can_be_listed(connection: &Connection) -> bool {
+    connection.version(&LIST_CONFIG_RESOURCES).is_ok()
+}
+
+/// Returns the ids that have group configs (KIP-1142), whether or not their groups exist.
+///
+/// # Errors
+/// Returns [`Error::Broker`] with `CLUSTER_AUTHORIZATION_FAILED` without DESCRIBE_CONFIGS on the cluster.
+pub async fn list(connection: &Connection) -> Result<Vec<String>, Error> {
+    let request = ListConfigResourcesRequest::default().with_resource_types(vec![GROUP_RESOURCE]);
+    let response = connection.call_for_list(&LIST_CONFIG_RESOURCES, &request).await?;
+    ErrorCode::check(response.error_code, LIST_CONFIG_RESOURCES.name)?;
+    Ok(response.config_resources.iter().map(|resource| resource.resource_name.to_string()).collect())
 }
 
 /// Returns the configs of each group, or `GROUP_AUTHORIZATION_FAILED` without DESCRIBE_CONFIGS on it.

@@ -51,12 +51,14 @@ const COMMIT_PARTITIONS_MAX: usize = 1_000;
 const COMMIT_METADATA_BYTES_MAX: usize = 256 * 1024;
 /// The generation id of a commit from a client that is not a member of the group.
 const NO_GENERATION: i32 = -1;
-/// The retention time of the offsets that Lockstep commits.
+/// The retention time of the offsets that Lockstep commits, which is ten years.
 ///
-/// By default, the offsets of a group without members expire after seven days (`offsets.retention.minutes`).
-/// If the group once had members, that time counts from when it became empty, regardless of later commits. An
-/// explicit retention time keeps the offsets available for a failover even in the third week of an outage.
-const RETENTION_MS: i64 = 30 * 24 * 3_600_000;
+/// Nothing renews an offset after a stop, and no shorter time lasts as long as a client's commit, which stays while its
+/// group keeps returning. The broker's own retention is no alternative. If the group once had members, it counts from
+/// when the group became empty, regardless of later commits.
+pub const RETENTION_MS: i64 = 3_650 * 24 * 3_600_000;
+/// The retention time of a commit that only removes offsets. The broker lists the group until it has passed.
+const REMOVAL_RETENTION_MS: i64 = 24 * 3_600_000;
 /// Commits carry no leader epoch, because the source's leader epochs are meaningless at the destination. A
 /// consumer then uses the offset without validating it.
 const NO_LEADER_EPOCH: i32 = -1;
@@ -356,10 +358,12 @@ pub async fn commit_batch(
     let topics = topics.into_iter().map(|(topic, partitions)| {
         OffsetCommitRequestTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
     });
+    let only_removes = offsets.values().all(|position| position.offset < 0);
+    let retention_ms = if only_removes { REMOVAL_RETENTION_MS } else { RETENTION_MS };
     let request = OffsetCommitRequest::default()
         .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_generation_id_or_member_epoch(NO_GENERATION)
-        .with_retention_time_ms(if commits_set_retention(connection) { RETENTION_MS } else { -1 })
+        .with_retention_time_ms(if commits_set_retention(connection) { retention_ms } else { -1 })
         .with_topics(topics.collect());
     let response = connection.call_gated(&OFFSET_COMMIT, &request, gate).await?;
     let mut rejected = BTreeMap::new();

@@ -51,6 +51,7 @@ static SPOKEN: &[&Api] = &[
     &share_groups::ALTER_OFFSETS,
     &users::DESCRIBE_SCRAM_CREDENTIALS,
     &users::DESCRIBE_CLIENT_QUOTAS,
+    &super::group_configs::LIST_CONFIG_RESOURCES,
 ];
 
 /// Returns every request that Lockstep sends, except StreamsGroupDescribe, which does not use the codec.

@@ -50,6 +50,8 @@ pub static RULES: &[Rule] = &[
         .wanted(SET_UPS),
     grant(Source, Groups, &[Read], "sync consumer offsets back").when(syncs_back).required(&[Mirroring]),
     grant(Source, Groups, &[DescribeConfigs], SYNC_SHARE_GROUPS).when(has_share_groups),
+    grant(Source, Cluster, &[DescribeConfigs], "find the configs of share groups that have not started")
+        .when(|subject| has_share_groups(subject) && OFFSET_SYNC_ENABLE.is_enabled(&subject.link.configs)),
     grant(
         Source,
         NamedTopics(&["__transaction_state", "__consumer_offsets"]),

@@ -1,5 +1,5 @@
 //! Tests that synced offsets do not expire, although brokers delete the offsets of idle groups. The cases are
-//! a source that is down, a paused mirror, and a group that previously had members.
+//! a source that is down, a paused mirror, a group that previously had members, and a stop.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tests::lockstep::mirror::{create_link, wait_caught_up};
 use tests::lockstep::node::Node;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
+use tests::verify::wire::RawReader;
 
 const LINK: &str = "east-west";
 const RECORDS: u32 = 100;
@@ -69,5 +70,35 @@ fn run(version: &str, parent: &Path) -> Result<()> {
             "'{group}' is forgotten at the destination: {found:?}"
         );
     }
+    node.cli(&["link", "failover", LINK, "--yes", "--wait=2m"])?;
+    for (group, _) in GROUPS {
+        let days = stored_retention_days(&west.bootstrap(), group)?;
+        ensure!(
+            days >= 3_650,
+            "the broker keeps the offset of '{group}' for only {days} days after the stop"
+        );
+    }
     node.sigterm()
+}
+
+/// Returns the time between the commit and the expiry in the group's last record of `__consumer_offsets`.
+fn stored_retention_days(bootstrap: &str, group: &str) -> Result<i64> {
+    const TOPIC: &str = "__consumer_offsets";
+    // The key of an offset has version 1. So does a value with an expiry, and it ends with both times.
+    let key_start = [&[0, 1, 0, group.len() as u8], group.as_bytes()].concat();
+    let mut reader = RawReader::new(bootstrap)?;
+    let mut last = None;
+    for partition in reader.partitions(TOPIC)? {
+        let end = reader.log_end(TOPIC, partition)?;
+        for batch in reader.batches(TOPIC, partition, 0..end) {
+            let records = batch?.records()?.into_iter();
+            let mut own =
+                records.filter(|record| record.key.as_ref().is_some_and(|key| key.starts_with(&key_start)));
+            last = own.next_back().or(last);
+        }
+    }
+    let value = last.and_then(|record| record.value).context("the group has no offset")?;
+    ensure!(value.starts_with(&[0, 1]), "the offset has no expiry of its own: {value:?}");
+    let time = |from_end: usize| value[value.len() - from_end..][..8].try_into().map(i64::from_be_bytes);
+    Ok((time(8)? - time(16)?) / 86_400_000)
 }

@@ -23,9 +23,7 @@ use crate::sync::group_offsets::share_groups::sync::ShareSync;
 /// The interval between full rounds. The other rounds read the destination only for the groups that have changed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The interval at which unchanged offsets are committed again. Lockstep's commits are retained for thirty
-/// days, and renewing them makes that period start at the source's last response instead of the group's last
-/// change.
+/// The interval at which unchanged offsets are committed again, for a broker that shortens the requested retention time.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 /// The interval for a destination that applies its own retention time to commits, which may be only a day.
 const SHORT_RENEW_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -40,6 +38,7 @@ pub struct GroupCache {
     pub scan: GroupScan,
     pub obsolete: ObsoleteOffsets,
     pub removals: Removals,
+    pub expiry_searched_at_ms: Option<i64>,
     pub ordered: OrderedOffsets,
     pub share_groups: ShareSync,
     /// The source's brokers, unless a request has failed since they were read.

@@ -147,6 +147,16 @@ impl Round<'_> {
             {
                 let due = cache.removals.take_due(link, &cache.obsolete.deleted, positions, Instant::now());
                 Box::pin(removal::remove(context, link, self.gate(), due)).await;
+                let (abandoned, searched_at_ms) =
+                    (&cache.obsolete.abandoned, &mut cache.expiry_searched_at_ms);
+                let mut due =
+                    Box::pin(removal::expired(context, (link, &unchanged), abandoned, searched_at_ms)).await;
+                // A check of many groups is older than this round's read.
+                for (group, offsets) in &mut due {
+                    let is_back = |at| positions.get(group).is_some_and(|listed| listed.contains_key(&at));
+                    offsets.retain(|at, _| !plan::original(link, at).is_some_and(is_back));
+                }
+                Box::pin(removal::remove(context, link, self.gate(), due)).await;
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 //! A group that cannot be synced is a risk of the link. It is no error of the round, so it holds no stop.
 //!
 //! - `sync` runs the passes of rounds and promotions.
+//! - `unstarted` copies the configs of groups that do not exist yet.
 //! - `pass` syncs the groups once.
 //! - `revert` returns the groups of reverted topics to the protected state.
 //! - `commands` compares and resets groups on request.
@@ -14,4 +15,5 @@ pub(super) mod commands;
 mod pass;
 pub(crate) mod revert;
 pub(super) mod sync;
+mod unstarted;
 mod unsynced;

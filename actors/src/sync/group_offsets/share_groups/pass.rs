@@ -9,6 +9,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::group_configs::{self, GroupConfigs};
 use kafka::api::{groups, share_groups};
 use kafka::{Client, Error};
+use offset_rules::arrivals::Spares;
 use offset_rules::follow::Follower;
 use offset_rules::ledger::CommitResult;
 use offset_rules::plan::{CommitPlan, KeptOffset, Limits, MirrorRange, Positions};
@@ -18,6 +19,7 @@ use tokio::time::Instant;
 
 use super::cluster::{Cluster, Groups};
 use super::unsynced::{Reason, Unsynced};
+use crate::sync::ExpectedProducers;
 use crate::sync::group_offsets::OffsetSyncContext;
 use crate::sync::group_offsets::ordered::OrderedOffsets;
 use crate::sync::group_offsets::requests::commit::MakeGate;
@@ -116,14 +118,14 @@ impl Pass<'_> {
             outcome.unsynced.0.extend(failed.0);
         }
 
+        let spares = Spares::of_started(catalog, self.link);
         for (id, current) in destination.configs(&ids, &mut config_failures).await {
             let Some((wanted, partitions)) = configs.get(&id).zip(at_source.groups.get(&id)) else {
                 continue;
             };
             let mirrors =
                 partitions.keys().filter_map(|at| ranges.get(at)).flatten().map(|range| &range.mirror);
-            let mirrors: Vec<_> = mirrors.collect();
-            match self.copy_configs(&id, wanted, &current, mirrors).await {
+            match self.copy_configs(&id, (wanted, &current), spares, self.context.producers(mirrors)).await {
                 Ok(()) => {}
                 Err(reason) if reason.is_retriable() => return Err(reason),
                 Err(reason) => config_failures.add(&id, reason),
@@ -237,26 +239,33 @@ impl Pass<'_> {
         Ok(rejection.filter(|reason| *reason != Reason::InUse || plan.taken_over < plan.commits.len()))
     }
 
-    async fn copy_configs(
+    /// Gives the destination's group the source's configs, while `mirrors` are synced.
+    pub async fn copy_configs(
         &self,
         group: &str,
-        wanted: &GroupConfigs,
-        current: &GroupConfigs,
-        partitions: Vec<&TopicPartition>,
+        (wanted, current): (&GroupConfigs, &GroupConfigs),
+        spares: Spares,
+        mirrors: ExpectedProducers,
     ) -> Result<(), Reason> {
-        if wanted == current || partitions.is_empty() {
+        let arrivals = &self.context.locks.config_arrivals;
+        arrivals.lock().observe(group, wanted, current);
+        if wanted == current || mirrors.is_empty() {
             return Ok(());
         }
         let changes = share::config_changes(wanted, current, self.has_opposite_link());
-        let changes = changes.map_err(Reason::ConfigConflict)?;
+        let mut changes = changes.map_err(Reason::ConfigConflict)?;
+        let withheld = arrivals.lock().withhold(group, current, spares, &mut changes);
+        let result = withheld.map_or(Ok(()), |key| Err(Reason::OwnConfig(key)));
         if changes.is_empty() {
-            return Ok(());
+            return result;
         }
         let failed = |error| Reason::of_error(Side::Destination, "ALTER_CONFIGS", &error);
-        let gate = (self.gate)(self.context.producers(partitions.into_iter()));
+        let gate = (self.gate)(mirrors);
         let connection = self.destination.any_broker().await.map_err(failed)?;
         let _guard = self.context.writer.write_guard(&self.context.locks).await;
-        group_configs::alter(&connection, group, &changes, gate).await.map_err(failed)
+        group_configs::alter(&connection, group, &changes, gate).await.map_err(failed)?;
+        arrivals.lock().on_written(group, current, changes);
+        result
     }
 
     fn has_opposite_link(&self) -> bool {

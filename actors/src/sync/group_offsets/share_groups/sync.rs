@@ -8,12 +8,14 @@ use catalog::{Link, MirrorStatus, MirrorTopic};
 use data_path::status::problem::{Problem, ProblemKind};
 use futures_util::future::BoxFuture;
 use kafka::Client;
+use kafka::api::group_configs;
 use offset_rules::kept;
 use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::cluster::Groups;
 use super::pass::{Outcome, Pass, Ranges};
+use super::unstarted::{self, Unstarted};
 use super::unsynced::{self, Reason, Unsynced};
 use crate::sync::ExpectedProducers;
 use crate::sync::group_offsets::OffsetSyncContext;
@@ -32,6 +34,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between those passes, in which a coordinator can load or a mirror can catch up.
 const STOP_PAUSE: Duration = Duration::from_millis(500);
+const UNSTARTED_UNKNOWN: &str = "the configs of share groups that have not started could not be listed";
 
 /// The state between rounds. Losing it only causes extra requests.
 #[derive(Default)]
@@ -46,6 +49,8 @@ pub struct ShareSync {
     paused_until: Option<Instant>,
     /// The source's groups in the last pass and its time, unless it has left work.
     settled: Option<(Groups, Instant)>,
+    unstarted: Unstarted,
+    unstarted_read_at: Option<Instant>,
 }
 
 /// A broker handles the requests of a connection in order, so share groups have their own.
@@ -54,8 +59,14 @@ fn own_clients(context: &OffsetSyncContext) -> (Client, Client) {
     (own(context.clusters.source()), own(context.clusters.destination()))
 }
 
+/// Returns false if the source is too old to have configs of share groups, or does not respond.
+async fn can_list_configs(context: &OffsetSyncContext) -> bool {
+    let connection = timeout(REQUEST_LIMIT, context.clusters.group_source().any_broker()).await;
+    matches!(connection, Ok(Ok(connection)) if group_configs::can_be_listed(&connection))
+}
+
 impl ShareSync {
-    /// Syncs the selected share groups of a complete listing. It sends no request if there are none.
+    /// Syncs the selected share groups of a complete listing, and the configs of those that have not started.
     pub(in crate::sync::group_offsets) fn round<'a>(
         &'a mut self,
         context: &'a OffsetSyncContext,
@@ -66,12 +77,40 @@ impl ShareSync {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if listed.is_empty() {
-                *self = Self::default();
+                let Self { clients, unstarted, unstarted_read_at, .. } = std::mem::take(self);
+                *self = Self { clients, unstarted, unstarted_read_at, ..Self::default() };
             } else {
                 self.pass_if_due(context, settings, mirrors, listed).await;
             }
+            if self.unstarted_read_at.is_none_or(|at| at.elapsed() >= RECHECK_INTERVAL) {
+                Box::pin(self.sync_unstarted(context, settings, mirrors)).await;
+                self.unstarted_read_at = Some(Instant::now());
+            }
             self.report(context, found);
         })
+    }
+
+    async fn sync_unstarted(
+        &mut self,
+        context: &OffsetSyncContext,
+        settings: &OffsetSettings,
+        mirrors: &[Arc<MirrorTopic>],
+    ) {
+        let Some(link) = context.applied.catalog.links.get(&context.link) else { return };
+        if !can_list_configs(context).await {
+            return;
+        }
+        let (source, destination) = &*self.clients.get_or_insert_with(|| own_clients(context));
+        let gate = context.gate(settings);
+        let may_write =
+            gate(mirrors.iter().take(1).map(|mirror| (mirror.name.clone(), mirror.producer)).collect());
+        let pass = Pass { context, link, settings, mirrors, source, destination, gate, final_ranges: None };
+        match unstarted::sync(&pass).await {
+            // A stop or a pause has interrupted the writes.
+            Ok(_) if !may_write() => {}
+            Ok(unstarted) => self.unstarted = unstarted,
+            Err(reason) => self.unstarted.remark = Some(format!("{UNSTARTED_UNKNOWN}: {reason}")),
+        }
     }
 
     async fn pass_if_due(
@@ -139,6 +178,13 @@ impl ShareSync {
 
     fn report(&self, context: &OffsetSyncContext, found: &mut Findings) {
         let Outcome { unsynced, behind, .. } = &self.outcome;
+        let mut unsynced = unsynced.clone();
+        for (group, reason) in &self.unstarted.unsynced.0 {
+            unsynced.add(group, reason.clone());
+        }
+        found
+            .problems
+            .extend(self.unstarted.remark.clone().map(|text| Problem::of_link(ProblemKind::Remark, text)));
         let remark = unsynced.remark();
         context.locks.share_group_remark.lock().clone_from(&remark);
         found
@@ -182,11 +228,13 @@ pub(in crate::sync::group_offsets) fn at_stop<'a>(
     Box::pin(async move {
         let link = context.applied.catalog.links.get(&context.link)?;
         let settings = &OffsetSettings::of(&link.configs)?;
-        let Some(listed) = listed else {
+        let of_last_round = || {
             let known = context.locks.share_group_remark.lock().clone();
-            return known.or_else(|| Some(unsynced::recorded(link)?.detail.to_string()));
+            known.or_else(|| Some(unsynced::recorded(link)?.detail.to_string()))
         };
-        if listed.is_empty() {
+        let Some(listed) = listed else { return of_last_round() };
+        let has_configs = can_list_configs(context).await;
+        if listed.is_empty() && !has_configs {
             return None;
         }
         let (source, destination) = &own_clients(context);
@@ -201,12 +249,24 @@ pub(in crate::sync::group_offsets) fn at_stop<'a>(
             gate,
             final_ranges: Some(ranges),
         };
-        last_passes(&pass, listed).await.remark()
+        let of_unstarted = async {
+            match has_configs {
+                true => timeout(STOP_LIMIT, Box::pin(unstarted::sync(&pass))).await.ok()?.ok(),
+                false => Some(Unstarted::default()),
+            }
+        };
+        let (mut unsynced, unstarted) = tokio::join!(last_passes(&pass, listed), of_unstarted);
+        let Some(unstarted) = unstarted else { return unsynced.remark().or_else(of_last_round) };
+        unsynced.0.extend(unstarted.unsynced.0);
+        unsynced.remark()
     })
 }
 
 async fn last_passes(pass: &Pass<'_>, listed: &BTreeSet<String>) -> Unsynced {
     let mut unsynced = Unsynced::default();
+    if listed.is_empty() {
+        return unsynced;
+    }
     let too_slow = Reason::Failed(format!("the last sync did not end within {STOP_LIMIT:?}"));
     unsynced.add_all(listed.iter().map(|id| pass.settings.at_destination(id)), &too_slow);
     let passes = async {

@@ -37,6 +37,10 @@ pub enum Reason {
     Ahead,
     #[error("{0} differs while links run in both directions; give it the same value in both clusters")]
     ConfigConflict(&'static str),
+    #[error(
+        "the destination keeps its own {0}; give it the same value in both clusters, or exclude the group"
+    )]
+    OwnConfig(&'static str),
     /// Another attempt may succeed.
     #[error("{0}")]
     Failed(String),

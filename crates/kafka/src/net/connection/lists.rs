@@ -22,6 +22,7 @@ pub(super) fn subject(key: i16) -> Option<&'static str> {
         }
         ApiKey::OffsetFetch => Some("committed offsets"),
         ApiKey::DescribeShareGroupOffsets => Some("start offsets"),
+        ApiKey::ListConfigResources => Some("groups with configs"),
         ApiKey::DescribeLogDirs => Some("log sizes"),
         ApiKey::DescribeUserScramCredentials => Some("SCRAM users"),
         ApiKey::DescribeClientQuotas => Some("quotas"),

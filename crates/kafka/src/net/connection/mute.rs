@@ -67,6 +67,7 @@ impl RequestKind {
                 | K::ListOffsets
                 | K::OffsetForLeaderEpoch
                 | K::FindCoordinator
+                | K::ListConfigResources
                 | K::ListGroups
                 | K::DescribeGroups
                 | K::ConsumerGroupDescribe

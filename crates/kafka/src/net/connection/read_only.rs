@@ -12,7 +12,7 @@ use crate::config::{ConfigError, RELAY_KEY};
 use crate::error::Error;
 
 /// The list names reads, so that a request that is added later is refused until someone has considered it.
-const READS: [ApiKey; 20] = [
+const READS: [ApiKey; 21] = [
     ApiKey::ApiVersions,
     ApiKey::ConsumerGroupDescribe,
     ApiKey::DescribeAcls,
@@ -25,6 +25,7 @@ const READS: [ApiKey; 20] = [
     ApiKey::DescribeUserScramCredentials,
     ApiKey::Fetch,
     ApiKey::FindCoordinator,
+    ApiKey::ListConfigResources,
     ApiKey::ListGroups,
     ApiKey::ListOffsets,
     ApiKey::Metadata,

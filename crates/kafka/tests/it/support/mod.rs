@@ -51,7 +51,7 @@ fn codec(api: &Api) -> Recode {
         ProduceResponse, SaslAuthenticateResponse, SaslHandshakeResponse, WriteTxnMarkersResponse,
         ConsumerGroupDescribeResponse, DescribeGroupsResponse, ShareGroupDescribeResponse,
         DescribeClientQuotasResponse, DescribeUserScramCredentialsResponse,
-        AlterShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponse,
+        AlterShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponse, ListConfigResourcesResponse,
     )
 }
 

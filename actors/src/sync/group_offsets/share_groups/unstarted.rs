@@ -1,0 +1,122 @@
+//! Copies the configs of share groups that have not started. Such configs decide where a group will start.
+
+use std::collections::BTreeSet;
+
+use kafka::api::group_configs;
+use kafka::{Error, ErrorCode};
+use offset_rules::arrivals::Spares;
+use offset_rules::share;
+
+use super::cluster::Cluster;
+use super::pass::Pass;
+use super::unsynced::{Reason, Unsynced};
+use crate::sync::group_offsets::requests::coordinators::{self, Listing};
+use crate::sync::side::Side;
+
+const NOT_LISTED: &str = "a share group that has not started gets its configs only if the filters name it, because \
+     Lockstep lacks DESCRIBE_CONFIGS on the source cluster";
+
+/// The result for the selected ids that have configs at the source, and no group there yet.
+#[derive(Default)]
+pub struct Unstarted {
+    pub unsynced: Unsynced,
+    /// The reason why some of these ids may be unknown.
+    pub remark: Option<String>,
+}
+
+/// Copies the configs of the groups that have not started.
+///
+/// # Errors
+/// Returns the reason why those groups could not be listed.
+pub(super) async fn sync(pass: &Pass<'_>) -> Result<Unstarted, Reason> {
+    let failed = |error| Reason::of_error(Side::Source, "DESCRIBE_CONFIGS", &error);
+    let filters = &pass.settings.filters;
+    let mut result = Unstarted::default();
+    let (mut ids, is_listed) = match group_configs::list(&pass.source.any_broker().await.map_err(failed)?)
+        .await
+    {
+        Ok(ids) => (ids.into_iter().filter(|id| filters.includes(id)).collect::<BTreeSet<_>>(), true),
+        Err(Error::Broker { code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED, .. }) => {
+            result.remark = (!filters.has_only_literal_names()).then(|| NOT_LISTED.to_owned());
+            (filters.literal_names().filter(|id| filters.includes(id)).map(str::to_owned).collect(), false)
+        }
+        Err(error) => return Err(failed(error)),
+    };
+    {
+        // The source may no longer list an id whose last config was deleted.
+        let mut arrivals = pass.context.locks.config_arrivals.lock();
+        arrivals.retain(|group| pass.settings.at_source(group).is_some());
+        ids.extend(arrivals.groups().filter_map(|group| pass.settings.at_source(group)).map(str::to_owned));
+    }
+    if ids.is_empty() {
+        return Ok(result);
+    }
+    let existing = list(Side::Source, pass, |id| ids.contains(id)).await?;
+    let others = existing.confirmed.values().flatten().chain(existing.unconfirmed.keys());
+    for id in others.chain(&existing.share_groups) {
+        ids.remove(id);
+    }
+    let ids: Vec<String> = ids.iter().map(|id| pass.settings.at_destination(id)).collect();
+    let mut unread = Unsynced::default();
+    let mut at_source = Cluster::source(pass.source, pass.link).configs(&ids, &mut unread).await;
+    // Without the list, nothing suggests that a named group has any config.
+    if is_listed {
+        result.unsynced = unread;
+    }
+    let known: BTreeSet<String> = pass.context.locks.config_arrivals.lock().groups().cloned().collect();
+    at_source.retain(|group, configs| share::has_copied_config(configs) || known.contains(group));
+    let ids: Vec<String> = at_source.keys().cloned().collect();
+    if ids.is_empty() {
+        return Ok(result);
+    }
+    let at_destination = match list_destination(pass, &ids).await {
+        Ok(listing) => listing,
+        Err(reason) => {
+            result.unsynced.add_all(&ids, &reason);
+            return Ok(result);
+        }
+    };
+    for (group, current) in Cluster::destination(pass.destination).configs(&ids, &mut result.unsynced).await {
+        let Some(wanted) = at_source.get(&group) else { continue };
+        let copied = match at_destination.share_groups.contains(&group) {
+            // That group is the destination's own, and a new config would change what its members receive.
+            true => match share::config_changes(wanted, &current, false).unwrap_or_default().pop_first() {
+                Some((key, _)) => Err(Reason::OwnConfig(key)),
+                None => Ok(()),
+            },
+            false => {
+                let mirrors =
+                    pass.mirrors.iter().take(1).map(|mirror| (mirror.name.clone(), mirror.producer));
+                pass.copy_configs(&group, (wanted, &current), Spares::Everything, mirrors.collect()).await
+            }
+        };
+        if let Err(reason) = copied {
+            result.unsynced.add(&group, reason);
+        }
+    }
+    Ok(result)
+}
+
+async fn list_destination(pass: &Pass<'_>, sorted_ids: &[String]) -> Result<Listing, Reason> {
+    let connection = pass.destination.any_broker().await;
+    let connection = connection.map_err(|error| Reason::of_error(Side::Destination, "DESCRIBE", &error))?;
+    if !group_configs::are_offered(&connection) {
+        return Err(Reason::Unsupported(Side::Destination.name()));
+    }
+    list(Side::Destination, pass, |id| sorted_ids.binary_search_by(|known| known.as_str().cmp(id)).is_ok())
+        .await
+}
+
+async fn list(side: Side, pass: &Pass<'_>, is_wanted: impl Fn(&str) -> bool) -> Result<Listing, Reason> {
+    let client = match side {
+        Side::Source => pass.source,
+        Side::Destination => pass.destination,
+    };
+    let failed = |error| Reason::of_error(side, "DESCRIBE", &error);
+    let brokers = client.metadata(Some(&[])).await.map_err(failed)?;
+    let mut listing = coordinators::list(client, &brokers, is_wanted).await;
+    match listing.failures.pop_first() {
+        Some((_, error)) => Err(failed(error)),
+        None => Ok(listing),
+    }
+}
