@@ -330,6 +330,17 @@ pub struct LinkConfigRow {
     /// `DYNAMIC_CLUSTER_LINK_CONFIG` if the key was set, and `DEFAULT_CONFIG` otherwise.
     pub source: ConfigSource,
     pub synonyms: Vec<String>,
+    /// Present if this reverse link has the value from its original, and no operator has set the key on it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inherited: Option<InheritedConfig>,
+}
+
+/// The origin of a config that a reverse link has from its original.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct InheritedConfig {
+    /// The name of the original link. It is absent if that link was deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link_name: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

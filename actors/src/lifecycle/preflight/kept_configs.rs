@@ -19,6 +19,8 @@ pub(super) struct FailbackTopics<'a> {
     pub own: &'a Values,
     /// The configs of the new source.
     pub source: &'a Values,
+    /// The keys that are set on the former source, and not on the new one.
+    pub unmatched: &'a BTreeSet<String>,
 }
 
 impl FailbackTopics<'_> {
@@ -74,7 +76,8 @@ impl FailbackTopics<'_> {
         shared.retain(|key| !overrides::has(&stopped.configs, key));
         let reversal =
             Reversal { own: self.own, source: self.source, shared: &shared, synced: &synced_keys(back) };
-        let kept = select(&reversal);
+        let mut kept = select(&reversal);
+        kept.extend(reversal.never_copied(self.unmatched));
         for (key, value) in &kept {
             overrides::add(configs, key);
             configs.insert(key.clone(), value.clone());

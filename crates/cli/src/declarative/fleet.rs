@@ -18,6 +18,9 @@ pub fn read(client: &Client) -> Result<State, Failure> {
     for row in client.links(None)?.body {
         let name = LinkName { name: row.link_name, destination: row.destination_cluster };
         let configs = client.link_configs(&name)?.body;
+        let inherited =
+            configs.iter().filter(|row| row.inherited.is_some()).map(|row| row.name.clone()).collect();
+        let original = configs.iter().find_map(|row| row.inherited.as_ref()?.link_name.clone());
         let configs = configs
             .into_iter()
             .filter(|row| row.source != ConfigSource::DefaultConfig && row.name != SOURCE_CLUSTER);
@@ -27,6 +30,8 @@ pub fn read(client: &Client) -> Result<State, Failure> {
             source: row.source_cluster,
             cluster_ids,
             configs,
+            inherited,
+            original,
             auto_create_ended: row.auto_create_ended,
             back_link: row.operation.and_then(|operation| operation.back_link),
             ..Link::default()
@@ -86,11 +91,14 @@ pub fn export(state: &State) -> Document {
             },
         };
         let mirrors = link.mirrors.iter().map(mirror).collect();
+        // A file that lists a key would keep the reverse link from following its original.
+        let mut configs = link.configs.clone();
+        configs.retain(|key, _| link.original.is_none() || !link.inherited.contains(key));
         LinkSpec {
             name: name.name.clone(),
             source: link.source.clone(),
             destination: name.destination.clone(),
-            configs: values(&mut variables, &owner, &link.configs),
+            configs: values(&mut variables, &owner, &configs),
             mirrors,
         }
     };

@@ -1,6 +1,6 @@
 //! Clusters, links and mirrors in the form in which `apply` compares a file with the fleet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::Link as StoredLink;
 use settings::filters::Filters;
@@ -32,6 +32,10 @@ pub struct Link {
     /// The reverse link of the link's latest operation.
     pub back_link: Option<String>,
     pub configs: Configs,
+    /// The keys in `configs` that a reverse link has from its original.
+    pub inherited: BTreeSet<String>,
+    /// The name of that original, unless it was deleted.
+    pub original: Option<String>,
     /// The mirrors, by the name of the mirror topic.
     pub mirrors: BTreeMap<String, Mirror>,
 }

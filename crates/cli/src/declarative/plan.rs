@@ -69,8 +69,9 @@ impl Plan {
                 }
             }
             let current = fleet.links.get(name);
+            let kept = reversal::keys_to_keep(wanted, fleet, (name, link));
             let postponed =
-                plan.link((name, link), current, creates_both_halves((name, link), wanted, fleet));
+                plan.link((name, link), current, creates_both_halves((name, link), wanted, fleet), &kept);
             plan.mirrors((name, link), fleet);
             if let Some(change) = postponed {
                 plan.push(Verb::Update, Object::Link(name.clone()), vec![change], link_needs(name, link));
@@ -126,10 +127,21 @@ impl Plan {
         (name, link): (&LinkName, &Link),
         current: Option<&Link>,
         is_pair: bool,
+        kept: &BTreeSet<String>,
     ) -> Option<Change> {
         let (object, empty) = (Object::Link(name.clone()), Configs::new());
         let before = current.map_or(&empty, |link| &link.configs);
         let mut changes = self.changes(&object, &link.configs, before);
+        // A reverse link follows its original in the keys that the file does not list.
+        changes.retain(|change| {
+            change.to.is_some() || !current.is_some_and(|link| link.inherited.contains(&change.name))
+        });
+        for key in kept {
+            if changes.iter().all(|change| change.name != *key) {
+                let value = link.configs.get(key).cloned();
+                changes.push(Change { name: key.clone(), from: value.clone(), to: value });
+            }
+        }
         // A file that does not mention the pause must not end an operator's pause.
         changes.retain(|change| change.name != PAUSED.name || change.to.is_some());
         if catalog::Link::is_transactional_by(&link.configs) {

@@ -357,3 +357,33 @@ fn a_transactional_link_keeps_the_purge_sync_that_the_node_has_set() {
         assert_eq!(steps(&file, &fleet, PRUNE).map(|steps| steps.len()), Ok(count));
     }
 }
+
+#[test]
+fn a_reverse_link_follows_in_the_keys_that_the_file_does_not_list() {
+    const KEY: &str = "topic.config.sync.ms";
+    let file = |of_original: u32, of_back: &str| {
+        format!(
+            "clusters: [{{name: east, configs: {{bootstrap.servers: a:1}}}}, {{name: west, configs: {{bootstrap.servers: b:1}}}}]
+links:
+- {{name: l, source: east, destination: west, configs: {{{KEY}: {of_original}}}}}
+{of_back}"
+        )
+    };
+    let bare = "- {name: l-back, source: west, destination: east}";
+    let listed = format!("- {{name: l-back, source: west, destination: east, configs: {{{KEY}: 2000}}}}");
+    let mut fleet = state(&file(2000, &listed));
+    let name = LinkName { name: "l-back".into(), destination: "east".into() };
+    let back = fleet.links.get_mut(&name).expect("the reverse link");
+    (back.inherited, back.original) = ([KEY.to_owned()].into(), Some("l".into()));
+
+    for of_back in ["", bare, &listed] {
+        assert_eq!(steps(&file(2000, of_back), &fleet, PRUNE), Ok(Vec::new()));
+    }
+    let updates = |of_back| steps(&file(3000, of_back), &fleet, PRUNE).expect("a plan").len();
+    assert_eq!([bare, &listed].map(updates), [1, 2]);
+
+    let exported = |fleet: &State| export(fleet).to_yaml().expect("YAML").matches(KEY).count();
+    assert_eq!(exported(&fleet), 1);
+    fleet.links.get_mut(&name).expect("the reverse link").original = None;
+    assert_eq!(exported(&fleet), 2);
+}

@@ -315,7 +315,11 @@ pub(super) fn deletes_foreign_acls(configs: impl Iterator<Item = (String, String
 
 fn config_table(rows: &[LinkConfigRow]) -> String {
     let cells = rows.iter().map(|config| {
-        let origin = if config.source == ConfigSource::DefaultConfig { "default" } else { "set" };
+        let origin = match config.inherited {
+            Some(_) => "inherited",
+            None if config.source == ConfigSource::DefaultConfig => "default",
+            None => "set",
+        };
         vec![config.name.clone(), config.value.clone(), origin.to_owned()]
     });
     output::table(&["CONFIG", "VALUE", "ORIGIN"], cells)

@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use actors::sync::acls::preview::preview;
 use api_model::error::InvalidRequest;
 use api_model::states::ConfigSource;
-use api_model::{ConfigChange, LinkConfigRow, Resource, Selection};
+use api_model::{ConfigChange, InheritedConfig, LinkConfigRow, Resource, Selection};
 use catalog::{Action, Catalog, Link};
 use futures_util::future::BoxFuture;
 use settings::link_keys;
 use settings::validate::{self, Dialect, lookup, spelling};
 
 use super::clusters::check_cluster_id;
-use super::{ChangeOptions, links, schema_sync, selection};
+use super::{ChangeOptions, following, links, schema_sync, selection};
 use crate::api::preflight::{CHECK_TIMEOUT, no_response};
 use crate::api::{Api, alter, find_link};
 use crate::error::{ApiError, ApiResult};
@@ -46,8 +46,9 @@ pub fn change<'a>(
         let applied = api.catalog();
         let link = find_link(&applied.catalog, cluster, link)?;
         let warnings = selection::add_to_changes(link, selection, &mut changes)?;
+        let as_reverse = following::of_reverse_link(&applied.catalog, link, &mut changes);
         let mut checked = alter::link(link, &changes)?;
-        checked.warnings.extend([left_out, warnings].concat());
+        checked.warnings.extend([left_out, warnings, as_reverse.warnings].concat());
         // The filters decide which groups receive commits at the source.
         if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
             && links::check_sync_back(&applied.catalog, link.source.as_deref(), &checked.configs)?
@@ -83,7 +84,12 @@ pub fn change<'a>(
         if link.keeps_record() && !altered.keeps_record() {
             super::recovery::check_not_taken(api, &applied.catalog, link).await?;
         }
-        api.submit(action, options.validate_only).await?;
+        let may_change_source = api.caller.require_source(&applied.catalog, link).is_ok();
+        let as_original = following::of_original(&applied.catalog, link, &altered, may_change_source);
+        checked.warnings.extend(as_original.warnings);
+        for action in as_original.actions.into_iter().chain([action]).chain(as_reverse.actions) {
+            api.submit(action, options.validate_only).await?;
+        }
         if !options.validate_only && !altered.keeps_record() {
             checked.warnings.extend(super::recovery::remove(api, &applied.catalog, link).await);
         }
@@ -130,7 +136,9 @@ pub async fn change_one(
 pub fn describe(api: &Api, cluster: &str, link: &str, name: &str) -> ApiResult<Resource<LinkConfigRow>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
-    if let Some(row) = config_rows(link).into_iter().find(|row| row.body.name == name) {
+    if let Some(row) =
+        config_rows_with_origins(&applied.catalog, link).into_iter().find(|row| row.body.name == name)
+    {
         return Ok(row);
     }
     let unknown = |error: InvalidRequest| ApiError::not_found(error.message);
@@ -150,6 +158,17 @@ pub fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
     values.into_iter().map(|(name, (value, was_set))| config_row(link, name, value, was_set)).collect()
 }
 
+/// Works like [`config_rows`], and marks the values that a reverse link has from its original.
+pub fn config_rows_with_origins(catalog: &Catalog, link: &Link) -> Vec<Resource<LinkConfigRow>> {
+    let mut rows = config_rows(link);
+    let Some(following) = &link.following else { return rows };
+    let link_name = catalog.original_of(link).map(|(original, _)| original.name.to_string());
+    for row in rows.iter_mut().filter(|row| !row.body.is_default && following.follows(&row.body.name)) {
+        row.body.inherited = Some(InheritedConfig { link_name: link_name.clone() });
+    }
+    rows
+}
+
 pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resource<LinkConfigRow> {
     let read_only = link_keys::is_immutable(name);
     let value = settings::secrets::redact(name, value);
@@ -166,6 +185,7 @@ pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resour
         is_sensitive: sensitive,
         source: if was_set { ConfigSource::DynamicClusterLinkConfig } else { ConfigSource::DefaultConfig },
         synonyms: Vec::new(),
+        inherited: None,
     };
     views::resource(KIND, format!("{}/configs/{name}", views::link_path(link)), row)
 }

@@ -19,6 +19,7 @@ pub mod failback;
 pub mod failover;
 #[cfg(test)]
 mod fixture;
+mod following;
 mod giving_up;
 pub mod group_offsets;
 pub mod kept_copies;

@@ -1,6 +1,6 @@
 //! The readings for one topic's failback, and the plan that follows from them. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::command::NewMirror;
 use catalog::failback::{Failback, FailbackMode};
@@ -134,6 +134,17 @@ impl<'a> Draft<'a> {
         )
     }
 
+    /// Returns the keys that only the former source sets. A running mirror still gets them, and a revert discards them.
+    fn unmatched_keys(&self) -> BTreeSet<String> {
+        if self.is_running() || self.route.is_revert() {
+            return BTreeSet::new();
+        }
+        let sets = |topic: &TopicReading, key: &str| {
+            topic.configs.get(key).is_some_and(|config| config.source == ConfigSource::Topic)
+        };
+        self.old.configs.keys().filter(|key| sets(&self.old, key) && !sets(&self.new, key)).cloned().collect()
+    }
+
     pub fn plan_configs(&mut self) -> Result<(), PreflightError> {
         let FailbackRoute { stopped, back, .. } = self.route;
         let mut request = MirrorRequest::plain(&stopped.name, &stopped.source_topic);
@@ -146,6 +157,7 @@ impl<'a> Draft<'a> {
             route: self.route,
             own: &topic::values(&old_configs),
             source: &self.new_values(),
+            unmatched: &self.unmatched_keys(),
         };
         // A running mirror ends with its source's configs, except for those that it overrides or its cluster refuses.
         let followed = if self.is_running() { &old_configs } else { &self.new.configs };

@@ -332,6 +332,8 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::ReplaceCluster { name: "east".into(), expected_id: "old".into(), cluster_id: "new".into() },
         Action::RecordStopOffsets { link: LinkId("l".into()), topics: vec![stop_offsets::TopicOffsets { topic: "t".into(), producer: ProducerIdentity { producer_id: 2, producer_epoch: 3 }, groups: [("g".into(), [(1, stop_offsets::StopOffset { offset: 4, metadata: "m".into() })].into())].into() }] },
         Action::RecordOwnResources { link: LinkId("l".into()), changes: catalog::homes::OwnChanges { topics: vec![("t".into(), Some(catalog::homes::OwnTopic::Used))], acls: Vec::new(), has_other_fleet: true } },
+        Action::SetOwnKeys { link: LinkId("l".into()), keys: ["k".to_owned()].into() },
+        Action::RecordAbandonedOffsets { link: LinkId("l".into()), found: vec![catalog::abandoned::GroupInTopic { group: "g".into(), topic: "t".into() }], forgotten: Vec::new() },
     ]
 }
 

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use settings::topic::ALWAYS;
+
 use super::retention::{self, LIMITS, MAX_COMPACTION_LAG};
-use super::{POLICY, Values, can_trim, is_compacted, same};
+use super::{POLICY, Values, can_trim, is_compacted, is_held, same};
 
 /// The beginnings of the keys for tiered storage in Apache Kafka, Confluent and Redpanda. Another cluster's values can
 /// delete a topic's remote segments.
@@ -31,6 +33,19 @@ impl Reversal<'_> {
         let mut chosen = self.own.clone();
         chosen.retain(|key, _| can_delete(key) && self.synced.contains(key) && !self.shared.contains(key));
         chosen
+    }
+
+    /// Returns the values that the topic has set and that have never reached its new source, which still has its
+    /// brokers' default. `unmatched` has the keys that only this topic sets. The keys that decide which records the mirror
+    /// takes and keeps have the other rules.
+    pub fn never_copied(&self, unmatched: &BTreeSet<String>) -> Values {
+        let mut own = self.own.clone();
+        own.retain(|key, value| {
+            let is_free = !can_delete(key) && !ALWAYS.contains(&key.as_str()) && !is_held(key);
+            let differs = self.source.get(key).is_some_and(|other| !same(key, value, other));
+            unmatched.contains(key) && self.synced.contains(key) && is_free && differs
+        });
+        own
     }
 
     /// Returns the chosen values, and the values without which the topic would delete records that it keeps now.
@@ -125,6 +140,16 @@ mod tests {
         let result = reversal.result(&kept);
         assert_eq!(deleting_changes(reversal.own, &result), BTreeSet::new(), "{own} follows {source}");
         kept
+    }
+
+    #[test]
+    fn a_value_that_only_the_former_source_sets_stays_unless_it_decides_about_records() {
+        let own = values(&format!("{DEFAULTS} segment.ms=3 retention.ms=3 max.message.bytes=3"));
+        let source = values(&format!("{DEFAULTS} max.message.bytes=9"));
+        let all = own.keys().cloned().collect();
+        let reversal = Reversal { own: &own, source: &source, shared: &all, synced: &all };
+        assert_eq!(reversal.never_copied(&all), values("segment.ms=3"));
+        assert_eq!(reversal.never_copied(&BTreeSet::new()), Values::new());
     }
 
     #[test]

@@ -37,7 +37,7 @@ where
     Box::pin(async move {
         let link = scope.link;
         let is_back_new = matches!(back, ReverseLink::New(_));
-        let (mut catalog, back) = reverse_link::with_link(&api.catalog().catalog, back)?;
+        let (mut catalog, back) = reverse_link::for_operation(&api.catalog().catalog, link, back)?;
         if scope.kind != OperationKind::Revert {
             catalog.mark_way_back(&link.id, &back.id);
         }

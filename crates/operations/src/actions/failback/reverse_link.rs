@@ -22,7 +22,7 @@ pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -
     let used = |from: &Link, to: &Link| {
         from.operations.latest.as_ref().is_some_and(|latest| latest.back.as_ref() == Some(&to.id))
     };
-    let default_name = format!("{}-back", link.name);
+    let default_name = link.default_reverse_name();
     let partner = all.iter().find(|back| used(back, link) || used(link, back));
     let partner =
         partner.or_else(|| all.iter().find(|back| back.name == link.name || *back.name == default_name));
@@ -103,6 +103,17 @@ pub fn with_link(catalog: &Catalog, back: &ReverseLink) -> ApiResult<(Catalog, A
     }
     let link = catalog.links.get(back.id()).cloned();
     Ok((catalog, link.ok_or_else(|| ApiError::conflict("the reverse link was deleted; repeat the request"))?))
+}
+
+/// Works like [`with_link`], with the configs that the reverse link has once an operation of `link` has started.
+pub fn for_operation(catalog: &Catalog, link: &Link, back: &ReverseLink) -> ApiResult<(Catalog, Arc<Link>)> {
+    let mut catalog = catalog.clone();
+    if let ReverseLink::Existing(id) = back
+        && catalog.links.contains_key(id)
+    {
+        catalog.follow_for_trip(id, link, 0)?;
+    }
+    with_link(&catalog, back)
 }
 
 /// Returns the config that makes a link's mirrors read-only.

@@ -1,22 +1,24 @@
 //! Compares the syncs of a link with those of its reverse link. A failback brings only what the reverse link syncs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::Link;
+use catalog::following::{ACL_KEYS, CUT_KEYS, LOG_START_KEYS, OFFSET_KEYS, SCHEMA_KEYS};
 use serde_json::Value;
 use settings::filters::{EVERY_GROUP, EVERY_SUBJECT};
 use settings::key::Key;
 use settings::link_keys::*;
 use settings::topic::synced_topic_configs;
 
+use crate::actions::following;
 use crate::shell::{flag, lockstep};
 
 struct LinkSync {
     subject: &'static str,
     enable: &'static Key,
     filters: Option<&'static Key>,
-    /// The other keys that the reverse link should share.
-    settings: &'static [&'static Key],
+    /// All keys that the reverse link should share.
+    keys: &'static [&'static str],
     consequence: &'static str,
 }
 
@@ -25,21 +27,21 @@ static SYNCS: [LinkSync; 4] = [
         subject: "consumer offsets",
         enable: &OFFSET_SYNC_ENABLE,
         filters: Some(&OFFSET_GROUP_FILTERS),
-        settings: &[&OFFSET_SYNC_MS, &OFFSET_SYNC_POLICY, &FAILOVER_CONSISTENCY],
+        keys: OFFSET_KEYS,
         consequence: "consumers that return find an old offset or none",
     },
     LinkSync {
         subject: "ACLs",
         enable: &ACL_SYNC_ENABLE,
         filters: Some(&ACL_FILTERS),
-        settings: &[&ACL_SYNC_MS, &ACL_SYNC_MODE, &ACL_WRITE_ON_MIRRORS, &ACL_OWN_PRINCIPALS],
+        keys: ACL_KEYS,
         consequence: "clients that return find old permissions",
     },
     LinkSync {
         subject: "log start offsets",
         enable: &LOG_START_SYNC_ENABLE,
         filters: None,
-        settings: &[],
+        keys: LOG_START_KEYS,
         consequence: "deleted records stay in the new mirrors",
     },
     LinkSync {
@@ -47,37 +49,12 @@ static SYNCS: [LinkSync; 4] = [
         enable: &SCHEMA_SYNC_ENABLE,
         // Without filters, this sync selects everything.
         filters: None,
-        settings: &[
-            &SCHEMA_SYNC_MS,
-            &SCHEMA_RELEASE,
-            &SCHEMA_SUBJECT_FILTERS,
-            &SCHEMA_CONTEXT,
-            &SCHEMA_SOURCE_CONTEXT,
-            &SCHEMA_REQUEST_RATE,
-        ],
+        keys: SCHEMA_KEYS,
         consequence: "consumers that return cannot decode records with newer schemas",
     },
 ];
 
-/// Returns the keys of a link's cuts that no sync carries. A Connect source needs cuts without an offset sync.
-fn cut_keys(link: &Link) -> Vec<&'static Key> {
-    if !link.is_transactional() {
-        return Vec::new();
-    }
-    let [offsets, ..] = &SYNCS;
-    let consistency = (!offsets.runs_on(link)).then_some(&FAILOVER_CONSISTENCY);
-    consistency.into_iter().chain([&CUT_TIMEOUT_MS, &STAGING_MAX_BYTES]).collect()
-}
-
 impl LinkSync {
-    fn keys(&self) -> impl Iterator<Item = &'static Key> {
-        [self.enable].into_iter().chain(self.filters).chain(self.settings.iter().copied())
-    }
-
-    fn flags(&self, link: &Link) -> String {
-        self.keys().filter_map(|key| config_flag(key, link)).collect()
-    }
-
     /// Returns the entries of the link's filters.
     fn filters_of(&self, link: &Link) -> Vec<Value> {
         self.filters.and_then(|key| key.configured(&link.configs)).map(entries).unwrap_or_default()
@@ -102,62 +79,27 @@ fn covers(back: &[Value], forward: &[Value]) -> bool {
         && back.iter().all(|entry| !excludes(entry) || forward.contains(entry))
 }
 
-fn config_flag(key: &Key, link: &Link) -> Option<String> {
-    Some(flag("config", &format!("{}={}", key.name, reverse_value(key, link)?)))
+/// Returns the flags that set these keys as a reverse link takes them from `link`.
+fn flags<'a>(link: &Link, keys: impl IntoIterator<Item = &'a str>) -> String {
+    let mut values = link.reverse_configs();
+    let entries = keys.into_iter().filter_map(|key| values.remove_entry(key));
+    entries.map(|(key, value)| flag("config", &format!("{key}={value}"))).collect()
 }
 
 /// Returns the configs of a new reverse link for the whole of `link`.
 pub fn configs(link: &Link) -> BTreeMap<String, String> {
-    let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).flat_map(LinkSync::keys);
-    // The filters of a link with a prefix do not match the names at its destination.
-    let topics = if link.prefix().is_empty() {
-        vec![&AUTO_CREATE_ENABLE, &AUTO_CREATE_FILTERS, &AUTO_CREATE_DETECT_TOOLS]
-    } else {
-        Vec::new()
-    };
-    // A number of replicas was chosen for the other cluster.
-    let follows_replicas = REPLICATION_FACTOR
-        .configured(&link.configs)
-        .is_some_and(|value| value.trim().parse::<i16>().is_err());
-    // A restore copies a whole topic again. The other methods were chosen for the other cluster.
-    let has_first_copies = Link::fills_gaps_by(&link.configs, catalog::fillers::FIRST_COPY);
-    let others = [
-        &TOPIC_CONFIG_SYNC_INCLUDE,
-        &TOPIC_CONFIG_SYNC_MS,
-        &METADATA_MAX_AGE_MS,
-        &PURGE_SYNC_ENABLE,
-        &RECOVERY_RECORD_ENABLE,
-    ];
-    let keys = syncs
-        .chain(topics)
-        .chain(others)
-        .chain(cut_keys(link))
-        .chain(has_first_copies.then_some(&GAP_FILL))
-        .chain(follows_replicas.then_some(&REPLICATION_FACTOR));
-    let values = keys.filter_map(|key| Some((key.name, reverse_value(key, link)?)));
-    values
-        .chain([(SOURCE_CLUSTER.name, &*link.destination)])
-        .map(|(key, value)| (key.to_owned(), value.to_owned()))
-        .collect()
-}
-
-fn reverse_value<'a>(key: &Key, link: &'a Link) -> Option<&'a str> {
-    let key = match key.name {
-        name if name == SCHEMA_CONTEXT.name => &SCHEMA_SOURCE_CONTEXT,
-        name if name == SCHEMA_SOURCE_CONTEXT.name => &SCHEMA_CONTEXT,
-        _ => key,
-    };
-    let value = key.configured(&link.configs)?;
-    // On the way back, this mode would delete the former source's own ACLs.
-    let deletes_acls = key.name == ACL_SYNC_MODE.name && ACL_SYNC_MODE.keyword(&link.configs) == "mirror";
-    (!deletes_acls).then_some(value)
+    let mut configs = link.reverse_configs();
+    // This key does not follow later, because only a request can remove a record.
+    let record = RECOVERY_RECORD_ENABLE.configured(&link.configs);
+    configs.extend(record.map(|value| (RECOVERY_RECORD_ENABLE.name.to_owned(), value.to_owned())));
+    configs.insert(SOURCE_CLUSTER.name.to_owned(), link.destination.to_string());
+    configs
 }
 
 /// Returns the flags that give a new reverse link the syncs of `link`.
 pub fn create_flags(link: &Link) -> String {
-    let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).map(|sync| sync.flags(link));
-    let others = cut_keys(link).into_iter().chain([&TOPIC_CONFIG_SYNC_INCLUDE]);
-    syncs.chain(others.filter_map(|key| config_flag(key, link))).collect()
+    let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).flat_map(|sync| sync.keys);
+    flags(link, syncs.chain(CUT_KEYS).copied().chain([TOPIC_CONFIG_SYNC_INCLUDE.name]))
 }
 
 fn returns_schemas(link: &Link, back: &Link) -> bool {
@@ -168,58 +110,71 @@ fn returns_schemas(link: &Link, back: &Link) -> bool {
         && back.source_schema_context() == link.schema_context()
 }
 
-/// Returns a warning for each sync of `link` that the reverse link `back` lacks.
+/// Returns the keys through which `back` brings home less than `link` has taken away, apart from a sync that is off.
+fn lacking_keys(link: &Link, back: &Link) -> BTreeSet<String> {
+    let mut keys = Vec::new();
+    for sync in SYNCS.iter().filter(|sync| sync.runs_on(link) && sync.runs_on(back)) {
+        keys.extend(sync.filters.filter(|_| !covers(&sync.filters_of(back), &sync.filters_of(link))));
+    }
+    if link.prefix().is_empty()
+        && AUTO_CREATE_ENABLE.is_enabled(&link.configs)
+        && link.operations.has_ended_auto_create
+    {
+        let [forward, reverse] = [link, back]
+            .map(|link| AUTO_CREATE_FILTERS.configured(&link.configs).map(entries).unwrap_or_default());
+        if !AUTO_CREATE_ENABLE.is_enabled(&back.configs) || !covers(&reverse, &forward) {
+            keys.extend([&AUTO_CREATE_ENABLE, &AUTO_CREATE_FILTERS]);
+        }
+    }
+    if link.syncs_schemas() && back.syncs_schemas() {
+        if !returns_schemas(link, back) {
+            keys.extend([&SCHEMA_SUBJECT_FILTERS, &SCHEMA_CONTEXT, &SCHEMA_SOURCE_CONTEXT]);
+        }
+        keys.extend(
+            (link.releases_subjects_by_topic() && !back.releases_subjects_by_topic())
+                .then_some(&SCHEMA_RELEASE),
+        );
+    }
+    keys.extend((link.is_transactional() && !back.is_transactional()).then_some(&FAILOVER_CONSISTENCY));
+    if !synced_topic_configs(&link.configs).is_subset(&synced_topic_configs(&back.configs)) {
+        keys.push(&TOPIC_CONFIG_SYNC_INCLUDE);
+    }
+    let wanted = link.reverse_configs();
+    let names = keys.into_iter().map(|key| key.name.to_owned());
+    names.filter(|name| wanted.get(name) != back.configs.get(name)).collect()
+}
+
+/// Returns the command that gives `back` the values of `link` in these keys.
+fn command(link: &Link, back: &Link, keys: &BTreeSet<String>) -> String {
+    if back.following.as_ref().is_some_and(|of| of.original == link.id && keys.is_subset(&of.own_keys)) {
+        return following::follow_command(back, keys);
+    }
+    let wanted = link.reverse_configs();
+    let unset = keys.iter().filter(|key| !wanted.contains_key(*key)).map(|key| flag("delete-config", key));
+    let changes = flags(link, keys.iter().map(String::as_str)) + &unset.collect::<String>();
+    lockstep("link update", &back.name, &(flag("cluster", &back.destination) + &changes))
+}
+
+/// Returns warnings about what `link` syncs and the reverse link `back` does not. A link that follows `link` lacks only
+/// what an operator has changed on it.
 pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
     let forward = format!("link '{}'", link.name);
     let reverse = format!("the reverse link '{}'", back.name);
     let mut warnings = Vec::new();
-    for sync in SYNCS.iter().filter(|sync| sync.runs_on(link)) {
+    for sync in SYNCS.iter().filter(|sync| sync.runs_on(link) && !sync.runs_on(back)) {
         let LinkSync { subject, consequence, .. } = sync;
-        if !sync.runs_on(back) {
-            let flags = flag("cluster", &back.destination) + &sync.flags(link);
-            warnings.push(format!(
-                "{forward} syncs {subject} and {reverse} does not, so {consequence}; turn the sync on \
-                 with: {}",
-                lockstep("link update", &back.name, &flags)
-            ));
-        } else if let Some(key) = sync.filters
-            && !covers(&sync.filters_of(back), &sync.filters_of(link))
-        {
-            warnings.push(format!(
-                "{reverse} may sync fewer {subject} than {forward}, in which case {consequence}; \
-                 compare their {key}"
-            ));
-        }
-    }
-    if link.prefix().is_empty()
-        && AUTO_CREATE_ENABLE.is_enabled(&link.configs)
-        && !AUTO_CREATE_ENABLE.is_enabled(&back.configs)
-        && link.operations.has_ended_auto_create
-    {
+        let flags = flag("cluster", &back.destination) + &flags(link, sync.keys.iter().copied());
         warnings.push(format!(
-            "{forward} mirrors new topics and {reverse} does not; select them with \
-             'lockstep link update {} --cluster {} --topics NAMES' (NAMES replaces any earlier selection)",
-            back.name, back.destination
+            "{forward} syncs {subject} and {reverse} does not, so {consequence}; turn the sync on with: {}",
+            lockstep("link update", &back.name, &flags)
         ));
     }
-    if link.syncs_schemas() && back.syncs_schemas() && !returns_schemas(link, back) {
+    let lacking = lacking_keys(link, back);
+    if !lacking.is_empty() {
         warnings.push(format!(
-            "{reverse} may not return all schemas to the context that {forward} reads; compare their \
-             {SCHEMA_SUBJECT_FILTERS}, and swap {SCHEMA_CONTEXT} and {SCHEMA_SOURCE_CONTEXT}"
-        ));
-    }
-    if link.syncs_schemas()
-        && back.syncs_schemas()
-        && link.releases_subjects_by_topic()
-        && !back.releases_subjects_by_topic()
-    {
-        warnings.push(format!("{reverse} copies only one context, and nothing until {forward} has stopped; set its {SCHEMA_RELEASE} to topic"));
-    }
-    if link.is_transactional() && !back.is_transactional() {
-        warnings.push(format!(
-            "{forward} fails over to a consistent cut and {reverse} does not; set its \
-             {FAILOVER_CONSISTENCY} to {}",
-            Link::TRANSACTIONAL
+            "{reverse} may bring back less than {forward} has copied, because it has another {}; to match them, run: {}",
+            following::list(&lacking),
+            command(link, back, &lacking)
         ));
     }
     let prefixes = [back, link].map(|link| Link::group_prefix(&link.configs)).concat();
@@ -227,14 +182,6 @@ pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
         warnings.push(format!(
             "{reverse} removes no group prefix, so the offsets of a group return under the id \
              '{prefixes}GROUP'; start its consumers with that id"
-        ));
-    }
-    let missing = &synced_topic_configs(&link.configs) - &synced_topic_configs(&back.configs);
-    if !missing.is_empty() {
-        warnings.push(format!(
-            "{forward} syncs the topic configs {} and {reverse} does not; add them to its \
-             {TOPIC_CONFIG_SYNC_INCLUDE}",
-            Vec::from_iter(missing).join(", ")
         ));
     }
     warnings
@@ -259,8 +206,15 @@ mod tests {
             assert!(warnings(&all, &lacking)[0].ends_with(&create_flags(&all)));
             assert!(warnings(&lacking, &all).is_empty());
         }
-        assert!(warnings(&all, &one)[0].contains("may sync fewer consumer offsets"));
+        assert!(warnings(&all, &one)[0].contains("another consumer.offset.group.filters; to match them"));
         assert!(warnings(&one, &all).is_empty() && warnings(&one, &one).is_empty());
+    }
+
+    #[test]
+    fn the_catalog_follows_only_declared_keys_that_can_change() {
+        for name in catalog::following::keys() {
+            assert!(all().any(|key| key.name == name) && !is_immutable(name), "{name}");
+        }
     }
 
     #[test]
@@ -273,7 +227,7 @@ mod tests {
         let mut back = configs(&forward);
         back.remove(SOURCE_CLUSTER.name);
         assert_eq!(back, forward.configs);
-        assert!(warnings(&forward, &link(&[]))[0].contains("consistent cut"));
+        assert!(warnings(&forward, &link(&[]))[0].ends_with("--config failover.consistency=transactional"));
     }
 
     #[test]
@@ -285,7 +239,7 @@ mod tests {
             (true, "east", "")
         );
         assert!(warnings(&forward, &back).is_empty());
-        assert!(warnings(&forward, &forward)[0].contains("may not return all schemas"));
+        assert!(warnings(&forward, &forward)[0].ends_with("--delete-config schema.sync.context"));
         assert!(warnings(&forward, &link(&[]))[0].ends_with("schema.sync.source.context=.east"));
     }
 

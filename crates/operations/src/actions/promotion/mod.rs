@@ -133,7 +133,7 @@ async fn check_needs(api: &Api, facts: &PromotionFacts<'_>) -> ApiResult<Verdict
     let mut check = NeedsCheck::new(api, &facts.rest.catalog, link);
     check.add(link, vec![stops]).await;
     if let Some(back) = &facts.back {
-        let (_, back) = reverse_link::with_link(&facts.rest.catalog, back)?;
+        let (_, back) = reverse_link::for_operation(&facts.rest.catalog, link, back)?;
         let topics = mirrors.iter().map(|mirror| Topic::of(mirror).reversed()).collect();
         check.add(&back, vec![Work::new(&[Step::Reversal], topics)]).await;
     }

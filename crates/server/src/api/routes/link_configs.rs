@@ -39,7 +39,8 @@ pub async fn list(
 ) -> HttpResult<Json<Page<LinkConfigRow>>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let rows = config_rows(link).into_iter().map(|row| (row.body.name.clone(), row));
+    let rows = link_configs::config_rows_with_origins(&applied.catalog, link);
+    let rows = rows.into_iter().map(|row| (row.body.name.clone(), row));
     Ok(Json(paging::select(rows, None, None)?.into_page(KIND, &uri, |row| row)))
 }
 
