@@ -11,6 +11,7 @@
 //! - `read_only` decides whom a read-only mirror denies.
 //! - `write_block` decides the steps of a write block.
 //! - `denied_writes` finds the mirrors that a DENY leaves unwritable after their stop.
+//! - `empty_topic` finds the new readers that an empty topic would admit as a mirror.
 //! - `visibility` chooses the probes that show whether a list of topics or groups is complete.
 //! - `deletion` divides a deletion into requests.
 //! - `scope` decides which ACLs to request from the brokers.
@@ -41,6 +42,7 @@ pub mod after_move;
 pub mod deletion;
 pub mod denied_writes;
 pub mod deny_overlap;
+pub mod empty_topic;
 pub mod findings;
 #[doc(hidden)]
 pub mod fixture;

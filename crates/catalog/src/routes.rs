@@ -6,7 +6,7 @@ mod homes;
 
 use std::sync::Arc;
 
-use crate::{Catalog, Link, MirrorStatus, MirrorTopic};
+use crate::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 
 #[derive(Clone, Copy)]
 pub struct Routes<'a> {
@@ -25,6 +25,38 @@ impl Hop<'_> {
     pub fn is_copy(&self) -> bool {
         self.mirror.status != MirrorStatus::Stopped
     }
+}
+
+/// The mirrors through which a topic's records have come, the nearest first.
+#[derive(Clone, Debug, Default)]
+pub struct Lineage<'a> {
+    pub hops: Vec<Hop<'a>>,
+}
+
+impl<'a> Lineage<'a> {
+    /// Returns the hops up to the topic's *home*, where its clients write or last wrote. A stop moves the home to the
+    /// stopped topic, and the deletion of the original does not move it.
+    pub fn to_home(&self) -> &[Hop<'a>] {
+        let has_clients = |hop: &Hop<'_>| match hop.mirror.source_deletion {
+            Some(_) => hop.mirror.stop.is_some(),
+            None => !hop.is_copy(),
+        };
+        &self.hops[..self.hops.iter().position(has_clients).unwrap_or(self.hops.len())]
+    }
+
+    /// Returns the nearest hop that has read the records from this Kafka cluster, and the number of hops after it.
+    pub fn leaving(&self, cluster_id: &str) -> Option<(usize, Hop<'a>)> {
+        self.hops.iter().copied().enumerate().find(|(_, hop)| *hop.link.source_cluster_id == *cluster_id)
+    }
+}
+
+/// A topic that has the records of a home topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Place<'a> {
+    pub cluster_id: &'a str,
+    pub topic: &'a str,
+    /// The number of hops from the home.
+    pub distance: usize,
 }
 
 /// What a link does for the clients of its two clusters.
@@ -79,6 +111,29 @@ impl<'a> Routes<'a> {
         let mut others = self.catalog.links.values();
         others
             .any(|other| other.source_cluster_id == link.destination_cluster_id && !other.is_reverse_of(link))
+    }
+
+    /// Returns true if links that pass the test lead from the link's destination back to its source. An opposite link
+    /// closes the smallest ring.
+    pub fn is_in_ring(self, link: &Link, is_part: impl Fn(&Link) -> bool) -> bool {
+        let mut reached: Vec<&str> = vec![&link.destination_cluster_id];
+        let mut next = 0;
+        while let Some(&cluster_id) = reached.get(next) {
+            for other in self.links().filter(|other| *other.source_cluster_id == *cluster_id) {
+                if !reached.contains(&&*other.destination_cluster_id) && is_part(other) {
+                    reached.push(&other.destination_cluster_id);
+                }
+            }
+            next += 1;
+        }
+        reached[1..].contains(&&*link.source_cluster_id)
+    }
+
+    /// Returns true if the link is in a ring of links with prefixes. Each cluster's clients then write to its own topics
+    /// and only read the mirrors, so a source topic stays in use whatever happens to its mirror.
+    pub fn is_active_active(self, link: &Link) -> bool {
+        let has_prefix = |link: &Link| !link.prefix().is_empty();
+        has_prefix(link) && self.is_in_ring(link, has_prefix)
     }
 
     pub fn role(self, link: &Link) -> Role<'a> {
@@ -151,6 +206,52 @@ impl<'a> Routes<'a> {
             hops.push(hop);
         }
         hops
+    }
+
+    /// Works like [`Self::to_origin`], and also passes through stopped mirrors and the kept copies of deleted topics.
+    pub fn lineage(self, link: &Link, source_topic: &str) -> Lineage<'a> {
+        let mut hops: Vec<Hop<'a>> = Vec::new();
+        let mut next = self.filler(&link.source_cluster_id, source_topic, TopicId::NONE);
+        while let Some(hop) =
+            next.filter(|hop| !hops.iter().any(|seen| std::ptr::eq(seen.mirror, hop.mirror)))
+        {
+            let MirrorTopic { source_topic, source_topic_id, .. } = hop.mirror;
+            next = self.filler(&hop.link.source_cluster_id, source_topic, *source_topic_id);
+            hops.push(hop);
+        }
+        Lineage { hops }
+    }
+
+    /// Returns the mirror that fills or has filled a topic. Clients may have replaced the topic of an ended mirror.
+    fn filler(self, cluster_id: &str, topic: &str, id: TopicId) -> Option<Hop<'a>> {
+        self.mirrors_at(cluster_id, topic).find(Hop::is_copy).or_else(|| {
+            self.arriving_at(cluster_id).find_map(|link| {
+                let mirror = link.mirror_or_copy(topic)?;
+                mirror.destination_topic_id.may_match(&id.0).then_some(Hop { link, mirror })
+            })
+        })
+    }
+
+    /// Returns the home of the topic that has come through these hops, and all its copies. Without a hop, it returns
+    /// nothing. It does not find a mirror that an operator has renamed.
+    pub fn places(self, to_home: &[Hop<'a>]) -> Vec<Place<'a>> {
+        let Some(Hop { link, mirror }) = to_home.last().copied() else { return Vec::new() };
+        let home = Place { cluster_id: &link.source_cluster_id, topic: &mirror.source_topic, distance: 0 };
+        let mut places = vec![home];
+        let mut next = 0;
+        while let Some(&from) = places.get(next) {
+            for link in self.links().filter(|link| *link.source_cluster_id == *from.cluster_id) {
+                let Some(copy) = link.copy_of(from.topic).filter(|copy| copy.stop.is_none()) else {
+                    continue;
+                };
+                let cluster_id = &*link.destination_cluster_id;
+                if !places.iter().any(|seen| (seen.cluster_id, seen.topic) == (cluster_id, &*copy.name)) {
+                    places.push(Place { cluster_id, topic: &copy.name, distance: from.distance + 1 });
+                }
+            }
+            next += 1;
+        }
+        places
     }
 
     /// Returns the running mirrors in third clusters whose source is this topic of the link's destination.

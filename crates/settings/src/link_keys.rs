@@ -57,7 +57,7 @@ declare_keys! {
         /// that `--all` has written for known tools. `--all` sets it to true.
         AUTO_CREATE_DETECT_TOOLS = Key::boolean("auto.create.mirror.topics.detect.tools", false).live();
         /// Lets patterns select topics that are mirrors of this fleet, unless that closes a loop or another link brings the
-        /// topic from nearer its origin under the same name. `--all` sets it to true.
+        /// same records to the destination. `--all` sets it to true.
         AUTO_CREATE_CHAINED = Key::boolean("auto.create.mirror.topics.chained", false).live();
         /// The position at which a new mirror starts: the source's log start, its last stable offset, or the
         /// first record at or after a time. A change does not affect existing mirrors.

@@ -1,10 +1,12 @@
 //! Keeps auto-create from mirroring a topic back to the cluster that its records came from, and from mirroring
 //! the storage of a schema registry or of MirrorMaker 2.
 
-use catalog::{Catalog, Link, MirrorStatus};
+use catalog::routes::{Hop, Lineage};
+use catalog::{Catalog, Link};
 use data_path::clusters::kept_copy::{self, CopyContent};
 use data_path::clusters::mirror_maker_topic::{Evidence, Kind};
 use data_path::clusters::registry_topic::{self, Content};
+use data_path::config::auto_create::Chain;
 use data_path::config::topic::{BOUND_BEFORE_3_6, held_keys};
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::api::topics::{self, ConfigSource};
@@ -58,12 +60,13 @@ impl LoopCheck<'_> {
         if self.link.copy_in_place_of(topic).is_some() {
             return Err(Obstacle::KeptCopy);
         }
-        self.check_kept_copy(topic).await?;
+        let lineage = self.catalog.routes().lineage(self.link, topic);
+        self.check_kept_copy(topic, &lineage).await?;
         if self.is_registry_storage(topic).await.map_err(|why| Problem::of_link(ProblemKind::Failed, why))? {
             return Err(Obstacle::Tool(REGISTRY_STORAGE.into()));
         }
         self.check_mirror_maker(topic).await?;
-        self.check_stopped_mirror(topic)?;
+        self.check_former_home(topic, &lineage)?;
         let mut undecided = Ok(());
         for (prefix, candidate) in self.candidates(topic) {
             let original = format!("topic '{candidate}' on cluster '{}'", self.link.destination);
@@ -137,14 +140,16 @@ impl LoopCheck<'_> {
         Ok(content == Content::Registry)
     }
 
-    /// Checks that the topic is not the unused copy of a topic that the destination has deleted.
-    async fn check_kept_copy(&self, topic: &str) -> Result<(), Obstacle> {
-        let copy = self
-            .catalog
-            .routes()
-            .opposite(self.link)
-            .find_map(|other| Some((other, other.kept_copies.get(topic)?)));
-        let Some((other, copy)) = copy else { return Ok(()) };
+    /// Checks that the topic is not the unused copy of a deleted topic whose records the destination has had.
+    async fn check_kept_copy(&self, topic: &str, lineage: &Lineage<'_>) -> Result<(), Obstacle> {
+        let Some(&Hop { link: other, mirror: copy }) = lineage.hops.first() else { return Ok(()) };
+        if !other.kept_copies.contains_key(topic) {
+            return Ok(());
+        }
+        let has_other_route = || Chain::of(self.catalog, self.link).other_route(lineage.to_home()).is_some();
+        if lineage.leaving(&self.link.destination_cluster_id).is_none() && !has_other_route() {
+            return Ok(());
+        }
         match Box::pin(kept_copy::read(self.source.0, copy))
             .await
             .map_err(|why| Problem::of_link(ProblemKind::Failed, why))?
@@ -165,35 +170,54 @@ impl LoopCheck<'_> {
             CopyContent::Empty | CopyContent::Mirrored => Err(Obstacle::AwaitsRecords(format!(
                 "is not mirrored back until a client writes to it: it is the copy of a topic that was deleted on \
                  '{}'; to mirror it anyway, run 'lockstep mirror create'",
-                self.link.destination
+                self.catalog
+                    .cluster(&other.source_cluster_id)
+                    .map_or(&other.source_cluster_id, |at| &at.name)
             ))),
         }
     }
 
-    /// Checks that the topic is not a stopped mirror of this fleet whose original is still at the destination.
-    fn check_stopped_mirror(&self, topic: &str) -> Result<(), Obstacle> {
-        for other in self.catalog.routes().opposite(self.link) {
-            let Some(mirror) = other.mirrors.get(topic).filter(|m| m.status == MirrorStatus::Stopped) else {
-                continue;
-            };
-            let has = |topics: &Metadata, name: &str, id: catalog::TopicId| matches!(topics.topics.get(name), Some(Ok(found)) if id.may_match(found.topic_id.as_bytes()));
-            if !has(self.source.1, topic, mirror.destination_topic_id)
-                || !has(self.destination.1, &mirror.source_topic, mirror.source_topic_id)
-            {
-                continue;
-            }
-            let why = format!(
-                "it is the stopped mirror of topic '{}' on cluster '{}'; to fail back, run 'lockstep mirror \
-                 reverse-and-start {topic} --link {} --cluster {}', or 'truncate-and-restore' if the logs have diverged",
-                mirror.source_topic, self.link.destination, other.name, other.destination
-            );
-            if *mirror.source_topic == self.link.mirror_name(topic) {
-                return Err(Problem::of_link(ProblemKind::TopicExists, why).into());
-            } else if !self.is_named(topic) {
-                return Err(Obstacle::Loop(format!("is not mirrored back, which would form a loop: {why}")));
-            }
+    /// Checks that the records have not come through a stopped mirror from a topic that is still at the destination.
+    fn check_former_home(&self, topic: &str, lineage: &Lineage<'_>) -> Result<(), Obstacle> {
+        let Some((after, Hop { mirror: first, .. })) = lineage.leaving(&self.link.destination_cluster_id)
+        else {
+            return Ok(());
+        };
+        let since = &lineage.hops[..=after];
+        let Some(Hop { link: other, mirror: stopped }) = since.iter().find(|hop| !hop.is_copy()) else {
+            return Ok(());
+        };
+        let has = |topics: &Metadata, name: &str, id: catalog::TopicId| matches!(topics.topics.get(name), Some(Ok(found)) if id.may_match(found.topic_id.as_bytes()));
+        if !other.mirrors.contains_key(&stopped.name)
+            || !has(self.source.1, topic, since[0].mirror.destination_topic_id)
+            || !has(self.destination.1, &first.source_topic, first.source_topic_id)
+        {
+            return Ok(());
         }
-        Ok(())
+        let Link { name, destination, .. } = other;
+        let way_back = match self.catalog.routes().is_active_active(other) {
+            true => format!("to mirror it again, run 'lockstep link revert {name} --cluster {destination}'"),
+            false => format!(
+                "to fail back, run 'lockstep mirror reverse-and-start {} --link {name} --cluster {destination}', or \
+                 'truncate-and-restore' if the logs have diverged",
+                stopped.name
+            ),
+        };
+        let is_itself_stopped = !since[0].is_copy();
+        let why = format!(
+            "it {} the stopped mirror of topic '{}' on cluster '{}'; {way_back}",
+            if is_itself_stopped { "is" } else { "follows" },
+            first.source_topic,
+            self.link.destination
+        );
+        let replaces_original = *first.source_topic == self.link.mirror_name(topic);
+        if replaces_original && is_itself_stopped {
+            Err(Problem::of_link(ProblemKind::TopicExists, why).into())
+        } else if replaces_original || !self.is_named(topic) {
+            Err(Obstacle::Loop(format!("is not mirrored back, which would form a loop: {why}")))
+        } else {
+            Ok(())
+        }
     }
 
     async fn origin(

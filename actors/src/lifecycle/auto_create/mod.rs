@@ -8,9 +8,11 @@
 //!
 //! - `topic_list` lists the source's topics, from which `config::auto_create` selects.
 //! - `loop_check` skips a topic that comes from the destination. `sample` reads its records, and `origin` decides.
+//! - `empty_topics` refuses an empty topic that would give the records to a new reader.
 //! - `unmirrored` tracks the selected topics that got no mirror, and [`forecast`] finds newer ones on request.
 //! - [`preview`] says what the task would do for a new link.
 
+mod empty_topics;
 pub mod forecast;
 mod loop_check;
 mod origin;
@@ -289,12 +291,17 @@ impl AutoCreate {
         let applied = context.catalog.applied();
         let planner = NewMirrors { source, destination, catalog: &applied.catalog, link, deadline: None };
         let plans = planner.plan(&requests).await;
+        let mut refused = empty_topics::check(planner, &plans).await;
         // The link's configs may have changed since the round started.
         let filters = context.applied_link().and_then(|link| filters_of(&link));
         let mut submissions = Vec::new();
         for (outcome, plan) in open.into_iter().zip(plans) {
             match plan {
                 Ok(plan) if filters.as_ref().is_some_and(|filters| filters.includes(&plan.source_topic)) => {
+                    if let Some(problem) = refused.remove(&plan.source_topic) {
+                        *outcome = Err(problem.into());
+                        continue;
+                    }
                     submissions.push(async move {
                         *outcome = submit(context, link, plan).await.map_err(Obstacle::from)
                     });

@@ -17,9 +17,9 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use super::loop_check::{COMPARED_AT_ONCE, LoopCheck};
-use super::on_preflight;
 use super::topic_list::{CandidateList, TopicList};
 use super::unmirrored::Obstacle;
+use super::{empty_topics, on_preflight};
 use crate::lifecycle::preflight::{MirrorPlan, MirrorRequest, NewMirrors, PreflightError, SET_MAX};
 
 const TIMED_OUT: &str = "the time limit of the plan has passed";
@@ -146,11 +146,15 @@ impl Preview {
                 }
             }
             let plans = planner.plan(&requests).await;
+            let mut refused = empty_topics::check(planner, &plans).await;
             for (request, plan) in requests.into_iter().zip(plans) {
                 let topic = request.source_topic;
                 self.not_checked.remove(&topic);
                 match plan {
-                    Ok(plan) => self.mirrors.push(plan),
+                    Ok(plan) => match refused.remove(&topic) {
+                        Some(problem) => self.add_obstacle(&topic, problem.into()),
+                        None => self.mirrors.push(plan),
+                    },
                     // The task runs the trial before it plans a mirror.
                     Err(PreflightError::MissingCapability(why)) if awaits_trial => {
                         self.not_checked.insert(topic, why);

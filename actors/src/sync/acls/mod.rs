@@ -46,7 +46,7 @@ mod own_topics;
 pub mod patterns;
 pub mod prerequisites;
 pub mod preview;
-pub(super) mod read;
+pub(crate) mod read;
 mod read_back;
 pub mod read_only;
 pub mod recovery_topics;

@@ -139,6 +139,12 @@ impl Link {
         self.mirrors.values().filter(|mirror| mirror.source_deletion.is_none())
     }
 
+    /// Returns the mirror or the kept copy that this source topic has under the default name.
+    pub fn copy_of(&self, source_topic: &str) -> Option<&Arc<MirrorTopic>> {
+        self.mirror_or_copy(&self.mirror_name(source_topic))
+            .filter(|copy| *copy.source_topic == *source_topic)
+    }
+
     /// Returns the copy that has the name which the mirror of this source topic needs.
     pub fn copy_in_place_of(&self, source_topic: &str) -> Option<&Arc<MirrorTopic>> {
         self.mirror_or_copy(&self.mirror_name(source_topic)).filter(|copy| copy.source_deletion.is_some())

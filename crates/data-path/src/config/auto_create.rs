@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use catalog::cuts::STAGING_PREFIX;
 use catalog::ownership::RECORD_PREFIX;
-use catalog::routes::{Hop, Routes};
+use catalog::routes::{Hop, Place, Routes};
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use kafka::{ErrorCode, Metadata};
 use settings::filters::Filters;
@@ -20,7 +20,7 @@ const RESERVED: &str = "__";
 pub struct AutoCreatePlan {
     /// The source topics that should be mirrored and have no mirror yet.
     pub topics: Vec<String>,
-    /// The reason why each other topic that matches the filters is not mirrored.
+    /// The reason why each other topic that matches the filters is not mirrored, or is mirrored twice.
     pub remarks: BTreeMap<Arc<str>, String>,
     /// The topics that only their reserved prefix keeps from being mirrored, and that belong to no known tool.
     pub reserved: Vec<String>,
@@ -78,8 +78,9 @@ fn preferred_links<'a>(catalog: &'a Catalog, link: &'a Link) -> Vec<(&'a Link, F
     others.filter_map(|other| Some((other, filters_of(other)?))).collect()
 }
 
-/// Decides whether a pattern selects a source topic that is itself a mirror.
-struct Chain<'a> {
+/// Decides whether auto-create takes a source topic that is itself a copy. The destination gets the records of each
+/// home once, by the shortest route.
+pub struct Chain<'a> {
     routes: Routes<'a>,
     link: &'a Link,
     is_enabled: bool,
@@ -88,19 +89,28 @@ struct Chain<'a> {
 }
 
 impl<'a> Chain<'a> {
-    fn of(catalog: &'a Catalog, link: &'a Link) -> Self {
+    pub fn of(catalog: &'a Catalog, link: &'a Link) -> Self {
         let routes = catalog.routes();
-        let is_enabled = AUTO_CREATE_CHAINED.is_enabled(&link.configs);
-        let neighbours = routes
-            .neighbours(link)
-            .filter(|other| is_enabled && other.source_cluster_id != link.source_cluster_id);
+        let neighbours =
+            routes.neighbours(link).filter(|other| other.source_cluster_id != link.source_cluster_id);
         let neighbours = neighbours.map(|other| (other, filters_of(other).unwrap_or_default())).collect();
-        Self { routes, link, is_enabled, neighbours }
+        Self { routes, link, is_enabled: AUTO_CREATE_CHAINED.is_enabled(&link.configs), neighbours }
     }
 
-    fn obstacle(&self, topic: &str) -> Option<String> {
-        let hops = self.routes.to_origin(self.link, topic);
-        let nearest = hops.first()?;
+    /// A filter with the topic's name overrides everything, unless the mirror would replace the topic's original.
+    fn obstacle(&self, topic: &str, is_named: bool) -> Option<String> {
+        // The loop check decides about an ended mirror, because clients may have written to it or replaced it.
+        let nearest = self.routes.previous_hop(self.link, topic)?;
+        let lineage = self.routes.lineage(self.link, topic);
+        let to_home = lineage.to_home();
+        let returning = lineage.leaving(&self.link.destination_cluster_id);
+        let returning = returning.filter(|(after, _)| *after < to_home.len()).map(|(_, hop)| hop);
+        let comes_from_here =
+            |hop: Hop<'_>| format!("link '{}' mirrors it from this link's destination", hop.link.name);
+        let replaced = returning.filter(|hop| *hop.mirror.source_topic == self.link.mirror_name(topic));
+        if is_named || replaced.is_some() {
+            return replaced.map(comes_from_here);
+        }
         if !self.is_enabled {
             return Some(format!(
                 "it is itself a mirror of link '{}'; to mirror it, name it in a LITERAL filter or set \
@@ -108,18 +118,61 @@ impl<'a> Chain<'a> {
                 nearest.link.name
             ));
         }
-        hops.iter().find_map(|hop| {
-            if hop.link.source_cluster_id == self.link.destination_cluster_id {
-                return Some(format!("link '{}' mirrors it from this link's destination", hop.link.name));
-            }
-            let original = &*hop.mirror.source_topic;
+        returning.map(comes_from_here).or_else(|| {
+            let other = self.other_route(to_home)?;
+            Some(format!("link '{}' brings the same records to this link's destination", other.name))
+        })
+    }
+
+    /// Returns a neighbour that has a copy of the same home, or that selects one and has a better route.
+    pub fn other_route(&self, to_home: &[Hop<'a>]) -> Option<&'a Link> {
+        self.find_neighbour(to_home, |other, filters, place| {
+            let follows_chains = || {
+                AUTO_CREATE_CHAINED.is_enabled(&other.configs)
+                    || filters.literal_names().any(|name| name == place.topic)
+            };
+            let selects = filters.includes(place.topic) && (place.distance == 0 || follows_chains());
+            other.copy_of(place.topic).is_some() || (selects && self.is_better(other, place, to_home))
+        })
+    }
+
+    /// Returns a remark if a link with a better route has brought the records of a mirrored topic again.
+    fn second_copy(&self, topic: &str) -> Option<String> {
+        if !self.is_enabled || self.neighbours.is_empty() {
+            return None;
+        }
+        let own = self.link.copy_of(topic).filter(|mirror| mirror.stop.is_none())?;
+        let lineage = self.routes.lineage(self.link, topic);
+        let other = self.find_neighbour(lineage.to_home(), |other, _, place| {
+            other.copy_of(place.topic).is_some_and(|copy| copy.stop.is_none())
+                && self.is_better(other, place, lineage.to_home())
+        })?;
+        Some(format!(
+            "is a second copy: link '{}' brings the same records; if no client needs it, run 'lockstep mirror delete \
+             {} --link {} --delete-topic'",
+            other.name, own.name, self.link.name
+        ))
+    }
+
+    /// The links' names order routes of equal length, so that two links never wait for each other.
+    fn is_better(&self, other: &Link, place: &Place<'_>, to_home: &[Hop<'_>]) -> bool {
+        (place.distance, &other.name) < (to_home.len(), &self.link.name)
+    }
+
+    /// Returns a neighbour whose source has a topic of the same home that passes the test.
+    fn find_neighbour(
+        &self,
+        to_home: &[Hop<'a>],
+        test: impl Fn(&Link, &Filters, &Place<'_>) -> bool,
+    ) -> Option<&'a Link> {
+        if self.neighbours.is_empty() {
+            return None;
+        }
+        self.routes.places(to_home).iter().find_map(|place| {
             let (other, _) = self.neighbours.iter().find(|(other, filters)| {
-                other.source_cluster_id == hop.link.source_cluster_id
-                    && other.mirror_name(original) == self.link.mirror_name(topic)
-                    && (filters.includes(original)
-                        || other.mirrors.contains_key(other.mirror_name(original).as_str()))
+                *other.source_cluster_id == *place.cluster_id && test(other, filters, place)
             })?;
-            Some(format!("link '{}' brings it to this link's destination from nearer its origin", other.name))
+            Some(*other)
         })
     }
 }
@@ -138,10 +191,15 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
             Ok(found) => !found.is_internal,
             Err(code) => *code == ErrorCode::LEADER_NOT_AVAILABLE,
         };
-        if !is_ordinary || mirrored.contains(&**topic) || !filters.includes(topic) {
+        let is_named = named.contains(&**topic);
+        if mirrored.contains(&**topic) {
+            let remark = (!is_named).then(|| chain.second_copy(topic)).flatten();
+            plan.remarks.extend(remark.map(|remark| (topic.as_str().into(), remark)));
             continue;
         }
-        let is_named = named.contains(&**topic);
+        if !is_ordinary || !filters.includes(topic) {
+            continue;
+        }
         let is_wanted = is_named || (detects_tools && tool_topics::is_connect_state(topic));
         let is_reserved = topic.starts_with(RESERVED) && !is_wanted;
         let is_never_mirrored = topic.starts_with(STAGING_PREFIX) || topic.starts_with(RECORD_PREFIX);
@@ -149,24 +207,12 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
             continue;
         }
         let topic_id = found.as_ref().map_or(TopicId::NONE, |found| TopicId(*found.topic_id.as_bytes()));
-        let upstream = catalog.routes().previous_hop(link, topic);
-        let comes_from_here = upstream.is_some_and(|hop| {
-            hop.link.is_reverse_of(link) && *hop.mirror.source_topic == link.mirror_name(topic)
-        });
         if let Some((other, mirror)) = parallel_mirror(catalog, link, topic)
             && mirror.source_topic_id.may_match(&topic_id.0)
         {
             plan.remarks.insert(topic.as_str().into(), describe_owner(other, mirror));
             plan.on_other_links.insert(topic.clone(), other.name.clone());
-        } else if let Some(Hop { link: other, .. }) = upstream
-            && comes_from_here
-        {
-            let remark = format!(
-                "is not mirrored onwards: link '{}' mirrors it from this link's destination",
-                other.name
-            );
-            plan.remarks.insert(topic.as_str().into(), remark);
-        } else if let Some(why) = (!is_named).then(|| chain.obstacle(topic)).flatten() {
+        } else if let Some(why) = chain.obstacle(topic, is_named) {
             let remark = format!("is not mirrored onwards: {why}");
             plan.remarks.insert(topic.as_str().into(), remark);
         } else if !is_named && catalog.routes().stays_behind(link, topic) {
@@ -388,7 +434,8 @@ mod tests {
         assert!(selects(&[("y", "x"), ("x", "a")], ""));
         assert!(!selects(&[("b", "x"), ("x", "a")], ""), "a loop of three");
         assert!(!selects(&[("x", "a"), ("x", "b")], ""), "a shorter route");
-        assert!(selects(&[("x", "a"), ("x", "b")], "a."), "the two copies have different names");
+        assert!(!selects(&[("x", "a"), ("x", "b")], "a."), "a second copy under another name");
+        assert!(!selects(&[("x", "a"), ("x", "y"), ("y", "b")], "a."), "a route of the same length");
     }
 
     #[test]
