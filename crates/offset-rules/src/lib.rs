@@ -6,6 +6,7 @@
 //! - `share` turns the progress of share groups into positions.
 //! - `arrivals` spares the group configs that never were copies.
 //! - `coverage` finds the offsets of selected groups that no link syncs.
+//! - `kept_commits` finds the commits that a revert syncs back.
 //! - `revert` undoes the commits that groups have made since a stop.
 //! - `reset` makes a group follow the source again.
 //! - `late` brings a group forward after a promotion.
@@ -30,6 +31,7 @@ pub mod coverage;
 pub mod expiry;
 pub mod follow;
 pub mod kept;
+pub mod kept_commits;
 pub mod late;
 pub mod ledger;
 pub mod moved;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::Link;
+use catalog::{Catalog, Link};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::group_configs::GroupConfigs;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
@@ -188,22 +188,30 @@ fn value(configs: &GroupConfigs, (key, default): Config) -> &str {
     configs.get(key).map_or(default, String::as_str)
 }
 
+/// Returns true if running links can carry a config that this link writes back to the same group id at its source. A
+/// group prefix on any link of the ring leads to another id.
+pub fn can_return(catalog: &Catalog, link: &Link) -> bool {
+    let keeps_ids = |link: &Link| Link::group_prefix(&link.configs).is_empty();
+    let is_running = |link: &Link| link.mirrors.values().any(|mirror| !mirror.is_fenced());
+    keeps_ids(link) && catalog.routes().is_in_ring(link, |other| keeps_ids(other) && is_running(other))
+}
+
 /// Returns the changes that give the destination's group the source's configs.
 ///
 /// # Errors
-/// Returns a key that the destination has set differently while links run in both directions, because each link would
-/// undo the changes of the other.
+/// Returns a key that the destination has set differently while a config [can return](can_return), because each
+/// link would undo the changes of the others.
 pub fn config_changes(
     at_source: &GroupConfigs,
     at_destination: &GroupConfigs,
-    has_opposite_link: bool,
+    can_return: bool,
 ) -> Result<BTreeMap<&'static str, Option<String>>, &'static str> {
     let mut changes = BTreeMap::new();
     for config @ (key, _) in COPIED_CONFIGS {
         if value(at_source, config) == value(at_destination, config) {
             continue;
         }
-        if has_opposite_link && at_destination.contains_key(key) {
+        if can_return && at_destination.contains_key(key) {
             return Err(key);
         }
         changes.insert(key, at_source.get(key).cloned());

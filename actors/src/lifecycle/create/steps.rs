@@ -192,12 +192,14 @@ async fn reset_groups(context: &LinkContext, set: &[SetUp]) -> SetResult {
     let link = context.applied_link().ok_or(SetupError::Retriable(Wait::Gate))?;
     let topics = set.iter().map(|set_up| set_up.mirror.name.clone()).collect();
     let gate = all_open(set.iter().map(|set_up| set_up.gate.clone()));
-    let destination = context.clusters.group_destination();
-    let groups = DestinationGroups::read(context.clusters.group_source(), destination, &link, &topics).await;
+    let (source, destination) = (context.clusters.group_source(), context.clusters.group_destination());
+    let applied = context.catalog.applied();
+    let groups = DestinationGroups::read(source, destination, (&applied.catalog, &link), &topics).await;
     let groups = groups.map_err(SetUpWait::GroupReset)?;
     let risks = groups.plan.risks(&link);
     let recorded = context.catalog.record_risks(&context.link, risks).await;
     recorded.map_err(|error| SetUpWait::GroupReset(error.to_string()))?;
+    groups.sync_back(source, &gate).await.map_err(SetUpWait::GroupReset)?;
     let remaining = groups.commit(destination, &gate).await.map_err(SetUpWait::GroupReset)?;
     let result = |set_up: &SetUp| match remaining.get(&set_up.mirror.name) {
         Some(why) => Err(SetUpWait::GroupReset(why.clone()).into()),

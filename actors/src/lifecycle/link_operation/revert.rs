@@ -65,8 +65,9 @@ async fn unprotected(
         link.mirrors.get(name).is_some_and(|mirror| mirror.stop.is_none() && mirror.first_failure().is_none())
     });
     let reverted = link.only(&topics);
-    let read =
-        positions.check(context.clusters.group_source(), context.clusters.group_destination(), &reverted);
+    let applied = context.catalog.applied();
+    let (source, destination) = (context.clusters.group_source(), context.clusters.group_destination());
+    let read = positions.check(source, destination, (&applied.catalog, &reverted));
     let read = timeout(READ_TIMEOUT, Box::pin(read)).await;
     let mut reasons = match read.unwrap_or_else(|_| Err(format!("no response within {READ_TIMEOUT:?}"))) {
         Ok(reasons) => reasons,

@@ -138,3 +138,27 @@ fn two_configs_follow_the_source_and_opposite_links_do_not_compete() {
         assert_eq!(config_changes(&harmless, &none, false), Ok(BTreeMap::new()));
     }
 }
+
+#[test]
+fn a_config_can_return_around_any_ring_that_keeps_the_group_id() {
+    let can_return_over = |others: &[(&str, &str, bool)]| {
+        let mut catalog = Catalog::default();
+        for &(source, destination, has_group_prefix) in others {
+            let configs =
+                [(Link::PREFIX_KEY, "x.".to_owned()), (Link::GROUP_PREFIX_KEY, has_group_prefix.to_string())];
+            let other = Link {
+                id: catalog::LinkId(source.into()),
+                source_cluster_id: source.into(),
+                destination_cluster_id: destination.into(),
+                configs: configs.map(|(key, value)| (key.to_owned(), value)).into(),
+                ..data_path::support::fixture::link(&[("jobs", Vec::new())])
+            };
+            catalog.links.insert(other.id.clone(), other.into());
+        }
+        can_return(&catalog, &data_path::support::fixture::link(&[]))
+    };
+    assert!(can_return_over(&[("b", "a", false)]));
+    assert!(can_return_over(&[("b", "c", false), ("c", "a", false)]));
+    assert!(!can_return_over(&[("b", "c", true), ("c", "a", false)]));
+    assert!(!can_return_over(&[("b", "c", false)]));
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use catalog::failback::FailbackMode;
 use catalog::{Catalog, Link, MirrorTopic};
-use settings::link_keys::OFFSET_GROUP_FILTERS;
+use settings::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE};
 use tokio::sync::OnceCell;
 
 use super::revert::inverted;
@@ -38,10 +38,11 @@ impl InvertedLink {
 
     pub async fn plan(
         &self,
+        catalog: &Catalog,
         set: FailbackSet<'_>,
         mirrors: &[(&MirrorTopic, Option<FailbackMode>)],
     ) -> Vec<Result<FailbackPlan, PreflightError>> {
-        let groups = match self.groups.get_or_try_init(|| self.read_groups(set)).await {
+        let groups = match self.groups.get_or_try_init(|| self.read_groups(catalog, set)).await {
             Ok(groups) => groups,
             Err(error) => return vec![Err(error); mirrors.len()],
         };
@@ -84,15 +85,31 @@ impl InvertedLink {
                      delete those that only a test has used"
                 )
             });
-            plan.config_warnings.extend(undone.into_iter().chain(kept));
+            let synced_back = named(&[&groups.kept.groups]).map(|groups| {
+                format!(
+                    "'{}' gets the offsets that {groups} committed on '{destination}'. If a test has committed them, \
+                     first set {OFFSET_SYNC_BACK_ENABLE}=false",
+                    self.link.destination
+                )
+            });
+            plan.config_warnings.extend(undone.into_iter().chain(kept).chain(synced_back));
             Ok(plan)
         };
         plans.into_iter().map(|plan| plan.and_then(add_groups)).collect()
     }
 
-    async fn read_groups(&self, set: FailbackSet<'_>) -> Result<DestinationGroups, PreflightError> {
+    async fn read_groups(
+        &self,
+        catalog: &Catalog,
+        set: FailbackSet<'_>,
+    ) -> Result<DestinationGroups, PreflightError> {
         let topics = self.link.mirrors.keys().cloned().collect();
-        let read = DestinationGroups::read(&set.clients.source, &set.clients.destination, set.back, &topics);
+        let read = DestinationGroups::read(
+            &set.clients.source,
+            &set.clients.destination,
+            (catalog, set.back),
+            &topics,
+        );
         let read = tokio::time::timeout(GROUPS_TIMEOUT, Box::pin(read)).await;
         read.unwrap_or_else(|_| Err(format!("no response within {GROUPS_TIMEOUT:?}"))).map_err(|why| {
             PreflightError::Unreachable {

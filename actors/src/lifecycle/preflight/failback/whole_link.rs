@@ -456,7 +456,7 @@ impl<'a> FailbackPlanner<'a> {
         let Self { link, back, .. } = *self;
         let set = FailbackSet { clients: &self.clients, link, back, compare_logs, allows_writers, deadline };
         let mut plans = match &self.inverted {
-            Some(inverted) => Box::pin(inverted.plan(set, mirrors)).await,
+            Some(inverted) => Box::pin(inverted.plan(self.catalog, set, mirrors)).await,
             None => set.plan(mirrors).await,
         };
         let restores: Vec<_> =

@@ -252,8 +252,8 @@ impl Pass<'_> {
         if wanted == current || mirrors.is_empty() {
             return Ok(());
         }
-        let changes = share::config_changes(wanted, current, self.has_opposite_link());
-        let mut changes = changes.map_err(Reason::ConfigConflict)?;
+        let can_return = share::can_return(&self.context.applied.catalog, self.link);
+        let mut changes = share::config_changes(wanted, current, can_return).map_err(Reason::ConfigConflict)?;
         let withheld = arrivals.lock().withhold(group, current, spares, &mut changes);
         let result = withheld.map_or(Ok(()), |key| Err(Reason::OwnConfig(key)));
         if changes.is_empty() {
@@ -266,12 +266,6 @@ impl Pass<'_> {
         group_configs::alter(&connection, group, &changes, gate).await.map_err(failed)?;
         arrivals.lock().on_written(group, current, changes);
         result
-    }
-
-    fn has_opposite_link(&self) -> bool {
-        let catalog = &self.context.applied.catalog;
-        let mut mirrors = catalog.routes().opposite(self.link).flat_map(|other| other.mirrors.values());
-        mirrors.any(|mirror| !mirror.is_fenced())
     }
 }
 

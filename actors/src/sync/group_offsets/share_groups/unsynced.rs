@@ -35,7 +35,9 @@ pub enum Reason {
          exclude a group that has moved"
     )]
     Ahead,
-    #[error("{0} differs while links run in both directions; give it the same value in both clusters")]
+    #[error(
+        "{0} differs while links run in both directions or in a ring; give it the same value in both clusters"
+    )]
     ConfigConflict(&'static str),
     #[error(
         "the destination keeps its own {0}; give it the same value in both clusters, or exclude the group"

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::Link;
-use data_path::status::problem::{ProblemKind, Subject};
+use catalog::{Catalog, Link};
+use data_path::status::problem::{Problem, ProblemKind, Subject};
 use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffsets};
 use kafka::api::subscriptions::Subscription;
 use kafka::net::connection::Gate;
+use offset_rules::kept_commits::{KeptCommits, are_kept, saved_positions};
 use offset_rules::plan::original;
 use offset_rules::revert::{RevertFacts, RevertPlan};
 use offset_rules::settings::OffsetSettings;
@@ -29,6 +30,7 @@ use crate::sync::side::Side;
 /// The destination's groups in some of a link's topics.
 pub(crate) struct DestinationGroups {
     pub plan: RevertPlan,
+    pub kept: KeptCommits,
     /// The groups with members, by each topic to which they subscribe or in which they have a position.
     pub with_members: GroupsByTopic,
     pub share_groups: ShareRevert,
@@ -38,7 +40,7 @@ impl DestinationGroups {
     pub async fn read(
         source: &Client,
         destination: &Client,
-        link: &Link,
+        (catalog, link): (&Catalog, &Link),
         topics: &BTreeSet<Arc<str>>,
     ) -> Result<Self, String> {
         let mut at_destination = groups_of_topics(destination, topics).await.map_err(|error| error.detail)?;
@@ -57,8 +59,36 @@ impl DestinationGroups {
             }
         }
         let at_source = source_positions(source, link, &at_destination).await?;
-        let plan = share_groups.plan(RevertFacts { at_destination, at_source }, link);
-        Ok(Self { plan, with_members, share_groups })
+        let mut facts = RevertFacts { at_destination, at_source };
+        let mut kept = KeptCommits::take(catalog, link, &mut facts);
+        let saved = saved_positions(catalog, link, topics);
+        let at_source = source_positions(source, link, &saved).await?;
+        kept.add_saved(catalog, link, &RevertFacts { at_destination: saved, at_source });
+        let mut plan = share_groups.plan(facts, link);
+        kept.add_to(&mut plan);
+        Ok(Self { plan, kept, with_members, share_groups })
+    }
+
+    /// Commits the kept positions at the source. A group that has members there, or that Lockstep may not use, keeps its
+    /// position on the mirror only, and the offset sync reports that.
+    pub async fn sync_back(&self, source: &Client, gate: &Gate) -> Result<(), String> {
+        let is_left =
+            |problem: &Problem| matches!(problem.kind, ProblemKind::GroupInUse | ProblemKind::NotAuthorized);
+        if self.kept.at_source.is_empty() {
+            return Ok(());
+        }
+        let ids: Vec<&str> = self.kept.at_source.keys().map(String::as_str).collect();
+        let mut brokers = BTreeMap::new();
+        let mut errors = read::find_coordinators((Side::Source, source), &ids, &mut brokers).await;
+        let mut requests = Vec::new();
+        for (group, positions) in &self.kept.at_source {
+            requests.extend(brokers.get(group).map(|broker| commit(source, *broker, group, positions, gate)));
+        }
+        for error in join_unordered(REQUESTS_MAX, requests).await.into_iter().filter_map(Result::err) {
+            errors.push(problems::of_request(Side::Source, Request::CommitBack, &error));
+        }
+        errors.retain(|error| !is_left(error));
+        first_error(errors)
     }
 
     /// Makes the plan's commits. Returns the reason for each topic in which one has failed.
@@ -91,13 +121,13 @@ impl DestinationGroups {
 }
 
 async fn commit(
-    destination: &Client,
+    cluster: &Client,
     broker: i32,
     group: &str,
     positions: &GroupOffsets,
     gate: &Gate,
 ) -> Result<(), kafka::Error> {
-    let connection = destination.group_connection(broker).await?;
+    let connection = cluster.group_connection(broker).await?;
     write::commit(&connection, group, positions, gate.clone()).await
 }
 
@@ -138,7 +168,7 @@ impl AwaitedPositions {
         &mut self,
         source: &Client,
         destination: &Client,
-        link: &Link,
+        (catalog, link): (&Catalog, &Link),
     ) -> Result<BTreeMap<Arc<str>, String>, String> {
         let mut reasons = awaited(source, destination, link).await?;
         let Some(settings) = OffsetSettings::of(&link.configs) else { return Ok(reasons) };
@@ -161,6 +191,7 @@ impl AwaitedPositions {
             read::named_groups((Side::Source, source), &originals, &mut BTreeMap::new()).await;
         first_error(errors)?;
         let at_source = settings.by_destination_group(at_source);
+        let may_be_ahead = are_kept(catalog, link);
         let reason = |group: &str, at: &TopicPartition| -> Option<String> {
             let original = at_source.get(group)?.get(&original(link, at)?)?;
             let limit = original.offset.max(link.mirrors.get(&at.topic)?.start_offset(at.partition as usize));
@@ -169,7 +200,7 @@ impl AwaitedPositions {
                     "group '{group}' has no offset at the destination yet; 'lockstep link task list LINK' shows any \
                      error of the offset sync"
                 )),
-                Some(found) if found.offset > limit => Some(format!(
+                Some(found) if found.offset > limit && !may_be_ahead => Some(format!(
                     "group '{group}' is ahead of the source; stop its consumers at the destination, and run \
                      'lockstep link sync-offsets LINK --reset GROUP'"
                 )),
