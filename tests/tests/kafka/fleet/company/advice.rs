@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tests::kafka::client::delete_topic_without_waiting;
 
 use super::judge::messages;
-use super::names::{ADMIN_GRANT, LOCAL_GRANT, LOCKSTEP, Name, SHIPPING, acls_of};
+use super::names::{LOCKSTEP, Name, SHIPPING, WEST_GRANTS, acls_of};
 use super::operator::{items, text};
 use super::script::Authorizer;
 use super::site::repeat_request;
@@ -144,7 +144,7 @@ impl Company {
         });
         for command in &commands {
             eprintln!("    $ {command}");
-            self.sites[WEST].grant(&[ADMIN_GRANT, LOCAL_GRANT])?;
+            self.sites[WEST].grant(&WEST_GRANTS)?;
             self.sites[WEST].grant(&Vec::from_iter(grants_of(command)?.iter().map(String::as_str)))?;
             self.past.authorizers[WEST] = Authorizer::Open;
         }

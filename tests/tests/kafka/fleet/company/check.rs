@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, ensure};
 use serde_json::Value;
 
-use super::access::{self, CLUSTER, Right, Rights};
+use super::access::{self, Rights};
 use super::clients::{self, View};
 use super::judge::{self, Occasion};
-use super::names::{ADMIN, CASHIER, FUTURE_TOPICS, LOCAL_TOPIC, LOCAL_USER, USERS};
+use super::names::{CASHIER, FUTURE_TOPICS, USERS};
 use super::operator::{items, text};
 use super::site::Site;
-use super::{Company, LIMIT, WEST};
+use super::{Company, EAST, LIMIT};
 
 /// Polls are calm, because several seeds share the machine.
 const POLL: Duration = Duration::from_secs(2);
@@ -121,7 +121,10 @@ impl Company {
     fn standby_findings(&mut self) -> Result<Vec<String>> {
         let standby = clients::view(self.standby())?;
         let mut findings = judge::destination(&self.ledger, &standby, Occasion::Check);
-        findings.extend(self.vanished(&clients::view(self.active())?, &standby));
+        let active = clients::view(self.active())?;
+        findings.extend(self.vanished(&active, &standby));
+        findings.extend(self.carried_away(if self.active == EAST { &active } else { &standby })?);
+        findings.extend(self.opened_topics()?);
         findings.extend(self.writers_of_mirrors()?);
         findings.extend(self.hub_findings()?);
         // Write access arrives only with a move.
@@ -163,18 +166,5 @@ impl Company {
 
     pub fn rights(&self, site: &Site) -> Result<Rights> {
         access::rights(site, &USERS, &Vec::from_iter(self.ledger.topics.keys().copied().chain(FUTURE_TOPICS)))
-    }
-
-    /// Reports the rights that west's own users have lost.
-    fn locked_out(&self) -> Result<Vec<String>> {
-        let found = access::rights(&self.sites[WEST], &[ADMIN, LOCAL_USER], &[LOCAL_TOPIC])?;
-        let mut needed = Rights::from([
-            Right { user: ADMIN, operation: "ALTER", resource: CLUSTER },
-            Right { user: LOCAL_USER, operation: "READ", resource: LOCAL_TOPIC },
-        ]);
-        if self.past.excludes_local_topics {
-            needed.insert(Right { user: LOCAL_USER, operation: "WRITE", resource: LOCAL_TOPIC });
-        }
-        Ok(needed.difference(&found).map(|right| format!("a user of west has lost the {right:?}")).collect())
     }
 }

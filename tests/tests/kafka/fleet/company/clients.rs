@@ -12,7 +12,9 @@ use rdkafka::{ClientConfig, ClientContext, Message, Offset, TopicPartitionList};
 use tests::verify::wire::RawReader;
 use tests::{poll_until, wait_until};
 
-use super::names::{CHANGING_TOPICS, GROUPS, INFRASTRUCTURE, LASTING_TOPICS, LOCAL_TOPIC, Name, SHIPPING};
+use super::names::{
+    CHANGING_TOPICS, GROUPS, INFRASTRUCTURE, LASTING_TOPICS, LOCAL_TOPIC, Name, SHIPPING, TWIN_TOPIC,
+};
 use super::site::Site;
 use super::{CALL_LIMIT, LIMIT};
 
@@ -109,7 +111,7 @@ fn try_view(site: &Site) -> Result<View> {
     let mut config = site.super_user();
     config.set("enable.partition.eof", "true").set("fetch.wait.max.ms", "20");
     let reader = consumer(config, "judge")?;
-    let known = [&LASTING_TOPICS[..], &CHANGING_TOPICS, &INFRASTRUCTURE, &[LOCAL_TOPIC]].concat();
+    let known = [&LASTING_TOPICS[..], &CHANGING_TOPICS, &INFRASTRUCTURE, &[LOCAL_TOPIC, TWIN_TOPIC]].concat();
     let mut view = View::new();
     let mut all = TopicPartitionList::new();
     for topic in reader.fetch_metadata(None, CALL_LIMIT)?.topics() {

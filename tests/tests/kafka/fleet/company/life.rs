@@ -19,7 +19,7 @@ use super::names::*;
 use super::script::{Authorizer, Role};
 use super::shop::Shop;
 use super::site::{Site, repeat_request};
-use super::{CALL_LIMIT, Company, LIMIT, WEST};
+use super::{CALL_LIMIT, Company, EAST, LIMIT, WEST};
 
 /// A write puts this many records into each partition. Most share a key, so that compaction leaves gaps.
 pub const BATCH_RECORDS: i64 = 4;
@@ -30,12 +30,14 @@ pub const PARTITIONS_MAX: usize = 5;
 impl Company {
     pub fn create_past(&mut self) -> Result<()> {
         let [east, west] = &self.sites;
-        east.grant(&[&SOURCE_GRANTS[..], &LASTING_GRANTS, &self.past.grants].concat())?;
+        east.grant(&[&SOURCE_GRANTS[..], &LASTING_GRANTS, &EAST_GRANTS, &self.past.grants].concat())?;
+        self.explanations.granted[EAST].extend(&self.past.grants);
         if self.past.authorizers[WEST] != Authorizer::WithoutAcls {
-            west.grant(&[&DESTINATION_GRANTS[..], &[ADMIN_GRANT, LOCAL_GRANT]].concat())?;
+            west.grant(&[&DESTINATION_GRANTS[..], &WEST_GRANTS].concat())?;
         }
         for (index, site) in self.sites.iter().enumerate() {
             let mut topics = if self.past.has_infrastructure { INFRASTRUCTURE.to_vec() } else { Vec::new() };
+            topics.push(TWIN_TOPIC);
             if index == WEST {
                 topics.push(LOCAL_TOPIC);
             }
@@ -270,6 +272,8 @@ impl Company {
         self.ledger.changed_grants.insert(grant);
         if exists {
             self.ledger.revoked_grants.insert(grant);
+        } else {
+            self.explanations.granted[self.active].insert(grant);
         }
         self.active().set_grants(&[grant], !exists)
     }

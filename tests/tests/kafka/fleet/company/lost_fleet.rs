@@ -66,7 +66,10 @@ impl Company {
         self.old_fleet = Some(std::mem::replace(&mut self.fleet, new));
         let standby = self.standby().name;
         self.run(&format!("cluster create {standby} --config {}", self.login_file(standby)))?;
-        self.run(&format!("link recover {} --destination {standby} --yes", self.link()))
+        let command = format!("link recover {} --destination {standby}", self.link());
+        let plan = self.ask(&format!("{command} --dry-run"))?;
+        self.explanations.add_plan(&plan);
+        self.run(&format!("{command} --yes"))
     }
 
     /// The link of an earlier return knows which ACLs it has created, and the old fleet must lose it too.

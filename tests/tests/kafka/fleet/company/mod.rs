@@ -13,6 +13,7 @@ mod judge;
 mod late_changes;
 mod ledger;
 mod life;
+mod local;
 mod lost_fleet;
 mod moves;
 mod names;
@@ -34,6 +35,7 @@ use tests::support::scenario::{STEPS_VARIABLE, Scenario};
 
 use self::clients::Record;
 use self::ledger::Ledger;
+use self::local::Explanations;
 use self::names::{ARCHIVE, HEARTBEATS, LASTING_TOPICS, Name, is_compacted};
 use self::script::{Generator, Past, Role, Step, Third, parse_numbers};
 use self::shop::Shop;
@@ -43,6 +45,7 @@ use self::site::Site;
 pub const LIMIT: Duration = Duration::from_secs(150);
 /// A request is repeated after this time.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
+const EAST: usize = 0;
 const WEST: usize = 1;
 const SOUTH: usize = 2;
 const FIRST_NODE: &str = "node-1";
@@ -114,6 +117,7 @@ pub struct Company {
     findings: Vec<String>,
     /// The records of the topics that belong to each cluster.
     local_records: [Vec<Record>; 2],
+    explanations: Explanations,
     empty_topics: BTreeSet<Name>,
     /// The number that makes the next value unique.
     serial: Cell<u64>,
@@ -123,7 +127,7 @@ impl Company {
     /// Starts the clusters, gives them their past, and protects east.
     pub fn start(scenario: &Scenario, past: Past, nodes: usize) -> Result<Self> {
         let directory = scenario.directory();
-        let sites = [Site::start(&past, 0, directory)?, Site::start(&past, WEST, directory)?];
+        let sites = [Site::start(&past, EAST, directory)?, Site::start(&past, WEST, directory)?];
         let mut company = Self {
             shop: None,
             fleet: Fleet::bootstrap(directory, nodes, false)?,
@@ -139,6 +143,7 @@ impl Company {
             ledger: Ledger::default(),
             findings: Vec::new(),
             local_records: Default::default(),
+            explanations: Explanations::default(),
             empty_topics: BTreeSet::new(),
             serial: Cell::new(0),
         };

@@ -253,6 +253,7 @@ impl Company {
             );
         }
         self.findings.extend(findings);
+        self.explanations.add_plan(plan);
         Ok(())
     }
 }

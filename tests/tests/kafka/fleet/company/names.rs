@@ -17,6 +17,8 @@ pub const FUTURE_TOPICS: [Name; 2] = ["shop.future", "pay.future"];
 pub const INFRASTRUCTURE: [Name; 2] = ["_confluent-command", "strimzi.cruisecontrol.metrics"];
 /// Only west has this topic.
 pub const LOCAL_TOPIC: Name = "west.reports";
+/// Each cluster has its own topic of this name, with its own users.
+pub const TWIN_TOPIC: Name = "metrics";
 
 pub const CONFIGS: [Name; 5] = [
     "retention.ms=-1",
@@ -41,6 +43,10 @@ pub const GROUPS: [Name; 3] = ["billing", "reports", "console-consumer-4711"];
 pub const LOCKSTEP: Name = "lockstep";
 pub const ADMIN: Name = "admin";
 pub const LOCAL_USER: Name = "local";
+/// This user owns east's [`TWIN_TOPIC`].
+pub const MONITOR: Name = "monitor";
+/// East lets this user read the archive, and west denies that.
+pub const AUDITOR: Name = "auditor";
 /// This user administers the hub's other site.
 pub const PARTNER: Name = "partner";
 pub const SHOP: Name = "shop";
@@ -71,8 +77,17 @@ pub const CHANGING_GRANTS: [Name; 8] = [
     "ALLOW User:intern READ TOPIC PREFIXED shop.",
     "ALLOW User:intern READ GROUP PREFIXED console-",
 ];
-pub const ADMIN_GRANT: Name = "ALLOW User:admin ALL CLUSTER LITERAL kafka-cluster";
-pub const LOCAL_GRANT: Name = "ALLOW User:local READ,WRITE TOPIC PREFIXED west.";
+/// East's ACLs for the users that do not move.
+pub const EAST_GRANTS: [Name; 2] =
+    ["ALLOW User:monitor READ,WRITE TOPIC LITERAL metrics", "ALLOW User:auditor READ TOPIC LITERAL audit"];
+/// West's own ACLs. East uses some of these topics, users and names too.
+pub const WEST_GRANTS: [Name; 5] = [
+    "ALLOW User:admin ALL CLUSTER LITERAL kafka-cluster",
+    "ALLOW User:local READ,WRITE TOPIC PREFIXED west.",
+    "ALLOW User:local READ,WRITE TOPIC LITERAL metrics",
+    "DENY User:auditor READ TOPIC LITERAL audit",
+    "DENY User:analyst READ TOPIC PREFIXED west.",
+];
 
 /// Lockstep has only the grants that the manual's page on permissions lists for its role in a cluster.
 pub const SOURCE_GRANTS: [Name; 3] = [

@@ -9,7 +9,7 @@ use tests::lockstep::preparation::prepare_all;
 use tests::wait_until;
 
 use super::life::BATCH_RECORDS;
-use super::names::{ARCHIVE, LOCKSTEP, Name};
+use super::names::{ARCHIVE, LOCKSTEP, Name, TWIN_TOPIC};
 use super::site::Site;
 use super::{Company, FIRST_NODE, LIMIT};
 
@@ -77,9 +77,11 @@ impl Company {
 
     pub fn protect(&mut self) -> Result<()> {
         self.sites.iter().try_for_each(|site| self.register(site))?;
-        let mut command = "link create east-west --source east --destination west --all".to_owned();
+        let mut command = format!(
+            "link create east-west --source east --destination west --all --exclude-topics {TWIN_TOPIC}"
+        );
         if self.past.excludes_local_topics {
-            command += " --exclude-topics west.*,south.* --exclude-groups west-*";
+            command += ",west.*,south.* --exclude-groups west-*";
         }
         if self.past.wants_consistent_cuts {
             command += " --config failover.consistency=transactional";
@@ -87,6 +89,8 @@ impl Company {
         if self.past.has_high_offsets {
             command += " --prepare";
         }
+        let plan = self.ask(&format!("{command} --dry-run"))?;
+        self.explanations.add_plan(&plan);
         self.run(&command)?;
         self.prepare_after(&command)
     }

@@ -22,7 +22,8 @@ use tests::verify::wire::RawReader;
 use tests::wait_until;
 
 use super::names::{
-    ADMIN, ARCHIVE, LOCAL_USER, LOCKSTEP, NEW_USERS, Name, PARTNER, PASSWORD, USERS, acls_of, is_compacted,
+    ADMIN, ARCHIVE, AUDITOR, LOCAL_USER, LOCKSTEP, MONITOR, NEW_USERS, Name, PARTNER, PASSWORD, USERS,
+    acls_of, is_compacted,
 };
 use super::script::{Authorizer, Past};
 use super::{CALL_LIMIT, LIMIT};
@@ -76,7 +77,7 @@ pub struct Site {
 
 impl Site {
     pub fn start(past: &Past, index: usize, parent: &Path) -> Result<Self> {
-        let users = [&USERS[..], &[LOCKSTEP, ADMIN, LOCAL_USER, PARTNER]].concat();
+        let users = [&USERS[..], &[LOCKSTEP, ADMIN, LOCAL_USER, PARTNER, MONITOR, AUDITOR]].concat();
         let passwords = users.iter().chain(&NEW_USERS).map(|user| format!("user_{user}=\"{PASSWORD}\""));
         let plain = jaas("plain.PlainLoginModule", &Vec::from_iter(passwords).join(" "));
         let is_open = past.authorizers.get(index).is_some_and(|authorizer| *authorizer != Authorizer::Closed);

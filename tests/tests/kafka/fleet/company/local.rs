@@ -1,0 +1,139 @@
+//! Gives each cluster topics, users and ACLs of its own, and judges what the links do to them.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use serde_json::Value;
+
+use super::access::{self, CLUSTER, Right, Rights};
+use super::clients::View;
+use super::judge::messages;
+use super::names::{
+    ADMIN, ARCHIVE, AUDITOR, CHANGING_GRANTS, LOCAL_TOPIC, LOCAL_USER, MONITOR, Name, TWIN_TOPIC, USERS,
+    WEST_GRANTS, acls_of,
+};
+use super::script::Authorizer;
+use super::{Company, EAST, WEST};
+
+/// The topics of each cluster that no link may fill or open, and the user who reads and writes them.
+const OWN: [(&[Name], Name); 2] = [(&[TWIN_TOPIC], MONITOR), (&[TWIN_TOPIC, LOCAL_TOPIC], LOCAL_USER)];
+
+/// What explains a change to a cluster's own topics.
+#[derive(Default)]
+pub struct Explanations {
+    /// Every text of the plans that the operator has read.
+    plans: BTreeSet<String>,
+    /// The changing grants that an administrator has ever made in each cluster.
+    pub granted: [BTreeSet<Name>; 2],
+}
+
+impl Explanations {
+    pub fn add_plan(&mut self, plan: &Value) {
+        self.plans.extend(messages(plan).into_iter().map(str::to_owned));
+    }
+
+    /// Only a pattern may open a cluster's own topic.
+    fn explain_gain(&self, site: usize, right: &Right) -> bool {
+        let covers = |grant: &Name| grant.starts_with("ALLOW") && right.pattern_in(grant).is_some();
+        self.granted[site].iter().any(covers)
+            || (CHANGING_GRANTS.iter().any(covers) && self.plans.iter().any(|text| right.is_named_in(text)))
+    }
+
+    fn name_all(&self, words: &[&str]) -> bool {
+        self.plans.iter().any(|text| words.iter().all(|word| text.contains(word)))
+    }
+}
+
+impl Company {
+    /// A recovered link does not know what west had before the clients came, so a way back carries what a plan has named.
+    fn may_carry(&self, words: &[&str]) -> bool {
+        self.old_fleet.is_some() && self.explanations.name_all(words)
+    }
+
+    /// Reports the rights that a cluster's own users have lost.
+    pub fn locked_out(&self) -> Result<Vec<String>> {
+        let mut findings = Vec::new();
+        for (index, (topics, user)) in OWN.into_iter().enumerate() {
+            let mut needed = Rights::new();
+            for resource in topics {
+                needed.extend(["READ", "WRITE"].map(|operation| Right { user, operation, resource }));
+            }
+            let other = match index {
+                WEST => Right { user: ADMIN, operation: "ALTER", resource: CLUSTER },
+                _ => Right { user: AUDITOR, operation: "READ", resource: ARCHIVE },
+            };
+            if other.user == ADMIN || !self.may_carry(&["DENY", AUDITOR]) {
+                needed.insert(other);
+            }
+            if !self.past.excludes_local_topics && self.may_carry(&[LOCAL_TOPIC]) {
+                needed.remove(&Right { user, operation: "WRITE", resource: LOCAL_TOPIC });
+            }
+            let site = &self.sites[index];
+            let found = access::rights(site, &[user, other.user], &[topics, &[ARCHIVE]].concat())?;
+            let lost = needed.difference(&found);
+            findings.extend(lost.map(|right| format!("a user of {} has lost the {right:?}", site.name)));
+        }
+        Ok(findings)
+    }
+
+    /// Reports the access that a link has given to a cluster's own topics, unless a plan names it.
+    pub fn opened_topics(&mut self) -> Result<Vec<String>> {
+        let mut gains = Vec::new();
+        for (index, (topics, owner)) in OWN.into_iter().enumerate() {
+            if self.past.authorizers[index] == Authorizer::WithoutAcls {
+                continue;
+            }
+            let mut users = [&USERS[..], &[MONITOR, LOCAL_USER]].concat();
+            users.retain(|user| *user != owner);
+            let found = access::rights(&self.sites[index], &users, topics)?.into_iter();
+            gains.extend(found.filter(|right| topics.contains(&right.resource)).map(|right| (index, right)));
+        }
+        gains.retain(|(site, right)| !self.explanations.explain_gain(*site, right));
+        if !gains.is_empty() {
+            // The source can grant a pattern at any time, and only the plan of the next move can name it.
+            let plan = self.ask(&format!("link failover {} --dry-run", self.link()))?;
+            self.explanations.add_plan(&plan);
+            gains.retain(|(site, right)| !self.explanations.explain_gain(*site, right));
+        }
+        let finding = |(site, Right { user, operation, resource }): (usize, Right)| {
+            format!(
+                "{user} gains {operation} on {}'s own {resource}, and no plan says so",
+                self.sites[site].name
+            )
+        };
+        Ok(gains.into_iter().map(finding).collect())
+    }
+
+    /// Reports west's own topics and ACLs that have reached east or left west. `east` is that cluster's view.
+    pub fn carried_away(&self, east: &View) -> Result<Vec<String>> {
+        let mut findings = Vec::new();
+        if east.contains_key(LOCAL_TOPIC) && !self.may_carry(&[LOCAL_TOPIC]) {
+            findings.push(format!("west's own {LOCAL_TOPIC} has reached east"));
+        }
+        if self.past.authorizers[WEST] == Authorizer::WithoutAcls {
+            return Ok(findings);
+        }
+        let (in_east, in_west) = (self.sites[EAST].acls()?, self.sites[WEST].acls()?);
+        for acl in WEST_GRANTS.into_iter().flat_map(acls_of) {
+            let words = Vec::from_iter(acl.split(' '));
+            if in_east.contains(&acl) && !self.may_carry(&[words[0], words[1], words[5]]) {
+                findings.push(format!("west's own '{acl}' has reached east"));
+            }
+            if !in_west.contains(&acl) {
+                findings.push(format!("west has lost its own '{acl}'"));
+            }
+        }
+        Ok(findings)
+    }
+}
+
+#[test]
+fn a_plan_explains_only_a_gain_through_a_pattern() {
+    let mut explanations = Explanations::default();
+    let gain = |user| Right { user, operation: "READ", resource: TWIN_TOPIC };
+    assert!(!explanations.explain_gain(WEST, &gain("analyst")));
+    explanations
+        .add_plan(&serde_json::json!(["User:analyst may read 'metrics'", "User:monitor may read 'metrics'"]));
+    assert!(explanations.explain_gain(WEST, &gain("analyst")));
+    assert!(!explanations.explain_gain(WEST, &gain(MONITOR)));
+}
