@@ -267,6 +267,10 @@ pub struct LinkRow {
     /// True if an operation on the whole link has ended auto-create, whatever the link's configs say.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub auto_create_ended: bool,
+    /// True if links with prefixes lead both ways between the link's clusters, directly or around a ring. Clients then
+    /// write in both, an outage needs no failover, and the way back from a stop is a revert.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub active_active: bool,
     /// In the response to a creation, the configs that the request's `selection` has set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub selected_configs: Vec<ConfigEntry>,

@@ -26,7 +26,7 @@ impl StatusCommand {
     }
 }
 
-/// Returns the failover command, if the source of running mirrors is unavailable.
+/// Returns the next step, if the source of running mirrors is unavailable.
 fn outage(link: &LinkRow) -> Option<String> {
     let mut healths = link.health.iter().chain(link.health_counts.iter().map(|row| &row.health));
     let is_down = link.link_state == LinkState::Unavailable
@@ -38,6 +38,13 @@ fn outage(link: &LinkRow) -> Option<String> {
     let LinkRow { link_name, destination_cluster, .. } = link;
     let source = printable(super::link::source(link));
     (is_down && is_mirroring && !is_failing_over).then(|| {
+        if link.active_active {
+            return format!(
+                "The source '{source}' is unavailable. Link '{link_name}' needs no failover, because clients write in \
+                 both clusters.\nMove the clients to '{destination_cluster}', where they write to its own topics and \
+                 read the mirrors."
+            );
+        }
         format!(
             "The source '{source}' is unavailable. If it is lost, fail over to '{destination_cluster}':\n  \
              lockstep link failover {link_name} --cluster {destination_cluster} --wait"
@@ -184,6 +191,13 @@ Risk        source_unavailable. Fix it. [SOURCE_UNAVAILABLE]
         assert!(text.starts_with(expected), "{text}");
         assert_eq!(outage(&link("DESTINATION_UNAVAILABLE", "ACTIVE")), None);
         assert_eq!(outage(&link("SOURCE_UNAVAILABLE", "STOPPED")), None);
+    }
+
+    #[test]
+    fn an_active_active_link_is_not_told_to_fail_over() {
+        let link = LinkRow { active_active: true, ..link("SOURCE_UNAVAILABLE", "SOURCE_UNAVAILABLE") };
+        let text = show(&fleet(1), &[link]);
+        assert!(text.contains("needs no failover") && !text.contains("lockstep link failover"), "{text}");
     }
 
     #[test]

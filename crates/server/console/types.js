@@ -28,6 +28,7 @@
  * @property {Task[]} tasks
  * @property {OperationSummary} [operation]
  * @property {boolean} [auto_create_ended]
+ * @property {boolean} [active_active]
  */
 
 /**

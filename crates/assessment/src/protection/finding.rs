@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use api_model::limits::SUMMARY_NAMES_MAX;
 use api_model::{ProblemKind, Risk, RiskSeverity};
-use catalog::Link;
 use catalog::risks::{NAMES_MAX, Names, RecordedRisk, RiskKind};
+use catalog::{Catalog, Link};
 use codes::problems::{self, Circumstances, Effect, Row};
 
 use crate::wording::rfc3339;
@@ -71,6 +71,12 @@ impl Finding {
 
     pub(super) fn elsewhere(mut self) -> Self {
         self.circumstances.is_elsewhere = true;
+        self
+    }
+
+    /// Gives the finding the fix for the link's layout.
+    pub(super) fn in_layout(mut self, catalog: &Catalog, link: &Link) -> Self {
+        self.circumstances.is_active_active = catalog.routes().is_active_active(link);
         self
     }
 

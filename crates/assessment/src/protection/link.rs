@@ -39,7 +39,8 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
                 | RiskKind::ShareGroupsNotSynced
         )
     });
-    let mut found: Vec<Finding> = recorded.map(|(kind, risk)| Finding::recorded(*kind, risk)).collect();
+    let mut found: Vec<Finding> =
+        recorded.map(|(kind, risk)| Finding::recorded(*kind, risk).in_layout(facts.catalog, link)).collect();
     // A link has this risk if its source's topics could not be listed.
     for finding in found.iter_mut().filter(|finding| finding.kind == NotChecked) {
         finding.kind = LossNotChecked;
@@ -107,7 +108,7 @@ pub(super) fn not_checked(Facts { catalog, link, snapshot }: Facts<'_>) -> impl 
         None => Some(Finding::new(NotChecked, NOT_SEEN).independent()),
         Some((_, view)) if view.state == LinkState::Active => None,
         Some((_, view)) if !view.source_available => {
-            Some(Finding::new(SourceUnavailable, "the source is unavailable"))
+            Some(Finding::new(SourceUnavailable, "the source is unavailable").in_layout(catalog, link))
         }
         Some(_) => Some(Finding::new(ClusterUnusable, "the nodes cannot use both clusters")),
     };

@@ -131,7 +131,8 @@ pub fn of_link_stop(
     let mut loss = if is_partial || hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
     findings.extend(link::unsynced_offsets(facts.link));
     for kind in [RiskKind::ActiveAtSource, RiskKind::AccessNotCopied, RiskKind::OutdatedAcls] {
-        findings.extend(facts.link.risks.get(&kind).map(|risk| Finding::recorded(kind, risk)));
+        let recorded = facts.link.risks.get(&kind).map(|risk| Finding::recorded(kind, risk));
+        findings.extend(recorded.map(|finding| finding.in_layout(facts.catalog, facts.link)));
     }
     findings.extend(facts.link.kept_copies.values().map(|copy| deleted_topics::notice(copy)));
     for mirror in stopped {
@@ -321,7 +322,7 @@ impl Facts<'_> {
         for mirror in mirrors {
             let own = match completed_stop(mirror) {
                 Some(stop) => {
-                    let mut own = vec![link::stopped(self.link, stop)];
+                    let mut own = vec![link::stopped(self.link, stop).in_layout(self.catalog, self.link)];
                     if running > 0 && is_failover {
                         own.extend(applications::unordered_wave(mirror));
                     }

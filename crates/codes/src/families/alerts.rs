@@ -28,8 +28,8 @@ pub const ALERTS: Family = Family {
             meaning: "A link's protection has been AT_RISK, UNKNOWN or UNPROTECTED for an hour. A standby \
                 link does not count.",
             consequence: "The loss of the active cluster could lose more than a known lag.",
-            fix: "Run 'lockstep status' for the cause. After a failover, run 'lockstep link failback LINK', \
-                so that the topics have a mirror again. Delete a link that is no longer needed.",
+            fix: "Run 'lockstep status' for the cause. After a failover, it says whether to fail back or to \
+                revert, so that the topics have a mirror again. Delete a link that is no longer needed.",
         },
         Code {
             name: "LockstepLinkNotConsistent",

@@ -20,8 +20,8 @@ pub const PROTECTION_LEVELS: Family = Family {
             meaning: "There is no mirror, or every mirror has been promoted or failed over. A stopped mirror \
                 has this level too.",
             consequence: "This link copies no new records.",
-            fix: "After a failover, run 'lockstep link failback LINK' when the source is back. Otherwise \
-                create mirrors, or delete the link.",
+            fix: "After a failover, run 'lockstep link failback LINK' when the source is back, or \
+                'lockstep link revert LINK' if its topics stay in use. Otherwise create mirrors, or delete the link.",
         },
         Code {
             name: "AT_RISK",

@@ -18,6 +18,14 @@ pub fn fix(kind: ProblemKind, circumstances: Circumstances, link: &Link, topic: 
         ProblemKind::Stopped if is_reversing => {
             "The link is being reversed. Check whether the reverse link needs a step from you."
         }
+        ProblemKind::Stopped | ProblemKind::ActiveAtSource if circumstances.is_active_active => {
+            "Clients write in both clusters, so the source topics stay in use. To mirror them again, run 'lockstep link \
+             revert LINK'."
+        }
+        ProblemKind::SourceUnavailable if circumstances.is_active_active => {
+            "Run 'lockstep doctor --link LINK' for the cause. Clients write in both clusters, so they can move to the \
+             destination without a failover."
+        }
         ProblemKind::Stopped if circumstances.is_chosen => {
             "To protect these topics again, run 'lockstep link promote LINK --topics NAMES --reverse'."
         }

@@ -47,6 +47,8 @@ pub struct Circumstances {
     pub is_inherited: bool,
     /// The problem concerns other topics than the assessed ones, so it has no effect on their stop.
     pub is_elsewhere: bool,
+    /// Clients write in each cluster of the link's ring. This changes only the fix.
+    pub is_active_active: bool,
 }
 
 impl Row {

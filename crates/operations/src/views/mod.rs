@@ -186,6 +186,7 @@ pub fn link(
         copy_progress: Some(copy_progress::of(link, snapshot)),
         manager: link.manager.named().map(|node| node_name(catalog, node)),
         auto_create_ended: link.operations.has_ended_auto_create,
+        active_active: catalog.routes().is_active_active(link),
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),
         source_cluster: link.source.as_ref().map(ToString::to_string),

@@ -60,7 +60,7 @@ function afterwards({ operation, outcomes: groups, source_cluster: source, desti
   return facts([
     ['Clients then write to', destination],
     operation.wave && ['Other topics', `Still mirrored from ${source} to ${destination}`],
-    ['Mirrored afterwards', operation.back_link ? `From ${destination} to ${source}, by the link ${operation.back_link}` : 'Nothing, until you fail back'],
+    ['Mirrored afterwards', operation.back_link ? `From ${destination} to ${source}, by the link ${operation.back_link}` : 'Nothing, until you fail back or revert'],
     operation.kind === 'FAILBACK' && [`Deleted on ${source}`, restored > 0 ? `${count(restored, 'topic')}, to be copied again from ${destination}` : 'Nothing'],
   ]);
 }

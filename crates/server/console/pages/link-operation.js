@@ -19,10 +19,12 @@ function pollOperation(link) {
 
 /**
  * Returns the operation to recommend for a stopped link. Clients at a source that responded to the failover indicate a
- * drill. After an outage or a promotion, they may have been forgotten, so neither operation is recommended.
+ * drill. After an outage or a promotion, they may have been forgotten, so neither operation is recommended. Where
+ * clients write in both clusters, a failback would replace live topics.
  * @param {Link} link
  */
 function wayBack(link) {
+  if (link.active_active) return 'revert';
   if (!link.protection.risks.some(risk => risk.kind === 'ACTIVE_AT_SOURCE')) return 'failback';
   const isDrill = link.operation?.kind === 'FAILOVER' && pollOperation(link).data?.protection?.loss.offsets != null;
   return isDrill ? 'revert' : undefined;
@@ -72,6 +74,10 @@ function describeStage(link, successor) {
   const stop = operation?.state === 'DONE' && { FAILOVER: 'has failed over', PROMOTION: 'was promoted' }[operation.kind];
   switch (stageOf(link, successor)) {
     case 'outage':
+      if (link.active_active) {
+        return ['bad', `The source ${source} is unavailable`,
+          `Clients write in both clusters, so ${name} needs no failover. Move them to ${destination}, where they write to its own topics and read the mirrors.`];
+      }
       return ['bad', `The source ${source} is unavailable`,
         `If it is lost, fail over ${count(runningCount(link), 'topic')} of ${name} to ${destination}. If it returns first, mirroring continues.`];
     case 'changing':
@@ -79,6 +85,10 @@ function describeStage(link, successor) {
     case 'unfinished':
       return ['bad', `The ${kind} of ${name} has left topics undone`, 'The details name them. Resolve the cause, and repeat the operation.'];
     case 'stopped':
+      if (link.active_active) {
+        return ['warn', `${name} ${stop || 'has stopped mirroring'} to ${destination}`,
+          `Clients write in both clusters, so the topics of ${source} stay in use. When ${source} is available, revert to mirror them again.`];
+      }
       if (wayBack(link) === 'revert') {
         return ['warn', `${name} has failed over to ${destination}`,
           `Clients still use ${source}, and nothing protects their records. After a drill, revert. Otherwise move them to ${destination}, and fail back.`];
@@ -103,9 +113,10 @@ function describeStage(link, successor) {
 export function stageCard(link, successor) {
   const [tone, heading, text] = describeStage(link, successor) ?? [];
   const { page } = addressOf(link);
+  const needsNoStep = link.active_active && stageOf(link, successor) === 'outage';
   return heading && h(`section.card.stage.${tone}`, { key: page },
-    h('div.recovery', h('div', h('h2', heading), h('p.muted', text)), h('div.buttons', h('a', { href: page }, 'Details'), operationButtons(link, successor))),
-    stageOf(link, successor) === 'outage'
+    h('div.recovery', h('div', h('h2', heading), h('p.muted', text)), h('div.buttons', h('a', { href: page }, 'Details'), !needsNoStep && operationButtons(link, successor))),
+    stageOf(link, successor) === 'outage' && !needsNoStep
       && h('div.padded', command(commandLine('link', 'failover', link.link_name, '--cluster', link.destination_cluster, '--wait'))),
     link.operation?.state === 'RUNNING' && h('div.padded', loaded(pollOperation(link), progressBar)));
 }

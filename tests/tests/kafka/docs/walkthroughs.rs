@@ -28,7 +28,8 @@ const TOOLS: [(&str, &str); 7] = [
 ];
 
 /// The name of each walkthrough, with the page that contains it.
-const WALKTHROUGHS: [(&str, &str); 12] = [
+const WALKTHROUGHS: [(&str, &str); 14] = [
+    ("active-active", "../docs/layouts.md"),
     ("aggregation", "../docs/layouts.md"),
     ("data-sharing", "../docs/layouts.md"),
     ("disaster-recovery", "../docs/come-back.md"),
@@ -39,6 +40,7 @@ const WALKTHROUGHS: [(&str, &str); 12] = [
     ("migration", "../docs/migrate.md"),
     ("quick-start", "../docs/get-started.md"),
     ("read-replica", "../docs/layouts.md"),
+    ("ring", "../docs/layouts.md"),
     ("staging-copy", "../docs/layouts.md"),
     ("waves", "../docs/migrate.md"),
 ];

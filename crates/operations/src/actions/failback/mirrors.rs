@@ -230,7 +230,14 @@ impl PlanWarnings {
         let Some(back) = catalog.links.get(&command.mirror.mirror.link) else { return Vec::new() };
         let of_link = self.0.entry(back.id.clone()).or_insert_with(|| {
             let schemas = back.syncs_schemas().then(|| schema_sync::start_warning(back));
-            reverse_syncs::warnings(link, back).into_iter().chain(schemas).collect()
+            let live = catalog.routes().is_active_active(link).then(|| {
+                format!(
+                    "clients write in both clusters, and this replaces a live topic of '{}'; to keep it, run 'lockstep \
+                     link revert {}' instead",
+                    back.destination, link.name
+                )
+            });
+            live.into_iter().chain(reverse_syncs::warnings(link, back)).chain(schemas).collect()
         });
         let topic = &command.mirror.mirror.topic;
         let of_configs = config_warnings.iter().map(|warning| format!("topic '{topic}': {warning}"));

@@ -129,7 +129,17 @@ impl<'a> LinkFailback<'a> {
         let starts = !validate_only && plan.refusal().is_none();
         if starts {
             let consent = Consent::to_offsets(&body.counted_offsets, body.discard);
-            consent.check(&plan.deletions, plan.kind, &source_name(&rest.catalog, link))?;
+            let checked = consent.check(&plan.deletions, plan.kind, &source_name(&rest.catalog, link));
+            checked.map_err(|mut error| {
+                if rest.catalog.routes().is_active_active(link) {
+                    error.message.push_str(&format!(
+                        ". Clients write in both clusters, so those topics are live; to keep them, run 'lockstep link \
+                         revert {}' instead",
+                        link.name
+                    ));
+                }
+                error
+            })?;
         }
         // Read-only mirrors keep each topic closed when its block ends.
         let mut link_to_close = None;

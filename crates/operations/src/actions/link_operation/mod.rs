@@ -72,6 +72,7 @@ fn other_links(api: &Api, catalog: &Catalog, link: &Link, is_promotion: bool) ->
         other.id != link.id
             && other.source_cluster_id == link.source_cluster_id
             && api.caller.has_link(catalog, other)
+            && !catalog.routes().is_active_active(other)
             && !other.mirrors.values().all(|mirror| is_stop_final(mirror))
     });
     let steps = others.map(|other| {

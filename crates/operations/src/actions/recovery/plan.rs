@@ -139,7 +139,8 @@ fn next_steps(catalog: &Catalog, link: &Link) -> Vec<String> {
         return vec![
             login,
             format!(
-                "The mirrors have stopped. To protect their topics, run 'lockstep link failback {name}'."
+                "The mirrors have stopped. To protect their topics, run 'lockstep link failback {name}'. If clients \
+                 write to the source's topics, run 'lockstep link revert {name}' instead."
             ),
         ];
     }

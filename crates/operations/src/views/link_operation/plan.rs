@@ -14,6 +14,7 @@ use catalog::risks::RiskKind;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorTopic};
 use data_path::config::fill_rates::LONG_FILL;
+use offset_rules::kept_commits::are_kept;
 use settings::link_keys::ACL_SYNC_ENABLE;
 
 use super::outcomes::{Outcomes, describe_lost};
@@ -209,7 +210,11 @@ impl OperationPlan {
         // A refused plan has not read every topic.
         let written = (!self.kind.stops_mirrors() && !is_refused).then(|| self.written.clone());
         total.extend(written.iter().map(|written| describe_writes(written, &source, &link.destination)));
-        let doubt = if is_refused { None } else { self.doubt_of_direction(link, &source) };
+        let doubt = match catalog.routes().is_active_active(link) {
+            true => self.doubt_of_active_active(link, &source),
+            false if is_refused => None,
+            false => self.doubt_of_direction(link, &source),
+        };
         if let Some(PlannedReverseLink { name: back, is_new: true, .. }) = &self.back_link {
             total.push_str(&format!(
                 " It would create the link '{back}' from '{}' to '{source}'.",
@@ -223,9 +228,11 @@ impl OperationPlan {
             Some(fill) => total.push_str(&format!(" {}", fill.summary)),
             None => {}
         }
-        let mut limits = self.limits(link, &source);
+        let mut limits = self.limits(catalog, link, &source);
         limits.extend(self.clients.iter().flat_map(clients::routine_warnings));
-        let warnings = limits.clone().into_iter().chain(doubt).chain(long_fill).chain(self.warnings);
+        let renaming = self.renaming(link, &source);
+        let warnings =
+            limits.clone().into_iter().chain(doubt).chain(renaming).chain(long_fill).chain(self.warnings);
         LinkOperationRow {
             operation: OperationSummary {
                 kind: kind_row(self.kind),
@@ -252,6 +259,37 @@ impl OperationPlan {
         }
     }
 
+    /// Returns a warning if the operation assumes that the clients use one cluster at a time.
+    fn doubt_of_active_active(&self, link: &Link, source: &str) -> Option<String> {
+        let Link { name, destination, .. } = link;
+        match self.kind {
+            OperationKind::Failover => Some(format!(
+                "clients write in both clusters, so they need no failover: on '{destination}', they can write to its \
+                 own topics and read the mirrors, which continue when '{source}' returns"
+            )),
+            OperationKind::Failback => Some(format!(
+                "clients write in both clusters, and the failback would replace the live topics of '{source}'; to \
+                 keep them, run 'lockstep link revert {name}' instead"
+            )),
+            _ if self.back_link.is_some() => Some(format!(
+                "clients write in both clusters, and the reversal would turn the live topics of '{source}' into mirrors"
+            )),
+            _ => None,
+        }
+    }
+
+    /// Returns a warning if the source's topics would follow topics of other names, which its producers may not know.
+    fn renaming(&self, link: &Link, source: &str) -> Option<String> {
+        let is_planned = |mirror: &&Arc<MirrorTopic>| self.topics.has(&mirror.name);
+        let has_prefix = self.back_link.is_some() && !link.prefix().is_empty();
+        let example = link.mirrors.values().filter(|_| has_prefix).find(is_planned)?;
+        Some(format!(
+            "the link has a prefix, so producers must write to the prefixed topics on '{}': for example, '{}' on \
+             '{source}' becomes a mirror of '{}'",
+            link.destination, example.source_topic, example.name
+        ))
+    }
+
     /// Returns a warning if only the cluster that the operation overwrites has been written to.
     fn doubt_of_direction(&self, link: &Link, source: &str) -> Option<String> {
         let Link { name, destination, .. } = link;
@@ -268,7 +306,7 @@ impl OperationPlan {
     }
 
     /// Returns the limits of the operation that can cost records or permissions.
-    fn limits(&self, link: &Link, source: &str) -> Vec<String> {
+    fn limits(&self, catalog: &Catalog, link: &Link, source: &str) -> Vec<String> {
         let mut limits = Vec::new();
         if self.kind == (OperationKind::Promotion { blocks_writes: true }) {
             limits.push(format!(
@@ -286,9 +324,13 @@ impl OperationPlan {
             ));
         }
         if self.kind == OperationKind::Revert {
+            let groups = match are_kept(catalog, link) {
+                true => format!("synced groups keep their offsets in the records of '{source}'"),
+                false => format!("synced groups get the offsets of '{source}' again"),
+            };
             limits.push(format!(
-                "stop the topics' clients on '{}' first: synced groups get the offsets of '{source}' again, and a later \
-                 write fails the mirror or is deleted with a restored topic",
+                "stop the topics' clients on '{}' first: {groups}, and a later write fails the mirror or is deleted \
+                 with a restored topic",
                 link.destination
             ));
         }

@@ -356,13 +356,25 @@ fn next_steps(
         OperationState::Done => {}
         _ => return steps,
     }
+    if operation.kind.stops_mirrors()
+        && summary.back_link.is_none()
+        && catalog.routes().is_active_active(link)
+    {
+        steps.push(format!(
+            "Let producers write to the own topics of '{destination}', because no link copies the stopped ones. When \
+             '{source}' is available, its topics stay in use. To mirror them again, run: lockstep link revert {name} \
+             --cluster {destination}"
+        ));
+        return steps;
+    }
     if operation.is_wave {
         steps.extend(after_wave(link, summary, source));
         return steps;
     }
     if operation.kind == OperationKind::Revert {
+        let clients = if catalog.routes().is_active_active(link) { "producers" } else { "clients" };
         steps.push(format!(
-            "The clients of the reverted topics belong on '{source}'. To see when '{destination}' protects them again, \
+            "The {clients} of the reverted topics belong on '{source}'. To see when '{destination}' protects them again, \
              run: lockstep link describe {name} --cluster {destination}"
         ));
         return steps;

@@ -194,7 +194,11 @@ impl TestCluster {
 
     /// Appends records until the partition ends at `end`. All records are equal, in all clusters.
     pub fn write_until(&self, topic: &str, partition: i32, end: i64) {
-        let record = Record { headers: vec![("h".into(), b"x".to_vec())], ..Record::new(1, "v") };
+        self.write_value_until(topic, partition, "v", end);
+    }
+
+    pub fn write_value_until(&self, topic: &str, partition: i32, value: &str, end: i64) {
+        let record = Record { headers: vec![("h".into(), b"x".to_vec())], ..Record::new(1, value) };
         let batch = batch::write(&[record], BatchIdentity::NONE);
         self.with(|state| {
             let rules = state.topic(topic).expect("a topic").configs.rules();

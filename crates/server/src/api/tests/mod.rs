@@ -21,6 +21,7 @@ mod gap_samples;
 mod group_offsets;
 mod homes;
 mod lacks;
+mod layouts;
 mod link_clients;
 mod link_deletion;
 mod mirror_actions;
