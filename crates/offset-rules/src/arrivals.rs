@@ -36,7 +36,15 @@ impl Spares {
 
 /// The values that each group has had in both clusters, by its id at the destination.
 #[derive(Debug, Default)]
-pub struct Arrivals(BTreeMap<String, GroupConfigs>);
+pub struct Arrivals(BTreeMap<String, Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// The destination still has these values.
+    arrived: GroupConfigs,
+    /// The destination has deleted these values, and the source still has them.
+    deleted: GroupConfigs,
+}
 
 impl Arrivals {
     pub fn groups(&self) -> impl Iterator<Item = &String> {
@@ -47,15 +55,23 @@ impl Arrivals {
         self.0.retain(|group, _| keeps(group));
     }
 
-    /// Notes a reading of both clusters. A value is remembered for as long as the destination has it.
+    /// Notes a reading of both clusters.
     pub fn observe(&mut self, group: &str, at_source: &GroupConfigs, at_destination: &GroupConfigs) {
-        let known = self.0.remove(group).unwrap_or_default();
+        let Shared { arrived: known, mut deleted } = self.0.remove(group).unwrap_or_default();
         let mut arrived = at_destination.clone();
         arrived
             .retain(|key, value| [at_source, &known].iter().any(|configs| configs.get(key) == Some(value)));
-        if !arrived.is_empty() && self.0.len() < GROUPS_MAX {
-            self.0.insert(group.to_owned(), arrived);
+        deleted.extend(known);
+        deleted.retain(|key, value| !at_destination.contains_key(key) && at_source.get(key) == Some(value));
+        if !(arrived.is_empty() && deleted.is_empty()) && self.0.len() < GROUPS_MAX {
+            self.0.insert(group.to_owned(), Shared { arrived, deleted });
         }
+    }
+
+    /// Returns a key that these changes would give back to the destination. In a ring, that may be the value's home.
+    pub fn deleted_at_destination(&self, group: &str, changes: &Changes) -> Option<&'static str> {
+        let shared = self.0.get(group)?;
+        changes.keys().copied().find(|key| shared.deleted.contains_key(*key))
     }
 
     /// Notes that the destination, which had the configs `before`, has accepted these changes.
@@ -78,9 +94,9 @@ impl Arrivals {
     ) -> Option<&'static str> {
         let mut withheld = None;
         changes.retain(|key, new| {
-            let is_own = at_destination
-                .get(*key)
-                .is_some_and(|value| self.0.get(group).and_then(|arrived| arrived.get(*key)) != Some(value));
+            let is_own = at_destination.get(*key).is_some_and(|value| {
+                self.0.get(group).and_then(|shared| shared.arrived.get(*key)) != Some(value)
+            });
             let is_spared = match spares {
                 Spares::Nothing => false,
                 Spares::Unmatched => is_own && new.is_none(),
@@ -120,5 +136,24 @@ mod tests {
         assert_eq!(rules.map(|spares| is_sent(&arrivals, spares, None)), [true; 3]);
         arrivals.observe("jobs", &none, &none);
         assert_eq!(arrivals.groups().count(), 0);
+    }
+
+    #[test]
+    fn a_value_that_the_destination_has_deleted_is_remembered_while_the_source_has_it() {
+        let (none, earliest): (GroupConfigs, GroupConfigs) =
+            ([].into(), [(KEY.into(), "earliest".into())].into());
+        let changes = [(KEY, Some("earliest".to_owned()))].into();
+        let mut arrivals = Arrivals::default();
+        for (at_source, at_destination, is_deleted) in [
+            (&earliest, &none, false),
+            (&earliest, &earliest, false),
+            (&earliest, &none, true),
+            (&earliest, &none, true),
+            (&none, &none, false),
+            (&earliest, &none, false),
+        ] {
+            arrivals.observe("jobs", at_source, at_destination);
+            assert_eq!(arrivals.deleted_at_destination("jobs", &changes).is_some(), is_deleted);
+        }
     }
 }

@@ -5,6 +5,7 @@
 //!
 //! - `share` turns the progress of share groups into positions.
 //! - `arrivals` spares the group configs that never were copies.
+//! - `config_route` keeps group configs from circling.
 //! - `coverage` finds the offsets of selected groups that no link syncs.
 //! - `kept_commits` finds the commits that a revert syncs back.
 //! - `revert` undoes the commits that groups have made since a stop.
@@ -27,6 +28,7 @@
 
 pub mod arrivals;
 pub mod back;
+pub mod config_route;
 pub mod coverage;
 pub mod expiry;
 pub mod follow;

@@ -253,7 +253,11 @@ impl Pass<'_> {
             return Ok(());
         }
         let can_return = share::can_return(&self.context.applied.catalog, self.link);
-        let mut changes = share::config_changes(wanted, current, can_return).map_err(Reason::ConfigConflict)?;
+        let mut changes =
+            share::config_changes(wanted, current, can_return).map_err(Reason::ConfigConflict)?;
+        if can_return && let Some(key) = arrivals.lock().deleted_at_destination(group, &changes) {
+            return Err(Reason::ConfigConflict(key));
+        }
         let withheld = arrivals.lock().withhold(group, current, spares, &mut changes);
         let result = withheld.map_or(Ok(()), |key| Err(Reason::OwnConfig(key)));
         if changes.is_empty() {

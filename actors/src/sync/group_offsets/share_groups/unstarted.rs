@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use kafka::api::group_configs;
 use kafka::{Error, ErrorCode};
 use offset_rules::arrivals::Spares;
+use offset_rules::config_route::{self, ConfigRoute};
 use offset_rules::share;
 
 use super::cluster::Cluster;
@@ -48,6 +49,8 @@ pub(super) async fn sync(pass: &Pass<'_>) -> Result<Unstarted, Reason> {
         arrivals.retain(|group| pass.settings.at_source(group).is_some());
         ids.extend(arrivals.groups().filter_map(|group| pass.settings.at_source(group)).map(str::to_owned));
     }
+    let route = |id: &str| config_route::of(&pass.context.applied.catalog, pass.link, id);
+    ids.retain(|id| route(id) != ConfigRoute::Returns);
     if ids.is_empty() {
         return Ok(result);
     }
@@ -65,6 +68,10 @@ pub(super) async fn sync(pass: &Pass<'_>) -> Result<Unstarted, Reason> {
     }
     let known: BTreeSet<String> = pass.context.locks.config_arrivals.lock().groups().cloned().collect();
     at_source.retain(|group, configs| share::has_copied_config(configs) || known.contains(group));
+    let circles = |group: &str| pass.settings.at_source(group).map(route) == Some(ConfigRoute::Circles);
+    for (group, _) in at_source.extract_if(.., |group, _| circles(group)) {
+        result.unsynced.add(&group, Reason::Circles);
+    }
     let ids: Vec<String> = at_source.keys().cloned().collect();
     if ids.is_empty() {
         return Ok(result);

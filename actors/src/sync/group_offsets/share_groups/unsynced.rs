@@ -43,6 +43,11 @@ pub enum Reason {
         "the destination keeps its own {0}; give it the same value in both clusters, or exclude the group"
     )]
     OwnConfig(&'static str),
+    #[error(
+        "the id shows that its configs have passed this link before, so other links lead back to the source; exclude such \
+         ids, and delete their configs"
+    )]
+    Circles,
     /// Another attempt may succeed.
     #[error("{0}")]
     Failed(String),
