@@ -47,7 +47,7 @@ pub async fn check(
 fn conflict(mirrors: NewMirrors<'_>, readers: &BTreeSet<Arc<str>>) -> Problem {
     let detail = format!(
         "cluster '{}' has an empty topic of the mirror's name, whose ACLs would give the records to {}, unlike those of \
-         the source; if the topic belongs to that cluster, exclude it with --exclude-topics; otherwise delete those ACLs, \
+         the source; if the topic belongs to that cluster, exclude it in the filters; otherwise delete those ACLs, \
          or accept the readers in {ACL_ACCEPTED_READERS}",
         mirrors.link.destination,
         text::named("reader", readers.iter(), MESSAGE_NAMES_MAX)
