@@ -105,12 +105,12 @@ impl TestNode {
         sleep(SETTLED).await;
     }
 
-    async fn tasks(&self) -> String {
+    async fn task_list(&self) -> String {
         self.get(&format!("/kafka/v3/{OUT}?include_tasks=true")).await.body["tasks"].to_string()
     }
 
     /// Runs an operation to its end, and returns its plan.
-    async fn operate(&self, link: &str, verb: &str, body: Value) -> String {
+    async fn plan_and_run(&self, link: &str, verb: &str, body: Value) -> String {
         let path = format!("/lockstep/v1/{link}/operation");
         let plan = self.post(&format!("{path}:{verb}?validate_only=true"), body.clone()).await.body;
         let started = self.post(&format!("{path}:{verb}"), body).await;
@@ -132,7 +132,7 @@ async fn no_grant_is_copied_onto_a_topic_of_the_destination() {
         node.link_east_west(&["orders"]).await;
         assert!(!node.west().has_acl(EAST_WRITES_AUDIT));
         assert!(node.west().has_acl(READS_ORDERS) && node.west().has_acl(reads_empty));
-        let tasks = node.tasks().await;
+        let tasks = node.task_list().await;
         assert!(tasks.contains("the destination has its own topic of that name"), "{tasks}");
     }
 }
@@ -178,7 +178,7 @@ async fn an_earlier_copy_is_withdrawn_only_if_the_topic_never_was_a_mirror() {
         sleep(SETTLED).await;
         assert_eq!(node.west().has_acl(EAST_WRITES_AUDIT), has_other_fleet);
         assert_eq!(
-            node.tasks().await.contains("cannot know that the topic never was a mirror"),
+            node.task_list().await.contains("cannot know that the topic never was a mirror"),
             has_other_fleet
         );
         assert!(node.west().has_acl(WEST_WRITES_AUDIT));
@@ -192,7 +192,7 @@ async fn a_migrated_topic_keeps_its_grants_when_its_link_is_deleted() {
     node.east().grant(&["ALLOW User:shop WRITE TOPIC LITERAL orders *"]);
     node.link_up("first", ("east", "west"), &["orders"], &[]).await;
     node.link_east_west(&["payments"]).await;
-    node.operate("clusters/west/links/first", "promote", json!({})).await;
+    node.plan_and_run("clusters/west/links/first", "promote", json!({})).await;
     assert!(node.delete("/kafka/v3/clusters/west/links/first").await.status < 300);
     sleep(SETTLED).await;
     assert!(node.west().has_acl(READS_ORDERS));
@@ -214,12 +214,12 @@ async fn the_way_back_carries_only_what_is_new_since_the_stop() {
         west.add_topic(&own);
         west.grant(&[OLD_DENY, &writes_own]);
         sleep(SETTLED).await;
-        node.operate(OUT, "failover", json!({})).await;
+        node.plan_and_run(OUT, "failover", json!({})).await;
         east.set_network(Network::Open);
         west.add_topic(&new);
         west.grant(&[&writes_new]);
 
-        let plan = node.operate(OUT, "failback", json!({"discard": true})).await;
+        let plan = node.plan_and_run(OUT, "failback", json!({"discard": true})).await;
         let carried = format!("new on 'west': {}", acl(&writes_new));
         let left = format!(
             "the topic stays in its cluster, which had it before the clients came; to mirror it, run 'lockstep mirror create {own}"
@@ -230,7 +230,7 @@ async fn the_way_back_carries_only_what_is_new_since_the_stop() {
         sleep(SETTLED).await;
         let back = node.get(&format!("/kafka/v3/{BACK}")).await.body;
         assert_eq!(back["protection"]["level"], "PROTECTED", "{back:#}");
-        node.operate(BACK, "promote", json!({"reverse": true})).await;
+        node.plan_and_run(BACK, "promote", json!({"reverse": true})).await;
         sleep(SETTLED).await;
 
         assert!(east.topic_id(&new).is_some() && east.has_acl(&writes_new) && east.has_acl(READS_ORDERS));
@@ -247,7 +247,7 @@ async fn the_way_back_outlasts_its_original() {
     node.link_east_west(&["*"]).await;
     // Only the reading at the start of the stop finds this topic.
     node.west().add_topic("recent");
-    let plan = node.operate(OUT, "promote", json!({"reverse": true})).await;
+    let plan = node.plan_and_run(OUT, "promote", json!({"reverse": true})).await;
     assert!(plan.contains("'west' keeps its own topic 'own' to itself"), "{plan}");
     assert!(node.delete(&format!("/kafka/v3/{OUT}")).await.status < 300);
     sleep(SETTLED).await;
@@ -293,6 +293,6 @@ async fn a_ring_that_another_fleet_closes_stops_growing() {
     other.link_up("west-east", ("west", "east"), &[], &[("cluster.link.prefix", "west.")]).await;
     sleep(SETTLED).await;
     assert_eq!(node.east().names_granted_to("User:reader").len(), 3);
-    let tasks = node.tasks().await;
+    let tasks = node.task_list().await;
     assert!(tasks.contains("links of another fleet lead back"), "{tasks}");
 }
