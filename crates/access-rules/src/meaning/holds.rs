@@ -83,7 +83,7 @@ fn for_local_users(input: AccessInput<'_>, destination: &Authorizer<'_>, acl: &A
             return Some(Hold::ClosesToLocalUsers(resource.clone()));
         }
         let overridden =
-            destination.applying(resource).find(|grant| overrides(acl, grant) && input.is_local(grant));
+            destination.applying(resource).find(|grant| overrides(acl, grant) && input.is_at_home(grant));
         overridden.cloned().map(Hold::DeniesLocalUser)
     })
 }

@@ -93,7 +93,12 @@ impl<'a> AccessInput<'a> {
 
     /// Returns true if somebody created this ACL at the destination for a user other than Lockstep.
     fn is_local(self, acl: &Acl) -> bool {
-        !self.sync.at_source.contains(acl)
+        !self.sync.at_source.contains(acl) && self.is_at_home(acl)
+    }
+
+    /// Works like [`Self::is_local`], and also accepts an ACL that other links have copied from here to the source.
+    fn is_at_home(self, acl: &Acl) -> bool {
+        (!self.sync.at_source.contains(acl) || self.sync.homes.not_carried.contains(acl))
             && !self.sync.recorded.contains_key(acl)
             && !self.sync.written_by_others.contains(acl)
             && !self.sync.own_principals.contains(&*acl.principal)
