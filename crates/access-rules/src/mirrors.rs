@@ -26,6 +26,8 @@ pub struct DestinationMirrors {
     pub pending_failbacks: BTreeSet<Arc<str>>,
     /// The mirrors that were source topics before a failback.
     pub former_sources: BTreeSet<Arc<str>>,
+    /// The topics that this link has stopped, and that follow a third cluster since their clients have moved on to it.
+    pub moved_on: BTreeSet<Arc<str>>,
     /// The number of stopped mirrors whose names did not fit into the catalog.
     pub stopped_unnamed: u64,
     /// True if a mirror of this link was failed over, and none still runs. Clients may now depend on the
@@ -75,6 +77,17 @@ impl DestinationMirrors {
                 // stopped.
                 false => drop(all.stopped.remove(&mirror.name)),
             }
+        }
+        if let Some(record) = catalog.acls.get(&link.id).filter(|record| !record.stopped.is_empty()) {
+            let from_elsewhere = links().filter(|other| other.source_cluster_id != link.source_cluster_id);
+            let reversed = from_elsewhere
+                .flat_map(|other| other.mirrors.values())
+                .filter(|mirror| mirror.former_source.is_some());
+            all.moved_on = reversed
+                .map(|mirror| &mirror.name)
+                .filter(|topic| record.stopped.contains_key(*topic))
+                .cloned()
+                .collect();
         }
         let failed_over =
             |m: &Arc<MirrorTopic>| m.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::FailOver);

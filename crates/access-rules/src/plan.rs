@@ -101,6 +101,7 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
     let by_others = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
     // A stop in progress is responsible for the literal ACLs of its mirror.
     let all = known.chain(by_others).filter(|acl| !input.mirrors.is_for_stopping_mirror(acl));
+    let all = all.filter(|acl| !input.awaits_returning_writers(acl));
     // A standby link only cleans up after itself.
     let all = all.filter(|acl| !input.mirrors.is_standby || recorded.contains_key(*acl));
     for acl in all.collect::<BTreeSet<_>>() {
@@ -223,6 +224,17 @@ impl AclPlanInput<'_> {
                     || self.is_created_pattern(pattern))
         };
         !self.mirrors.mirrored.contains(topic) && applying_to(self.at_source, topic).iter().any(is_origin)
+    }
+
+    /// Returns true for a write grant of this link's stop, on a topic whose clients have moved on to a third cluster. The
+    /// link on which they return takes the grant for this cluster's own, and would not create it again.
+    fn awaits_returning_writers(&self, acl: &Acl) -> bool {
+        let topic = &acl.resource_name;
+        let is_origin = |granted: &Acl| narrowed(granted, topic).as_ref() == Some(acl);
+        self.mirrors.moved_on.contains(topic)
+            && self.recorded.get(acl) == Some(&AclState::Written)
+            && self.at_destination.contains(acl)
+            && applying_to(self.at_source, topic).iter().any(is_origin)
     }
 
     fn is_gone(&self, acl: &Acl) -> bool {

@@ -67,12 +67,11 @@ pub fn copied_write_grants(
     let withholds = |link: &&Arc<Link>| {
         AclSettings::of(&link.configs).is_some_and(|settings| settings.withdraws_writes())
     };
-    let records = catalog
-        .links
-        .values()
-        .filter(is_to_cluster)
-        .filter(withholds)
-        .flat_map(|link| recorded(catalog, &link.id));
+    let records = catalog.links.values().filter(is_to_cluster).filter(withholds).flat_map(|link| {
+        // The link on which the clients return would not create these grants again.
+        let moved_on = DestinationMirrors::of(catalog, link).moved_on;
+        recorded(catalog, &link.id).into_iter().filter(move |(acl, _)| !moved_on.contains(&acl.resource_name))
+    });
     let grants =
         records.filter(|(acl, state)| *state == AclState::Written && grants_write(acl)).map(|(acl, _)| acl);
     grants
