@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::acls::{AclBinding, AclState};
+use catalog::acls::AclState;
 use catalog::homes::OwnAcl;
 use catalog::{Catalog, Link};
 use kafka::api::acls::Acl;
@@ -116,9 +116,23 @@ impl Homes {
     ) {
         let routes = catalog.routes();
         let Some(before) = routes.left_behind(link) else { return };
-        let was_there = |acl: &AclBinding| {
-            before.acls.get(acl) == Some(&OwnAcl::OnlyHere)
-                || routes.upstream(link).any(|other| record::state(catalog, &other.id, acl).is_some())
+        let brings = |other: &Link, topic: &str| {
+            other.mirrors.contains_key(topic)
+                || catalog.acls.get(&other.id).is_some_and(|record| record.stopped.contains_key(topic))
+        };
+        // The clients may have moved on to a third cluster, from which another way back brings what they have made.
+        let is_on_their_way = |other: &Link| {
+            other.homes.way_back.is_some() && link.mirrors.keys().any(|topic| brings(other, topic))
+        };
+        let others = Vec::from_iter(routes.upstream(link).filter(|other| !is_on_their_way(other)));
+        let was_there = |acl: &Acl| {
+            let (key, topic) = (binding(acl), &acl.resource_name);
+            let is_for_own_mirror = is_literal_for(acl, topic) && link.mirrors.contains_key(topic);
+            before.acls.get(&key) == Some(&OwnAcl::OnlyHere)
+                || others.iter().any(|other| {
+                    record::state(catalog, &other.id, &key).is_some()
+                        && !(is_for_own_mirror && brings(other, topic))
+                })
         };
         for acl in candidates.filter(|acl| !self.not_carried.contains(acl) && !settings.names(acl)) {
             let Some(original) = settings.prefix.at_source(&acl) else { continue };
@@ -126,7 +140,7 @@ impl Homes {
             // The ACLs of a topic go where the topic goes, also if an operator has mirrored it by hand.
             let stays = match is_literal_for(&original, topic) && routes.stays_behind(link, topic) {
                 true => !link.mirrors.contains_key(&acl.resource_name),
-                false => was_there(&binding(&original)),
+                false => was_there(&original),
             };
             if stays && record::state(catalog, &link.id, &binding(&acl)).is_none() {
                 self.left_behind.insert(acl);
