@@ -224,6 +224,7 @@ fn skipped(catalog: &Catalog, link: &Link, lacks_mirror: impl Fn(&str) -> bool) 
     found.push(Finding {
         topics: upstream
             .filter(|topic| lacks_mirror(topic) && !catalog.was_mirror_deleted(&link.id, topic))
+            .filter(|topic| !catalog.routes().stays_behind(link, topic))
             .collect(),
         ..Finding::new(ChainNotMirrored, detail)
     });
