@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use catalog::risks::{Names, ObservedRisk, RiskChange, RiskKind};
 use catalog::{Catalog, Link};
-use data_path::config::auto_create::{describe_owner, parallel_mirror, select_topics};
+use data_path::config::auto_create::{AutoCreatePlan, describe_owner, parallel_mirror, select_topics};
 use data_path::support::concurrency::join_unordered;
-use kafka::Client;
+use kafka::{Client, Metadata};
+use settings::filters::Filters;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -93,6 +94,27 @@ pub enum NewTopic {
     Unclear(String),
 }
 
+/// Selects the topics in `listed` that a failback of `link` may mirror over `back`, before their check for loops.
+pub fn select_new_topics(
+    catalog: &Catalog,
+    link: &Link,
+    back: &Link,
+    filters: &Filters,
+    listed: &Metadata,
+) -> AutoCreatePlan {
+    let mut plan = select_topics(catalog, back, filters, listed);
+    plan.topics.retain(|topic| {
+        // Each link fails its own topics back.
+        if let Some((other, mirror)) = parallel_mirror(catalog, link, topic) {
+            plan.remarks.insert(topic.as_str().into(), describe_owner(other, mirror));
+            return false;
+        }
+        !link.mirrors.contains_key(&**topic)
+    });
+    plan.remarks.retain(|topic, _| !link.mirrors.contains_key(topic));
+    plan
+}
+
 /// Returns the topics that the filters of `link` select at its destination, and that neither link mirrors. The clients
 /// are those of the reverse link `back`.
 pub(crate) async fn new_topics(
@@ -106,16 +128,7 @@ pub(crate) async fn new_topics(
         return Ok(BTreeMap::new());
     };
     let listed = TopicList::read_once(source, &filters).await?;
-    let mut plan = select_topics(catalog, back, &filters, &listed);
-    plan.topics.retain(|topic| {
-        // Each link fails its own topics back.
-        if let Some((other, mirror)) = parallel_mirror(catalog, link, topic) {
-            plan.remarks.insert(topic.as_str().into(), describe_owner(other, mirror));
-            return false;
-        }
-        !link.mirrors.contains_key(&**topic)
-    });
-    plan.remarks.retain(|topic, _| !link.mirrors.contains_key(topic));
+    let plan = select_new_topics(catalog, link, back, &filters, &listed);
     let candidates = &CandidateList::default().read(destination, &plan.topics).await?;
     let check = &LoopCheck {
         catalog,

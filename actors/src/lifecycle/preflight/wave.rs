@@ -57,6 +57,13 @@ pub fn shared<'a>(
     })
 }
 
+/// Works like [`shared`] for the groups alone, from the source topics that each of them uses.
+pub fn shared_groups(catalog: &Catalog, link: &Link, wave: &Topics, groups: TopicsByGroup) -> SharedWithWave {
+    let mut found = SharedWithWave::default();
+    Split::of(catalog, link, wave).add_groups(groups, &mut found);
+    found
+}
+
 /// Adds the topics in which each group has offsets or members. An error leaves the groups that were read.
 async fn read_groups(source: &Client, found: &mut TopicsByGroup) -> Result<(), String> {
     let brokers = source.metadata(Some(&[])).await.map_err(|error| error.to_string())?;

@@ -60,7 +60,7 @@ impl PlannedTopic {
         }
     }
 
-    fn new_mirror(plan: MirrorPlan, back: &Link, read_at: Instant) -> Self {
+    pub fn new_mirror(plan: MirrorPlan, back: &Link, read_at: Instant) -> Self {
         Self {
             name: plan.source_topic.as_str().into(),
             fill: plan.prefix_work(),

@@ -12,13 +12,13 @@
 
 pub mod block;
 mod consent;
-pub(super) mod facts;
+pub mod facts;
 mod leftovers;
 mod mirrors;
 mod needs;
 pub(super) mod read;
 pub mod restore;
-pub(crate) mod reverse_link;
+pub mod reverse_link;
 mod reverse_syncs;
 pub mod revert;
 #[cfg(test)]

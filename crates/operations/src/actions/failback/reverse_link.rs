@@ -17,6 +17,16 @@ use crate::error::{ApiError, ApiResult};
 
 /// Returns the link named `wanted`, or else the only link that leads back. A missing link is drafted.
 pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -> ApiResult<ReverseLink> {
+    choose_with(catalog, link, wanted, || links::new_link_id(api))
+}
+
+/// Works like [`choose`]. A drafted link gets its id from `new_id`.
+pub fn choose_with(
+    catalog: &Catalog,
+    link: &Link,
+    wanted: Option<&str>,
+    new_id: impl FnOnce() -> LinkId,
+) -> ApiResult<ReverseLink> {
     let source = writable_source(catalog, link)?;
     let all: Vec<_> = catalog.routes().opposite(link).filter(|back| back.prefix().is_empty()).collect();
     let used = |from: &Link, to: &Link| {
@@ -60,7 +70,7 @@ pub fn choose(api: &Api, catalog: &Catalog, link: &Link, wanted: Option<&str>) -
         None => {
             check_name("back_link", name)?;
             Ok(ReverseLink::New(NewLink {
-                id: links::new_link_id(api),
+                id: new_id(),
                 name: name.into(),
                 destination: source.name.clone(),
                 source: Some(link.destination.clone()),

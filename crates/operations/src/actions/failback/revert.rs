@@ -63,7 +63,7 @@ pub fn start<'a>(
 }
 
 /// A request for a revert that is not a repetition.
-pub(super) struct Revert<'a> {
+pub struct Revert<'a> {
     catalog: &'a Catalog,
     link: &'a Link,
     body: &'a RevertLink,

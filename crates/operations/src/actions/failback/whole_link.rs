@@ -73,7 +73,7 @@ pub(super) async fn hand_over_plans(api: &Api, link: &Link, planned: Vec<Planned
 }
 
 /// A request for a failback that is not a repetition.
-pub(super) struct LinkFailback<'a> {
+pub struct LinkFailback<'a> {
     pub body: &'a FailBackLink,
     pub validate_only: bool,
     pub rest: &'a WithoutRegistryMirrors,
@@ -83,7 +83,7 @@ pub(super) struct LinkFailback<'a> {
     pub back: ReverseLink,
 }
 
-pub(super) struct FailbackDecision {
+pub struct FailbackDecision {
     pub decision: Decision,
     pub planned: Vec<PlannedTopic>,
     /// An existing reverse link whose mirrors must become read-only before the operation starts.

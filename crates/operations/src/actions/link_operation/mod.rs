@@ -3,7 +3,7 @@
 //! A request first reads its facts. A pure function then derives a [`Decision`] from them, and one catalog command
 //! starts the operation. The link's task continues it.
 
-pub(super) mod registry_mirrors;
+pub mod registry_mirrors;
 pub(super) mod skipping;
 
 use api_model::LinkOperationRow;
@@ -18,7 +18,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::views::link_operation::{self as view, OperationPlan};
 
 /// What an operation would do, and the request that starts it unless the plan has a refusal.
-pub(super) struct Decision {
+pub struct Decision {
     pub plan: OperationPlan,
     pub request: OperationRequest,
 }

@@ -4,8 +4,8 @@
 //! on the facts. Those two do no I/O.
 
 mod obstacles;
-mod plan;
-mod request;
+pub mod plan;
+pub mod request;
 #[cfg(test)]
 mod tests;
 mod wave;

@@ -24,7 +24,7 @@ use crate::actions::needs_check;
 use crate::needs::verdict::Verdict;
 use crate::views::link_operation::OperationPlan;
 
-pub(super) struct PromotionFacts<'a> {
+pub struct PromotionFacts<'a> {
     pub promotion: &'a Promotion,
     pub rest: &'a WithoutRegistryMirrors,
     /// The link with only the mirrors to promote.
@@ -41,7 +41,7 @@ pub(super) struct PromotionFacts<'a> {
     pub reversal: Option<FailbackFacts<'a>>,
 }
 
-pub(super) struct BlockFacts {
+pub struct BlockFacts {
     /// The source topics that are open only because they have no ACL.
     pub without_acl: BTreeSet<Arc<str>>,
     pub obstacles: Vec<String>,

@@ -49,7 +49,7 @@ fn check_block_timeout(ms: u64, blocks_writes: bool) -> ApiResult<u32> {
 }
 
 /// A request for a promotion that is not a repetition.
-pub(super) struct Promotion {
+pub struct Promotion {
     pub blocks_writes: bool,
     pub block_timeout_ms: Option<u32>,
     pub reverses: bool,

@@ -24,7 +24,7 @@ const FIELD: &str = "topics";
 /// Each pattern is compared with every mirror.
 const GLOBS_MAX: usize = 1_000;
 
-pub(super) struct Wave {
+pub struct Wave {
     globs: Filters,
     /// The names at the destination. They include the topics that the latest wave has reversed, so that a repeated
     /// request is recognised.
