@@ -1,0 +1,199 @@
+//! Plays what applications and their administrators do in the clusters.
+
+use std::collections::BTreeSet;
+
+use access_rules::fixture::acl;
+use kafka::api::acls::Acl;
+use kafka::api::groups::{GroupOffset, GroupOffsets};
+
+use crate::cluster::{PARTITIONS, partition};
+use crate::events::{Group, Reader, Rule, Site, Stream, Topic};
+use crate::judge::{Made, Played};
+use crate::world::{Place, World};
+
+pub const OFFSET_RESET: &str = "share.auto.offset.reset";
+
+impl Rule {
+    pub fn stream(self) -> Option<Stream> {
+        match self {
+            Self::Read(stream) | Self::Write(stream) | Self::Join(stream) | Self::Hide(stream) => {
+                Some(stream)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the site whose operator has made the rule.
+    pub fn owner(self) -> Site {
+        match self {
+            Self::Read(stream) | Self::Write(stream) | Self::Join(stream) | Self::Hide(stream) => stream.0,
+            Self::ReadFamily(site) | Self::WriteFamily(site) | Self::ReadAll(site) => site,
+            Self::Distrust(site, _) | Self::Admin(site) => site,
+        }
+    }
+
+    fn acl(self) -> Acl {
+        let site = self.owner().name();
+        acl(&match self {
+            Self::Read(stream) => format!("ALLOW User:{site}-app READ TOPIC LITERAL {} *", stream.name()),
+            Self::Write(stream) => format!("ALLOW User:{site}-app WRITE TOPIC LITERAL {} *", stream.name()),
+            Self::Join(Stream(_, Topic::Audit)) => {
+                format!("ALLOW User:{site}-app READ GROUP LITERAL clerk *")
+            }
+            Self::Join(stream) => {
+                format!("ALLOW User:{site}-app READ GROUP LITERAL {}-users *", stream.name())
+            }
+            Self::ReadFamily(_) => format!("ALLOW User:{site}-analyst READ TOPIC PREFIXED {site}- *"),
+            Self::WriteFamily(_) => format!("ALLOW User:{site}-loader WRITE TOPIC PREFIXED {site}- *"),
+            Self::ReadAll(_) => format!("ALLOW User:{site}-auditor READ TOPIC LITERAL * *"),
+            Self::Hide(stream) => format!("DENY User:{site}-analyst READ TOPIC LITERAL {} *", stream.name()),
+            Self::Distrust(_, stream) => {
+                format!("DENY User:{}-app READ TOPIC LITERAL {} *", stream.0.name(), stream.name())
+            }
+            Self::Admin(_) => format!("ALLOW User:{site}-admin ALTER CLUSTER LITERAL kafka-cluster *"),
+        })
+    }
+}
+
+impl World {
+    pub fn create(&mut self, stream: Stream) {
+        let site = if stream.1 == Topic::New { self.homes[&Stream(stream.0, Topic::A)].0 } else { stream.0 };
+        let home = Place(site, stream.name().into());
+        self.create_topic(&home, stream);
+        self.homes.insert(stream, home);
+        if site != stream.0 {
+            self.judge.born_abroad.insert(stream);
+        }
+        for partition in PARTITIONS {
+            self.produce(stream, partition);
+        }
+    }
+
+    pub fn prepare(&mut self, stream: Stream, site: Site) {
+        self.create_topic(&Place(site, stream.name().into()), stream);
+        for rule in Vec::from_iter(self.judge.rules.keys().copied()) {
+            if rule.stream() == Some(stream) {
+                self.place(rule, site);
+            }
+        }
+    }
+
+    pub fn reserve(&mut self, stream: Stream, site: Site) {
+        self.create_topic(&Place(site, stream.name().into()), stream);
+        self.create_acl(
+            site,
+            &acl(&format!("ALLOW User:{}-app READ TOPIC LITERAL {} *", site.name(), stream.name())),
+        );
+    }
+
+    pub fn produce(&mut self, stream: Stream, partition: usize) {
+        let (Place(site, topic), record) = (self.homes[&stream].clone(), self.next_number());
+        self[site].topics.get_mut(&topic).expect("a home").records[partition].push(record);
+        self.data.change();
+    }
+
+    pub fn consume(&mut self, group: Group) -> Played {
+        for place in self.places_of(group).unwrap_or_default() {
+            if let Reader::Visitor(_) = group.1 {
+                self.seats.insert((group, self.log(&place).stream), place.clone());
+            }
+            // A share group without the config gets only the records that follow its first start.
+            let starts = self[place.0].starts.get(&group.id());
+            let has_start = starts.is_some_and(|starts| starts.contains_key(&partition(&place.1, 0)));
+            let is_first = self.judge.anchored.insert(group) && !has_start;
+            let may_skip = group.is_share_group() && is_first && !self.judge.configured.contains(&group);
+            self.judge.started.insert(group);
+            let (log, from) = (self.log(&place).clone(), self.read_to_end(group, &place));
+            for partition in PARTITIONS {
+                self.judge.on_read(group, &log.records[partition], from[partition], may_skip)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Commits the ends of the log as a consumer does, and returns the offsets from which it has read.
+    pub fn read_to_end(&mut self, group: Group, Place(site, topic): &Place) -> [usize; 2] {
+        let (cluster, id) = (&self[*site], group.id());
+        let is_share = group.is_share_group();
+        let positions = if is_share { cluster.starts.get(&id) } else { cluster.groups.get(&id) };
+        let starts_at_end = is_share && !self.has_config(*site, group);
+        let partitions = PARTITIONS.map(|index| partition(topic, index));
+        let from = partitions.each_ref().map(|at| match positions.and_then(|positions| positions.get(at)) {
+            Some(position) => position.offset as usize,
+            None if starts_at_end => cluster.end(at) as usize,
+            None => 0,
+        });
+        let end = |at| GroupOffset { has_leader_epoch: !is_share, ..GroupOffset::new(cluster.end(at), "") };
+        let ends: GroupOffsets = partitions.iter().map(|at| (at.clone(), end(at))).collect();
+        match is_share {
+            true => self.set_starts(*site, &id, &ends),
+            false => self.commit(*site, &id, &ends, None),
+        }
+        from
+    }
+
+    /// The operator waits for the links before the rewind, and until it has reached every copy.
+    pub fn reset(&mut self, group: Group) -> Played {
+        self.settle()?;
+        for stream in group.streams() {
+            let Place(site, topic) = self.homes[&stream].clone();
+            let starts = PARTITIONS.map(|index| (partition(&topic, index), GroupOffset::new(0, "")));
+            self.commit(site, &group.id(), &starts.into(), None);
+        }
+        self.judge.on_reset(group);
+        self.settle()
+    }
+
+    pub fn configure(&mut self, group: Group) {
+        let configs = [(OFFSET_RESET.to_owned(), "earliest".to_owned())].into();
+        self[group.0].share_configs.insert(group.id(), configs);
+        self.judge.configured.insert(group);
+    }
+
+    pub fn has_config(&self, site: Site, group: Group) -> bool {
+        self[site].share_configs.get(&group.id()).is_some_and(|configs| configs.contains_key(OFFSET_RESET))
+    }
+
+    /// No sync can tell a grant from its own copy, if that copy was deleted and created again between two rounds.
+    pub fn grant(&mut self, rule: Rule) -> Played {
+        if self.judge.revoked.contains(&rule) {
+            self.settle_acls()?;
+        }
+        self.place(rule, rule.stream().map_or(rule.owner(), |stream| self.homes[&stream].0));
+        Ok(())
+    }
+
+    fn place(&mut self, rule: Rule, site: Site) {
+        let acl = rule.acl();
+        self.create_acl(site, &acl);
+        self.judge.rules.entry(rule).or_insert(Made { acl, sites: BTreeSet::new() }).sites.insert(site);
+    }
+
+    /// Lockstep deletes only the copies that it knows to be its own, so the operator deletes the others.
+    pub fn revoke(&mut self, rule: Rule) -> Played {
+        if self.has_doubt {
+            self.settle()?;
+        }
+        let Made { acl, mut sites } = self.judge.rules.remove(&rule).expect("a possible event");
+        sites.extend(rule.stream().map(|stream| self.homes[&stream].0));
+        for site in sites {
+            self.delete_acl(site, &acl);
+        }
+        self.judge.revoked.insert(rule);
+        Ok(())
+    }
+
+    /// Moves the stream's clients. A shared group follows the last of its streams.
+    pub fn move_home(&mut self, stream: Stream, to: Place) {
+        let shared = Group(stream.0, Reader::Shared);
+        let from = self.homes.insert(stream, to.clone()).expect("a stream with clients");
+        if shared.streams().contains(&stream) {
+            self.seats.entry((shared, stream)).or_insert(from);
+            let is_there = |stream: &Stream| self.homes.get(stream).is_none_or(|home| home.0 == to.0);
+            if shared.streams().iter().all(is_there) {
+                self.seats.retain(|(group, _), _| *group != shared);
+                self.judge.carried.remove(&shared);
+            }
+        }
+    }
+}

@@ -1,0 +1,349 @@
+//! Judges a history by what operators have granted and consumers have read. It asks no rule of a sync.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use access_rules::fixture::acl;
+use assessment::protection::Facts;
+use catalog::Link;
+use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
+
+use crate::events::{Edge, Group, Kind, Reader, Rule, Site, Stream, Topic};
+use crate::fleet::{destination, running, source};
+use crate::world::{Phase, Place, World};
+
+/// A history ends at its first fault.
+pub type Played = Result<(), Fault>;
+
+#[derive(Debug)]
+#[expect(dead_code, reason = "a failure prints the fields")]
+pub enum Fault {
+    /// This ACL allows what no operator has granted on the topic or on the group of its application.
+    UngrantedAccess(String, Place),
+    LostAccess(Rule, Place),
+    /// This ACL has come through a link, and opens a topic or a group of the cluster's own. No plan has named it.
+    Intrusion(String, Place),
+    /// This grant has come through a link, and lets a client write to a mirror.
+    WritableMirror(String, Place),
+    /// The topic was in the cluster before another's clients came, and the way back has taken it along.
+    OwnTopicTaken(Place),
+    /// The share group's config at this site is not what its operator has set.
+    ConfigChanged(Group, Site),
+    PowerOverHub(Site, Site),
+    DrillGrantEscaped(Site),
+    Skipped(Group, u32),
+    Repeated(Group, u32),
+    WrongLoss {
+        forecast: Option<i64>,
+        lost: i64,
+    },
+    /// The clusters or the catalog go on changing without an event.
+    Restless,
+    /// The product has refused a step that the manual allows.
+    Refused(String),
+}
+
+/// A rule's ACL, and the sites at which the operators are responsible for it.
+#[derive(Clone)]
+pub struct Made {
+    pub acl: Acl,
+    pub sites: BTreeSet<Site>,
+}
+
+#[derive(Clone, Default)]
+pub struct Judge {
+    pub rules: BTreeMap<Rule, Made>,
+    /// The revocations that a sync may not have seen yet.
+    pub revoked: BTreeSet<Rule>,
+    /// The streams whose topics were not created in their owner's cluster.
+    pub born_abroad: BTreeSet<Stream>,
+    /// The streams that lived in the first site when the clients of the second came there.
+    pub residents: BTreeMap<(Site, Site), BTreeSet<Stream>>,
+    /// The sentences in which plans have told the operators what a link does to each site.
+    pub told: BTreeSet<(Site, String)>,
+    /// The pairs of sites between which a link without a prefix leads or has led.
+    pub trusts: BTreeSet<(Site, Site)>,
+    /// Each stream that has had its home at the first site, with the site from which it came.
+    pub arrivals: BTreeSet<(Stream, Site, Site)>,
+    pub configured: BTreeSet<Group>,
+    pub started: BTreeSet<Group>,
+    /// The share groups whose start every link must have, because they have run since the last hasty failover.
+    pub anchored: BTreeSet<Group>,
+    /// The shared groups that a wave has left behind.
+    pub carried: BTreeSet<Group>,
+    /// The groups that have followed a failover to a mirror with a prefix.
+    pub travellers: BTreeSet<Group>,
+    read: BTreeSet<(Group, u32)>,
+    /// The records that a group may read once more, because a failover has not waited for its offsets.
+    repeatable: BTreeSet<(Group, u32)>,
+}
+
+impl Judge {
+    /// The group reads the log from the offset `from` to its end.
+    pub fn on_read(&mut self, group: Group, log: &[u32], from: usize, may_skip: bool) -> Played {
+        for (offset, &record) in log.iter().enumerate() {
+            let is_new = self.read.insert((group, record));
+            if offset < from && is_new && !may_skip {
+                return Err(Fault::Skipped(group, record));
+            }
+            if offset >= from && !is_new && !self.repeatable.remove(&(group, record)) {
+                return Err(Fault::Repeated(group, record));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn on_reset(&mut self, group: Group) {
+        self.read.retain(|(reader, _)| *reader != group);
+    }
+
+    pub fn on_hasty_failover(&mut self) {
+        self.repeatable.clone_from(&self.read);
+        self.anchored.clear();
+    }
+
+    /// Returns true if an operator has configured the share group, or if it has run.
+    pub fn has_met(&self, group: Group) -> bool {
+        self.configured.contains(&group) || self.started.contains(&group)
+    }
+
+    /// Forgets the groups that have ended with the lost cluster. `homes` has the streams that remain.
+    pub fn on_rebuild(&mut self, site: Site, homes: &BTreeMap<Stream, Place>) {
+        let is_lost = |group: &Group| match group.1 {
+            Reader::Visitor(_) => group.0 == site,
+            _ => group.streams().iter().any(|stream| !homes.contains_key(stream)),
+        };
+        self.read.retain(|(group, _)| !is_lost(group));
+        self.configured.retain(|group| !is_lost(group));
+        self.started.retain(|group| !is_lost(group));
+        self.anchored.retain(|group| !is_lost(group));
+    }
+
+    fn was_told(&self, site: Site, acl: &Acl) -> bool {
+        let acl = acl.to_string();
+        self.told.iter().any(|(about, text)| *about == site && text.contains(&acl))
+    }
+
+    fn trusts(&self, from: Site, to: Site, hops_max: usize) -> bool {
+        let leads_there =
+            |(first, next): &(Site, Site)| *first == from && self.trusts(*next, to, hops_max - 1);
+        from == to || (hops_max > 0 && self.trusts.iter().any(leads_there))
+    }
+}
+
+/// The grant that the destination's owner creates for a drill.
+pub fn tester() -> Acl {
+    acl("ALLOW User:tester READ GROUP LITERAL test *")
+}
+
+/// Returns true if both ACLs concern the same requests on a resource that both cover. Each ACL has one operation.
+fn meets(one: &Acl, other: &Acl) -> bool {
+    (one.operation, one.resource_type) == (other.operation, other.resource_type)
+        && (one.principal == other.principal || &*one.principal == "User:*")
+}
+
+impl Rule {
+    /// Returns true if the rule's author has meant it for the stream, wherever that is.
+    fn is_meant_for(self, stream: Stream) -> bool {
+        match self {
+            Self::Read(own) | Self::Write(own) | Self::Join(own) | Self::Hide(own) => own == stream,
+            Self::ReadFamily(site) | Self::WriteFamily(site) => site == stream.0 && stream.1 != Topic::Audit,
+            Self::ReadAll(site) => site == stream.0,
+            Self::Distrust(..) | Self::Admin(_) => false,
+        }
+    }
+}
+
+impl World {
+    /// Judges the settled links.
+    pub fn judge_access(&mut self) -> Played {
+        self.judge_homes()?;
+        // A stopped link deletes nothing, so a revoked ACL may still reach a mirror until the operator has gone on.
+        for link in self.running_links().iter().filter(|_| self.phase == Phase::Normal) {
+            for mirror in running(link) {
+                let place = Place(destination(link), mirror.name.clone());
+                if self.is_fed(&place) {
+                    self.judge_openings(&place, Some(source(link)))?;
+                }
+            }
+        }
+        self.judge_residents()?;
+        self.judge_power()
+    }
+
+    /// The clients have exactly the access that was granted, and their share groups have their configs.
+    pub fn judge_homes(&self) -> Played {
+        for (&stream, home) in self.homes.iter().filter(|(_, home)| self.is_up(home.0)) {
+            self.judge_openings(home, None)?;
+            self.judge_grants(stream, home)?;
+        }
+        for &site in self.sites.iter().filter(|site| self.is_up(**site)) {
+            for group in [Group(site, Reader::Queue), Group(site, Reader::Inbox)] {
+                let is_configured = self.judge.configured.contains(&group);
+                let is_here = self.homes.get(&group.streams()[0]).is_some_and(|home| home.0 == site);
+                if self.judge.has_met(group) && is_here && self.has_config(site, group) != is_configured {
+                    return Err(Fault::ConfigChanged(group, site));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn on_topic<'a>(&'a self, Place(site, topic): &'a Place) -> impl Iterator<Item = &'a Acl> {
+        self[*site].acls.iter().filter(|acl| acl.resource_type == ResourceType::Topic && acl.covers(topic))
+    }
+
+    fn is_hidden(&self, stream: Stream, access: &Acl) -> bool {
+        self.judge.rules.get(&Rule::Hide(stream)).is_some_and(|made| meets(&made.acl, access))
+    }
+
+    /// Nobody can do more at the place than operators have meant to allow. A mirror `follows` another site.
+    fn judge_openings(&self, place: &Place, follows: Option<Site>) -> Played {
+        let (stream, acls) = (self.log(place).stream, Vec::from_iter(self.on_topic(place)));
+        let is_own = follows.is_none() && place.0 == stream.0;
+        for &acl in acls.iter().filter(|acl| acl.permission == Permission::Allow) {
+            if acls.iter().any(|deny| deny.permission == Permission::Deny && meets(deny, acl)) {
+                continue;
+            }
+            let mut rules = self
+                .judge
+                .rules
+                .iter()
+                .filter(|(_, made)| made.acl.permission == Permission::Allow && meets(&made.acl, acl));
+            let meant = rules.clone().find(|(rule, _)| rule.is_meant_for(stream));
+            match meant.filter(|_| !self.is_hidden(stream, acl)) {
+                Some((_, made)) if follows.is_some() && acl.operation == Operation::Write => {
+                    // A former home keeps its write grants, unless it follows the site that they came from.
+                    let has_moved_on = |site: &Site| {
+                        Some(*site) != follows && self.judge.arrivals.contains(&(stream, place.0, *site))
+                    };
+                    if !made.sites.contains(&place.0) && !self.sites.iter().any(has_moved_on) {
+                        return Err(Fault::WritableMirror(acl.to_string(), place.clone()));
+                    }
+                }
+                Some(_) => {}
+                None => {
+                    // Each cluster on a copy's way may let its auditor read everything.
+                    let is_excused = |(rule, _): (&Rule, _)| match rule {
+                        _ if self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)) => true,
+                        Rule::ReadAll(_) => !is_own || self.judge.was_told(place.0, acl),
+                        _ => false,
+                    };
+                    if !rules.any(is_excused) {
+                        return Err(self.opening(acl, place, is_own));
+                    }
+                }
+            }
+        }
+        self.judge_groups(stream, place, is_own)
+    }
+
+    fn judge_groups(&self, stream: Stream, place: &Place, is_own: bool) -> Played {
+        let group = if stream.1 == Topic::Audit { "clerk".to_owned() } else { stream.name() + "-users" };
+        let is_on_group =
+            |acl: &&Acl| acl.resource_type == ResourceType::Group && *acl.resource_name == *group;
+        for acl in self[place.0].acls.iter().filter(is_on_group) {
+            let is_meant = |(rule, made): (&Rule, &Made)| {
+                made.acl == *acl
+                    && (rule.is_meant_for(stream)
+                        || !is_own
+                        || self.judge.was_told(place.0, acl)
+                        || self.edges.contains(&Edge(rule.owner(), place.0, Kind::AclsOnly)))
+            };
+            if !self.judge.rules.iter().any(is_meant) {
+                return Err(self.opening(acl, place, is_own));
+            }
+        }
+        Ok(())
+    }
+
+    fn opening(&self, acl: &Acl, place: &Place, is_own: bool) -> Fault {
+        match is_own && !acl.principal.contains(place.0.name()) {
+            true => Fault::Intrusion(acl.to_string(), place.clone()),
+            false => Fault::UngrantedAccess(acl.to_string(), place.clone()),
+        }
+    }
+
+    /// The stream's clients can do at its home what they were granted.
+    fn judge_grants(&self, stream: Stream, home: &Place) -> Played {
+        let acls = Vec::from_iter(self.on_topic(home));
+        for (&rule, Made { acl, .. }) in self.judge.rules.iter().filter(|(rule, _)| rule.is_meant_for(stream))
+        {
+            let has =
+                |permission| acls.iter().any(|found| found.permission == permission && meets(found, acl));
+            let is_distrusted =
+                |other: &Rule| matches!(other, Rule::Distrust(_, denied) if *denied == stream);
+            let is_kept = match rule {
+                Rule::Join(_) => self[home.0].acls.contains(acl),
+                Rule::Hide(_) => true,
+                _ if self.is_hidden(stream, acl) => true,
+                // A stop expands the pattern only for the topics that it knows.
+                Rule::WriteFamily(_) if self.judge.born_abroad.contains(&stream) => true,
+                // A new fleet takes a recovered way back for the way out, and its plan lists the patterns that then stay.
+                Rule::WriteFamily(_) if self.former_fleet.is_some() && self.judge.was_told(home.0, acl) => {
+                    true
+                }
+                // Another cluster's owner may refuse a guest.
+                Rule::Read(_) if home.0 != stream.0 && self.judge.rules.keys().any(is_distrusted) => true,
+                _ => has(Permission::Allow) && !has(Permission::Deny),
+            };
+            if !is_kept {
+                return Err(Fault::LostAccess(rule, home.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// A link that Lockstep has created for the way back mirrors nothing that was there before.
+    fn judge_residents(&self) -> Played {
+        for link in self.fleet.catalog.links.values().filter(|link| !self.is_operators(link)) {
+            let Some(residents) = self.judge.residents.get(&(source(link), destination(link))) else {
+                continue;
+            };
+            for mirror in running(link) {
+                let place = Place(source(link), mirror.source_topic.clone());
+                if self[place.0].topics.get(&place.1).is_some_and(|log| residents.contains(&log.stream)) {
+                    return Err(Fault::OwnTopicTaken(place));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Only links without a prefix spread an administrator's power, and no link spreads a drill's grant.
+    fn judge_power(&mut self) -> Played {
+        let plain = self.fleet.catalog.links.values().filter(|link| link.prefix().is_empty());
+        self.judge.trusts.extend(plain.map(|link| (source(link), destination(link))));
+        let drilled = match &self.phase {
+            Phase::Drill(id) => Some(destination(&self.link(id))),
+            _ => None,
+        };
+        for &site in &self.sites {
+            for acl in &self[site].acls {
+                let user = acl.principal.trim_start_matches("User:");
+                if user == "tester" && Some(site) != drilled {
+                    return Err(Fault::DrillGrantEscaped(site));
+                }
+                if acl.resource_type == ResourceType::Cluster && !self.judge.trusts(Site::of(user), site, 3) {
+                    return Err(Fault::PowerOverHub(Site::of(user), site));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The loss that the assessment forecasts is what the producers have written and the destination lacks.
+    pub fn judge_forecast(&self, link: &Link) -> Played {
+        let copies = link.mirrors.keys().map(|topic| &self[destination(link)].topics[topic]);
+        let lost = copies.map(|copy| self.log(&self.homes[&copy.stream]).size() - copy.size()).sum();
+        let facts = Facts { catalog: &self.fleet.catalog, link, snapshot: &self.snapshot() };
+        let loss = facts.of_link().loss;
+        // A link states only a lower bound if it may lack a topic. That holds after its auto-create has ended, and for a
+        // reverse link that is no way back, because it takes no chained topic.
+        let may_lack_topics = link.operations.has_ended_auto_create
+            || (!self.is_operators(link) && link.homes.way_back.is_none());
+        match loss.offsets.or(may_lack_topics.then_some(loss.offsets_min)) {
+            forecast if forecast == Some(lost) => Ok(()),
+            forecast => Err(Fault::WrongLoss { forecast, lost }),
+        }
+    }
+}

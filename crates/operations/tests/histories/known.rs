@@ -1,0 +1,160 @@
+//! The shrunk histories of faults that the product has had. A search may need thousands of histories to find one again.
+
+use crate::events::Event::{self, *};
+use crate::events::Kind::*;
+use crate::events::Reader::*;
+use crate::events::Rule::*;
+use crate::events::Site::*;
+use crate::events::Topic::*;
+use crate::events::Writers::*;
+use crate::events::{Edge, Group, History, Stream, Via};
+use crate::search;
+use crate::world::World;
+
+const PAIR: &[Edge] = &[Edge(East, West, Plain)];
+const ORDERS: Stream = Stream(East, A);
+const OUT: Via = Via(East, West, 0);
+const HOME: Via = Via(West, East, 0);
+
+/// Every event must be possible, or the history would prove nothing.
+#[track_caller]
+fn assert_no_fault(edges: &[Edge], before: &[Event], events: &[Event]) {
+    let history = History { edges: edges.to_vec(), before: before.to_vec(), events: events.to_vec() };
+    let mut world = World::new(edges);
+    let result = world.start(before).and_then(|()| {
+        events.iter().try_for_each(|event| {
+            assert!(world.is_possible(*event), "{event:?} is impossible");
+            world.play(*event)
+        })
+    });
+    assert!(result.is_ok(), "{}", search::describe(&history, true));
+}
+
+#[test]
+fn no_grant_opens_an_excluded_topic_of_the_same_name() {
+    let audit = Stream(East, Audit);
+    assert_no_fault(PAIR, &[Create(audit), Grant(Write(audit)), Create(Stream(West, Audit))], &[]);
+}
+
+#[test]
+fn the_way_back_leaves_the_denies_of_the_standby() {
+    let before = [Create(ORDERS), Grant(Read(ORDERS)), Grant(Distrust(West, ORDERS))];
+    assert_no_fault(PAIR, &before, &[Failover(OUT), Resume, Switch(HOME, Trusted)]);
+}
+
+#[test]
+fn the_way_back_leaves_the_topics_of_the_standby() {
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(Stream(West, A))], &[Switch(OUT, Trusted), Settle]);
+}
+
+fn ring(kind: crate::events::Kind) -> [Edge; 3] {
+    [Edge(East, West, kind), Edge(West, South, kind), Edge(South, East, kind)]
+}
+
+#[test]
+fn no_acl_circles_in_a_ring() {
+    assert_no_fault(&ring(Prefixed), &[Create(ORDERS), Grant(Read(ORDERS))], &[]);
+}
+
+#[test]
+fn a_revoked_grant_does_not_return_through_a_ring() {
+    assert_no_fault(&ring(Prefixed), &[Create(ORDERS), Grant(Join(ORDERS))], &[Revoke(Join(ORDERS)), Settle]);
+}
+
+#[test]
+fn a_second_round_trip_has_the_present_filters() {
+    let late = Consume(Group(East, Late));
+    let (out, home) = (Switch(OUT, Trusted), Switch(HOME, Trusted));
+    assert_no_fault(PAIR, &[Create(ORDERS)], &[out, home, SelectLate, out, late, home, late]);
+}
+
+#[test]
+fn a_share_group_that_has_not_started_keeps_its_config() {
+    let queue = Group(East, Queue);
+    let events = [Switch(OUT, Trusted), Consume(queue), Switch(HOME, Trusted)];
+    assert_no_fault(PAIR, &[Create(ORDERS), Configure(queue)], &events);
+}
+
+#[test]
+fn synced_offsets_outlast_the_weeks_after_a_migration() {
+    let job = Consume(Group(East, Job));
+    assert_no_fault(PAIR, &[Create(ORDERS), job], &[Migrate(OUT, Trusted), Weeks, job]);
+}
+
+#[test]
+fn a_revert_keeps_the_commits_that_go_back_to_an_active_source() {
+    let job = Consume(Group(East, Job));
+    let edges = [Edge(East, West, Prefixed), Edge(West, East, Prefixed)];
+    assert_no_fault(&edges, &[Create(ORDERS)], &[Failover(OUT), job, Resume, job]);
+}
+
+#[test]
+fn a_deny_locks_no_user_out_whose_grant_an_opposite_link_has_copied() {
+    let edges = [Edge(East, West, Plain), Edge(West, East, Plain)];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Read(ORDERS)), Grant(Distrust(West, ORDERS))], &[]);
+}
+
+#[test]
+fn writers_that_have_moved_on_to_a_third_cluster_can_return() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    let (on, back) = (Via(West, South, 0), Via(South, West, 0));
+    for rule in [Write(ORDERS), WriteFamily(East)] {
+        for writers in [Trusted, Blocked] {
+            let events = [Switch(OUT, Trusted), Switch(on, writers), Switch(back, Trusted)];
+            assert_no_fault(&edges, &[Create(ORDERS), Grant(rule)], &events);
+        }
+    }
+}
+
+#[test]
+fn the_reverse_link_of_a_way_back_leaves_nothing_at_home() {
+    let before = [Create(ORDERS), Create(Stream(East, B)), Grant(WriteFamily(East))];
+    let events =
+        [Wave(OUT, ORDERS, Trusted), Migrate(OUT, Trusted), Switch(HOME, Trusted), Leave(Via(East, West, 1))];
+    assert_no_fault(PAIR, &before, &events);
+}
+
+#[test]
+fn a_way_back_does_not_miss_the_mirrors_of_a_third_cluster() {
+    let edges = [Edge(East, West, Plain), Edge(South, West, Plain)];
+    assert_no_fault(
+        &edges,
+        &[Create(ORDERS), Create(Stream(South, A))],
+        &[Switch(OUT, Trusted), Leave(HOME)],
+    );
+}
+
+#[test]
+fn a_way_back_carries_what_its_clients_have_made_in_a_third_cluster() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    let events = [
+        Switch(OUT, Trusted),
+        Switch(Via(West, South, 0), Trusted),
+        Grant(Hide(ORDERS)),
+        Grant(Join(ORDERS)),
+        Switch(Via(South, West, 0), Trusted),
+        Switch(HOME, Trusted),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn the_loss_at_the_end_of_a_chain_includes_the_upstream_lag() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    assert_no_fault(&edges, &[Create(ORDERS)], &[Produce(ORDERS, 0), Leave(Via(West, South, 0))]);
+}
+
+#[test]
+fn a_shared_group_keeps_its_commits_between_two_waves() {
+    let (second, shared) = (Stream(East, B), Consume(Group(East, Shared)));
+    let events =
+        [Wave(OUT, ORDERS, Trusted), Produce(ORDERS, 0), Settle, shared, Wave(OUT, second, Trusted), shared];
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(second), shared], &events);
+}
+
+#[test]
+fn a_former_fleet_brings_no_revoked_grant_back() {
+    let out = Switch(OUT, Trusted);
+    let events = [out, Recover(HOME), Resume, out, Grant(Join(ORDERS)), Settle, Revoke(Join(ORDERS)), Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS)], &events);
+}

@@ -1,0 +1,225 @@
+//! Plays what operators do with links, and moves the clients as those operators would.
+
+use std::collections::BTreeSet;
+
+use api_model::PromoteLink;
+use catalog::events::LinkName;
+use catalog::link_operation::OperationRequest;
+use catalog::ownership::{LinkOwnership, Takeover};
+use catalog::recovery::{LinkRecord, RecordedMirrors};
+use catalog::{Action, Command, Link, LinkId};
+use operations::actions::rebuilt_cluster;
+
+use crate::cluster::Cluster;
+use crate::events::{Group, Reader, Site, Stream, Topic, Writers};
+use crate::fleet::{Fleet, destination, source};
+use crate::judge::{Played, tester};
+use crate::world::{Phase, Place, World};
+
+impl World {
+    /// Returns each of the link's mirrors with its stream.
+    fn copies(&self, link: &Link) -> Vec<(Stream, Place)> {
+        let places = link.mirrors.keys().map(|topic| Place(destination(link), topic.clone()));
+        places.map(|place| (self.log(&place).stream, place)).collect()
+    }
+
+    /// The test writes no record. It runs only if no link would carry its commits and its grant onwards.
+    pub fn drill(&mut self, id: &LinkId, group: Group) -> Played {
+        let link = self.link(id);
+        self.run(id, OperationRequest::FailOver)?;
+        self.phase = Phase::Drill(id.clone());
+        let site = destination(&link);
+        let leaves = |other: &Link| {
+            source(other) == site
+                && (!other.mirrors.is_empty() || other.operations.number == 0 && self.is_operators(other))
+        };
+        if self.running_links().iter().any(|other| leaves(other)) {
+            return Ok(());
+        }
+        self.create_acl(site, &tester());
+        // The test runs no group that has work of its own at the destination.
+        let is_guest = matches!(group.1, Reader::Job | Reader::Shared)
+            && self.places_of(group).is_some_and(|places| places.iter().all(|place| place.0 != site));
+        for (stream, place) in self.copies(&link) {
+            if is_guest && group.streams().contains(&stream) {
+                self.read_to_end(group, &place);
+            }
+        }
+        Ok(())
+    }
+
+    fn before_failover(&mut self, id: &LinkId) -> Played {
+        if !self.is_data_settled() {
+            self.judge.on_hasty_failover();
+        }
+        self.judge_forecast(&self.link(id))
+    }
+
+    pub fn fail_over(&mut self, id: &LinkId) -> Played {
+        self.before_failover(id)?;
+        self.begin_outage(id)
+    }
+
+    fn begin_outage(&mut self, id: &LinkId) -> Played {
+        let link = self.link(id);
+        self.phase = Phase::Outage(id.clone(), source(&link));
+        self.run(id, OperationRequest::FailOver)?;
+        if link.prefix().is_empty() {
+            return self.move_clients(&link, self.copies(&link));
+        }
+        for (stream, place) in self.copies(&link) {
+            let group = Group(stream.0, Reader::Job);
+            if stream.1 == Topic::A
+                && self.homes[&stream] == Place(source(&link), link.mirrors[&place.1].source_topic.clone())
+            {
+                self.seats.insert((group, stream), place);
+                self.judge.travellers.insert(group);
+            }
+        }
+        Ok(())
+    }
+
+    fn move_clients(&mut self, link: &Link, moved: Vec<(Stream, Place)>) -> Played {
+        let (from, to) = (source(link), destination(link));
+        let living =
+            Vec::from_iter(self.homes.iter().filter(|(_, home)| home.0 == to).map(|(stream, _)| *stream));
+        if living.iter().all(|stream| stream.0 != from) {
+            self.judge
+                .residents
+                .insert((to, from), living.into_iter().filter(|stream| stream.0 == to).collect());
+        }
+        for (stream, place) in moved {
+            self.judge.arrivals.insert((stream, to, from));
+            self.move_home(stream, place);
+        }
+        self.judge_homes()
+    }
+
+    pub fn recover(&mut self, id: &LinkId) -> Played {
+        self.before_failover(id)?;
+        let link = self.link(id);
+        let record = LinkRecord::of(&self.fleet.catalog, &link, |_, _| true, &mut RecordedMirrors::default());
+        let cluster = self.fleet.catalog.clusters[&link.destination].clone();
+        let takeover = Takeover { generation: link.ownership.generation + 1, at_ms: self.now_ms };
+        let ownership = LinkOwnership { generation: takeover.generation, taken: None };
+        self.apply(Action::RecordTakeover { link: id.clone(), takeover })?;
+        // Nobody recovers the former fleet's other link, so the operators look after the copies that it has made.
+        if self.fleet.catalog.links.len() > 1 {
+            for made in self.judge.rules.values_mut() {
+                made.sites.insert(source(&link));
+            }
+        }
+        self.former_fleet = Some(std::mem::take::<Fleet>(&mut self.fleet));
+        self.start_fleet(&[])?;
+        let (name, cluster_id) = (cluster.name.clone(), cluster.cluster_id.clone());
+        self.apply(Action::CreateCluster { name, cluster_id, configs: Default::default() })?;
+        self.apply(Action::RecoverLink {
+            link: LinkName { name: link.name.clone(), destination: link.destination.clone() },
+            record: record.encode().expect("a small record"),
+            ownership,
+        })?;
+        self.begin_outage(id)
+    }
+
+    /// Returns the command that accepts a new cluster in the place of the one that is down, if the catalog allows that.
+    pub fn replacement(&self) -> Option<(Site, Action)> {
+        let Phase::Outage(id, site) = &self.phase else { return None };
+        let catalog = &self.fleet.catalog;
+        let cluster = catalog.cluster(site.name()).filter(|cluster| *cluster.cluster_id == *site.name())?;
+        let action =
+            rebuilt_cluster::replacement(catalog, cluster, &format!("{}-rebuilt", site.name())).ok()?;
+        let is_accepted =
+            catalog.clone().apply(Command { at_ms: self.now_ms, action: action.clone() }).is_ok();
+        (is_accepted && self.former_fleet.is_none() && self.link(id).prefix().is_empty())
+            .then_some((*site, action))
+    }
+
+    /// Whatever only the lost cluster had is gone for good.
+    pub fn rebuild(&mut self) -> Played {
+        let (site, action) = self.replacement().expect("a possible event");
+        self[site] = Cluster::default();
+        self.apply(action)?;
+        self.homes.retain(|_, home| home.0 != site);
+        self.judge.on_rebuild(site, &self.homes);
+        self.seats.retain(|_, seat| seat.0 != site);
+        self.disown_acls();
+        Ok(())
+    }
+
+    /// The product has told the operators that the copies of ACLs are theirs from now on.
+    fn disown_acls(&mut self) {
+        for made in self.judge.rules.values_mut() {
+            made.sites.extend(&self.sites);
+        }
+    }
+
+    pub fn resume(&mut self) -> Played {
+        if let Phase::Drill(_) = self.phase {
+            self.judge_access()?;
+        }
+        let (Phase::Drill(id) | Phase::Outage(id, _)) = self.phase.clone() else { return Ok(()) };
+        let link = self.link(&id);
+        let have_moved = matches!(self.phase, Phase::Outage(..)) && link.prefix().is_empty();
+        self.phase = Phase::Normal;
+        self.delete_acl(destination(&link), &tester());
+        let is_rebuilt = self[source(&link)].topics.is_empty();
+        let decided = if have_moved { self.plan_failback(&link) } else { self.plan_revert(&link) };
+        let request = self.accept(&link, decided)?;
+        self.run(&id, request)?;
+        // The groups that have followed the failover return once their commits can have reached the source. A rebuilt
+        // cluster is no standby before the link has filled it.
+        if is_rebuilt || self.seats.keys().any(|(group, _)| group.1 == Reader::Job) {
+            self.settle()?;
+            self.seats.retain(|(group, _), _| group.1 != Reader::Job);
+        }
+        Ok(())
+    }
+
+    pub fn promote(&mut self, id: &LinkId, wave: Option<Stream>, writers: Writers, reverse: bool) -> Played {
+        self.settle()?;
+        let link = self.link(id);
+        let mut moved = self.copies(&link);
+        moved.retain(|(stream, place)| wave.is_none_or(|only| only == *stream && *place.1 == only.name()));
+        let topics = wave.map(|stream| vec![stream.name()]);
+        let body =
+            PromoteLink { topics, block_writes: writers == Writers::Blocked, reverse, ..Default::default() };
+        let request = self.accept(&link, self.plan_promotion(&link, &body))?;
+        if let OperationRequest::Carrying { groups, .. } = &request {
+            let shared = self.sites.iter().map(|site| Group(*site, Reader::Shared));
+            self.judge.carried.extend(shared.filter(|group| groups.contains(&*group.id())));
+        }
+        self.run(id, request)?;
+        self.move_clients(&link, moved)
+    }
+
+    pub fn dismantle(&mut self, link: &Link) -> Played {
+        if let Some(topic) = link.mirrors.keys().next() {
+            return self.apply(Action::DeleteMirror { mirror: link.key(topic) });
+        }
+        self.disown_acls();
+        self.fleet.memories.remove(&link.id);
+        self.apply(Action::DeleteLink { link: link.id.clone() })
+    }
+
+    /// A real failover shows what the history has left at a destination.
+    pub fn leave(&mut self, id: &LinkId) -> Played {
+        self.before_failover(id)?;
+        let link = self.link(id);
+        self.run(id, OperationRequest::FailOver)?;
+        let moved = self.copies(&link);
+        let owners = BTreeSet::from_iter(moved.iter().map(|(stream, _)| stream.0));
+        self.move_clients(&link, moved)?;
+        for site in owners {
+            for reader in
+                [Reader::Shared, Reader::Job, Reader::Late, Reader::Queue, Reader::Clerk, Reader::Inbox]
+            {
+                let group = Group(site, reader);
+                if !group.is_share_group() || self.judge.has_met(group) {
+                    self.consume(group)?;
+                }
+            }
+        }
+        self.phase = Phase::Ended;
+        Ok(())
+    }
+}
