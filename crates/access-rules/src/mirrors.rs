@@ -80,9 +80,9 @@ impl DestinationMirrors {
         }
         if let Some(record) = catalog.acls.get(&link.id).filter(|record| !record.stopped.is_empty()) {
             let from_elsewhere = links().filter(|other| other.source_cluster_id != link.source_cluster_id);
-            let reversed = from_elsewhere
-                .flat_map(|other| other.mirrors.values())
-                .filter(|mirror| mirror.former_source.is_some());
+            let reversed = from_elsewhere.flat_map(|other| {
+                other.mirrors.values().filter(move |mirror| catalog.routes().leads_home(other, mirror))
+            });
             all.moved_on = reversed
                 .map(|mirror| &mirror.name)
                 .filter(|topic| record.stopped.contains_key(*topic))
