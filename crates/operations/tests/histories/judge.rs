@@ -64,6 +64,8 @@ pub struct Judge {
     pub trusts: BTreeSet<(Site, Site)>,
     /// Each stream that has had its home at the first site, with the site from which it came.
     pub arrivals: BTreeSet<(Stream, Site, Site)>,
+    /// The ids of the groups whose offsets a restore has kept.
+    pub restored: BTreeSet<String>,
     pub configured: BTreeSet<Group>,
     pub started: BTreeSet<Group>,
     /// The share groups whose start every link must have, because they have run since the last hasty failover.
@@ -278,10 +280,6 @@ impl World {
                 _ if self.is_hidden(stream, acl) => true,
                 // A stop expands the pattern only for the topics that it knows.
                 Rule::WriteFamily(_) if self.judge.born_abroad.contains(&stream) => true,
-                // A new fleet takes a recovered way back for the way out, and its plan lists the patterns that then stay.
-                Rule::WriteFamily(_) if self.former_fleet.is_some() && self.judge.was_told(home.0, acl) => {
-                    true
-                }
                 // Another cluster's owner may refuse a guest.
                 Rule::Read(_) if home.0 != stream.0 && self.judge.rules.keys().any(is_distrusted) => true,
                 _ => has(Permission::Allow) && !has(Permission::Deny),
@@ -295,7 +293,14 @@ impl World {
 
     /// A link that Lockstep has created for the way back mirrors nothing that was there before.
     fn judge_residents(&self) -> Played {
-        for link in self.fleet.catalog.links.values().filter(|link| !self.is_operators(link)) {
+        let leads_out = |link: &Link| {
+            self.edges
+                .iter()
+                .any(|edge| (edge.0, edge.1) == (source(link), destination(link)) && edge.2 != Kind::Prefixed)
+        };
+        for link in
+            self.fleet.catalog.links.values().filter(|link| !self.is_operators(link) && !leads_out(link))
+        {
             let Some(residents) = self.judge.residents.get(&(source(link), destination(link))) else {
                 continue;
             };

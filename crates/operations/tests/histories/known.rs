@@ -154,7 +154,20 @@ fn a_shared_group_keeps_its_commits_between_two_waves() {
 
 #[test]
 fn a_former_fleet_brings_no_revoked_grant_back() {
-    let out = Switch(OUT, Trusted);
-    let events = [out, Recover(HOME), Resume, out, Grant(Join(ORDERS)), Settle, Revoke(Join(ORDERS)), Settle];
+    let (out, home, rule) = (Switch(OUT, Trusted), Switch(HOME, Trusted), Join(ORDERS));
+    let events = [out, home, Recover(OUT), Resume, home, Grant(rule), Settle, Revoke(rule), Settle];
     assert_no_fault(PAIR, &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn writers_can_return_from_a_third_cluster_to_a_restored_topic() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain)];
+    let events = [
+        Switch(OUT, Trusted),
+        Produce(ORDERS, 0),
+        Failover(Via(West, South, 0)),
+        Resume,
+        Leave(Via(South, West, 0)),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Write(ORDERS))], &events);
 }

@@ -122,6 +122,7 @@ impl World {
         }
         let plan = self.compare_logs(link, &link.mirrors[name], back);
         let (key, mode) = (plan.command.mirror.mirror.clone(), plan.command.mode);
+        self.judge.restored.extend(plan.offsets.kept.keys().cloned());
         let stream = self[source(back)].topics[&plan.command.mirror.source_topic].stream;
         self.submit_mirror(link, name, ReverseMirror::Swap(Box::new(plan.command), plan.offsets.kept))?;
         if mode == FailbackMode::Restore {
