@@ -43,7 +43,7 @@ impl<'a> Routes<'a> {
 
     /// Returns true if `back` is not marked yet, and takes the topics of `original` towards their home.
     pub(crate) fn can_be_way_back(self, original: &Link, back: &Link) -> bool {
-        let leaves_home = !matches!(original.homes.way_back, Some(WayBack::Of(_)));
+        let leaves_home = original.homes.way_back.is_none();
         let is_free = !matches!(back.homes.way_back, Some(WayBack::Of(_)));
         // A link that mirrors or has moved topics of its own has a job besides the way back. Among two links of an earlier
         // release, only the default name tells which is which.
