@@ -153,13 +153,17 @@ fn round_trip(LinkFixture { node, .. }: &LinkFixture) -> Result<()> {
     let promoted = json(node, &format!("link promote all {skip}"))?;
     check_risk(&promoted, "TOPIC_NOT_MIRRORED", &[CONFLICT])?;
 
-    has(&exits_with(1, node, "link failback all --yes")?, &[CONFLICT, "--skip-topics"])?;
+    // West had its topic before the stop, so the way back leaves it. A script may still skip it.
+    let plan = json(node, "link failback all --dry-run")?;
+    let left = items(&plan["outcomes"])
+        .filter(|group| group["message"].to_string().contains("stays in its cluster"));
+    ensure!(topics_in(left) == [CONFLICT, "heartbeats"], "{plan:#}");
     let first = json(node, &format!("link failback all {skip},device.heartbeats"))?;
     let unchanged = items(&first["outcomes"]).filter(|group| group["outcome"] == "UNCHANGED");
     ensure!(topics_in(unchanged) == [CONFLICT, "device.heartbeats"], "{first:#}");
-    wait_for_risk(node, "all-back", "TOPIC_NOT_MIRRORED", &[CONFLICT, "device.heartbeats"])?;
+    wait_for_risk(node, "all-back", "TOPIC_NOT_MIRRORED", &["device.heartbeats"])?;
     run(node, &format!("link failback all {skip}"))?;
-    wait_for_risk(node, "all-back", "TOPIC_NOT_MIRRORED", &[CONFLICT])?;
+    wait_for_risk(node, "all-back", "TOPIC_NOT_MIRRORED", &[])?;
     wait_for_risk(node, "all-back", "PURGES_NOT_FOLLOWED", &[])?;
 
     run(node, &format!("link promote all-back --reverse {skip}"))?;
