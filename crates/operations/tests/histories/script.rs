@@ -95,10 +95,11 @@ impl World {
             }
             Event::Configure(group) => !is_linked && group.is_share_group() && self.sites.contains(&group.0),
             Event::Grant(rule) => {
+                let is_late_distrust = is_linked && matches!(rule, Rule::Distrust(..));
                 !self.judge.rules.contains_key(&rule)
                     && self.may_change(rule)
                     && (is_normal || !self.judge.revoked.contains(&rule))
-                    && !(is_linked && matches!(rule, Rule::Distrust(..)))
+                    && !is_late_distrust
                     && !self.is_denied(rule)
             }
             Event::Revoke(rule) => self.judge.rules.contains_key(&rule) && self.may_change(rule),
