@@ -95,7 +95,7 @@ impl World {
         let Some(settings) = AclSettings::of(&link.configs).filter(|_| !is_suspended) else { return Ok(()) };
         let plan = plan_link(catalog, link, &settings, &self.acl_lists(link));
         let site = destination(link);
-        self.judge.told.extend(plan.findings.warnings().into_iter().map(|text| (site, text)));
+        self.judge.warnings.extend(plan.findings.warnings().into_iter().map(|text| (site, text)));
         let denies = plan.creations(Permission::Deny);
         let blocked = plan.blocked(&denies);
         let created =

@@ -58,8 +58,8 @@ pub struct Judge {
     pub born_abroad: BTreeSet<Stream>,
     /// The streams that lived in the first site when the clients of the second came there.
     pub residents: BTreeMap<(Site, Site), BTreeSet<Stream>>,
-    /// The sentences in which plans have told the operators what a link does to each site.
-    pub told: BTreeSet<(Site, String)>,
+    /// The warnings of plans about what a link does to each site.
+    pub warnings: BTreeSet<(Site, String)>,
     /// The pairs of sites between which a link without a prefix leads or has led.
     pub trusts: BTreeSet<(Site, Site)>,
     /// Each stream that has had its home at the first site, with the site from which it came.
@@ -122,7 +122,7 @@ impl Judge {
 
     fn was_told(&self, site: Site, acl: &Acl) -> bool {
         let acl = acl.to_string();
-        self.told.iter().any(|(about, text)| *about == site && text.contains(&acl))
+        self.warnings.iter().any(|(about, text)| *about == site && text.contains(&acl))
     }
 
     fn trusts(&self, from: Site, to: Site, hops_max: usize) -> bool {

@@ -146,7 +146,7 @@ impl World {
         Ok(())
     }
 
-    /// The product has told the operators that the copies of ACLs are theirs from now on.
+    /// The product has warned the operators that the copies of ACLs are theirs from now on.
     fn disown_acls(&mut self) {
         for made in self.judge.rules.values_mut() {
             made.sites.extend(&self.sites);

@@ -30,7 +30,7 @@ impl World {
         }
         for warning in plan.warnings {
             self.note(|| format!("  the plan warns: {warning}"));
-            self.judge.told.insert((source(link), warning));
+            self.judge.warnings.insert((source(link), warning));
         }
         Ok(request)
     }
