@@ -2,6 +2,7 @@
 //!
 //! - An ACL never returns to a cluster that it came through.
 //! - A link leaves an ACL to a neighbour that brings it from nearer its home.
+//! - A copy of a copy does not bring back a grant that the destination may have revoked first.
 //! - A way back leaves what its source had before the clients came.
 //! - No link takes a DENY to a topic's home from a cluster that had it before the topic came.
 
@@ -19,6 +20,7 @@ use crate::other_links::{own_denies, own_denies_of};
 use crate::prefix::ResourcePrefixes;
 use crate::record::{self, RecordedAcls, binding, from_binding};
 use crate::settings::AclSettings;
+use crate::shortcuts::Shortcuts;
 use crate::strangers::is_deny_of_host;
 
 /// A name that has got a link's prefix more often than this has passed the link again. The first repetition may be chance.
@@ -91,6 +93,7 @@ impl Homes {
                     .extend(copies.filter(|copy| link.prefix().is_empty() || !covers_a_mirror(link, copy)));
                 continue;
             }
+            let shortcuts = Shortcuts::of(catalog, link, arriving);
             for acl in acls {
                 let copy = prefixes.one_at_destination(&acl);
                 let earlier = routes.acl_route(arriving, &binding(&acl));
@@ -103,6 +106,11 @@ impl Homes {
                 }) && !names_a_mirror(link, &copy);
                 if returns || is_second_copy {
                     homes.detoured.insert(copy.clone());
+                    homes.not_carried.insert(copy);
+                } else if shortcuts
+                    .as_ref()
+                    .is_some_and(|shortcuts| shortcuts.may_have_revoked(&acl, has_passed))
+                {
                     homes.not_carried.insert(copy);
                 }
             }
@@ -194,7 +202,7 @@ impl Homes {
 }
 
 /// Returns the ACLs of a list that apply to one topic.
-fn listed_for(list: &OwnResources, topic: &str) -> Vec<Acl> {
+pub(crate) fn listed_for(list: &OwnResources, topic: &str) -> Vec<Acl> {
     let mut found = Vec::new();
     for first in range_starts(topic) {
         let rest = list.acls.range(binding(&first)..).filter_map(|(acl, _)| from_binding(acl));

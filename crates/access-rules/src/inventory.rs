@@ -14,6 +14,7 @@ use crate::own_topics::ReadTopics;
 use crate::prefix::ResourcePrefixes;
 use crate::record::{self, binding, from_binding};
 use crate::settings::AclSettings;
+use crate::shortcuts::is_grant_without_topic;
 
 /// What the link's clusters have. The catalog that judges it must be at least as new, because a link records a mirror or an
 /// ACL before it creates one.
@@ -73,6 +74,15 @@ impl Reading {
                 None => stored.acls.get(&key).copied().unwrap_or(OwnAcl::OnlyHere),
             };
             acls.insert(key, state);
+        }
+        // The source's copy of a grant outlives its revocation, so the list remembers that the destination had the grant.
+        let upstream = Vec::from_iter(catalog.routes().upstream(link));
+        for (key, state) in stored.acls.iter().filter(|(_, state)| **state == OwnAcl::InBoth) {
+            let is_copy = upstream.iter().any(|other| record::state(catalog, &other.id, key).is_some());
+            let is_revoked = |acl: Acl| is_grant_without_topic(&acl) && !self.acls.contains(&acl);
+            if is_copy && from_binding(key).is_some_and(is_revoked) {
+                acls.insert(key.clone(), *state);
+            }
         }
         let acls = differences(&stored.acls, acls);
 

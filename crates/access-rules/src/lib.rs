@@ -4,6 +4,7 @@
 //! Each module imports only from those below it. A test checks this.
 //!
 //! - `way_back` describes what a reverse link carries and what it leaves.
+//! - `own_grants` names the destination's own grants on mirrors while the source cannot be read.
 //! - `inventory` keeps the list of what a destination has of its own.
 //! - `after_move` predicts how a stop changes each user's access, and whom the destination would refuse.
 //! - `differences` describes the recorded result of that comparison, without the users whom an operator accepts.
@@ -22,6 +23,7 @@
 //! - `own_groups` finds the destination's own groups that a copied grant opens.
 //! - `own_topics` finds the destination's own topics, and the ACLs that must stay off them.
 //! - `homes` finds the ACLs that must not travel on.
+//! - `shortcuts` keeps a copy of a copy from bringing a revoked grant back.
 //! - `strangers` finds the ACLs that cover a mirror for which they were not meant.
 //! - `power` describes the ACLs that reach beyond a link's prefix.
 //! - `findings` describes the differences in access that remain.
@@ -57,6 +59,7 @@ pub mod link;
 pub mod meaning;
 pub mod mirrors;
 pub mod other_links;
+pub mod own_grants;
 pub mod own_groups;
 pub mod own_topics;
 pub mod patterns;
@@ -69,6 +72,7 @@ pub mod record;
 pub mod recovery_topics;
 pub mod scope;
 pub mod settings;
+mod shortcuts;
 pub mod staging;
 pub mod stop;
 mod strangers;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use access_rules::after_move::{CHANGES_MAX, Logins, Verdict};
 use access_rules::differences::Accepted;
+use access_rules::own_grants;
 use access_rules::settings::{AclSettings, own_principals_of};
 use actors::sync::acls::after_move;
 use actors::sync::topic_configs::lacking;
@@ -82,8 +83,17 @@ pub async fn before_stop(
         warnings.extend(access.of_failover);
     }
     warnings.extend(view::warnings(&comparison));
-    warnings.extend(unchecked_return(link, &running, &comparison));
+    let is_access_compared = comparison.compared.iter().any(|subject| subject == ACCESS);
+    if AclSettings::of(&link.configs).is_some() && !is_access_compared {
+        warnings.extend(unchecked_return(link, &running));
+        warnings.extend(own_grants::describe(link, &running, destination_login(api, catalog, link).await));
+    }
     ClientFacts { comparison: Some(comparison), warnings, verdict: access.verdict }
+}
+
+/// Without a known login, Lockstep's own grants are named among the others.
+async fn destination_login(api: &Api, catalog: &Catalog, link: &Link) -> Option<String> {
+    api.clients.destination(catalog, link).ok()?.principal().await.ok()?
 }
 
 pub fn not_compared(why: &str) -> ClientComparison {
@@ -98,10 +108,8 @@ fn not_checked(subjects: &str, why: &str) -> String {
 }
 
 /// Returns a warning if clients would return to a cluster whose ACLs were not compared.
-fn unchecked_return(link: &Link, mirrors: &[&MirrorTopic], comparison: &ClientComparison) -> Option<String> {
-    let is_unchecked = AclSettings::of(&link.configs).is_some()
-        && !comparison.compared.iter().any(|subject| subject == ACCESS);
-    (is_unchecked && mirrors.iter().any(|mirror| mirror.former_source.is_some())).then(|| {
+fn unchecked_return(link: &Link, mirrors: &[&MirrorTopic]) -> Option<String> {
+    mirrors.iter().any(|mirror| mirror.former_source.is_some()).then(|| {
         format!(
             "'{}' may still grant access that was revoked while the clients were away; review its ACLs",
             link.destination

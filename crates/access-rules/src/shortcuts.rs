@@ -1,0 +1,80 @@
+//! Keeps a copy of a copy from bringing a revoked grant back (ADR 32).
+//!
+//! A *shortcut* is a link between a link's destination and a cluster through which a grant has come to that link's source.
+//! The destination can then learn of a revocation before the source does. A grant on a topic needs no such rule, because it
+//! goes only where its topic goes.
+
+use catalog::homes::OwnAcl;
+use catalog::{Catalog, Link};
+use kafka::api::acls::{Acl, Permission, ResourceType};
+
+use crate::record::{self, binding};
+use crate::settings::AclSettings;
+
+/// The possible shortcuts for the grants that one upstream link brings to a link's source.
+pub struct Shortcuts<'a> {
+    catalog: &'a Catalog,
+    link: &'a Link,
+    /// The settings of the link and of its upstream link.
+    detour: [AclSettings; 2],
+    shortcuts: Vec<Shortcut<'a>>,
+}
+
+struct Shortcut<'a> {
+    /// The cluster at its other end.
+    cluster_id: &'a str,
+    settings: AclSettings,
+    /// True if it gives the destination a more recent state of that cluster's grants than the detour does.
+    is_more_recent: bool,
+}
+
+impl<'a> Shortcuts<'a> {
+    /// Returns `None` if there is none.
+    pub fn of(catalog: &'a Catalog, link: &'a Link, upstream: &Link) -> Option<Self> {
+        let routes = catalog.routes();
+        let shortcut = |other: &'a Link| {
+            let (cluster_id, is_more_recent) = if other.id == link.id {
+                return None;
+            } else if other.destination_cluster_id == link.destination_cluster_id {
+                // A link whose clients have moved brings nothing new, but a stopped link deletes nothing.
+                (
+                    &other.source_cluster_id,
+                    !routes.has_moved_clients(other) || routes.has_stopped_mirror(upstream),
+                )
+            } else if other.source_cluster_id == link.destination_cluster_id {
+                (&other.destination_cluster_id, false)
+            } else {
+                return None;
+            };
+            Some(Shortcut { cluster_id, settings: AclSettings::of(&other.configs)?, is_more_recent })
+        };
+        let shortcuts = Vec::from_iter(catalog.links.values().filter_map(|other| shortcut(other)));
+        shortcuts.first()?;
+        let detour = [AclSettings::of(&link.configs)?, AclSettings::of(&upstream.configs)?];
+        Some(Self { catalog, link, detour, shortcuts })
+    }
+
+    /// Returns true if the destination may lack the grant only because it was revoked, so that the link must not create it.
+    /// The grant has come through the clusters that `has_passed` accepts.
+    pub fn may_have_revoked(&self, grant: &Acl, has_passed: impl Fn(&str) -> bool) -> bool {
+        let carries_unchanged = |settings: &AclSettings| {
+            settings.prefix.one_at_destination(grant) == *grant && settings.selects(grant)
+        };
+        if !is_grant_without_topic(grant) || !self.detour.iter().all(carries_unchanged) {
+            return false;
+        }
+        let key = binding(grant);
+        let own = self.link.homes.own.as_ref();
+        let was_at_destination = own.is_some_and(|own| own.acls.get(&key) == Some(&OwnAcl::InBoth));
+        let is_newer = |shortcut: &Shortcut<'_>| {
+            (was_at_destination || shortcut.is_more_recent)
+                && has_passed(shortcut.cluster_id)
+                && carries_unchanged(&shortcut.settings)
+        };
+        record::state(self.catalog, &self.link.id, &key).is_none() && self.shortcuts.iter().any(is_newer)
+    }
+}
+
+pub fn is_grant_without_topic(acl: &Acl) -> bool {
+    acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic
+}
