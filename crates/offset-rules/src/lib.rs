@@ -13,6 +13,7 @@
 //! - `coverage` finds the offsets of selected groups that no link syncs.
 //! - `kept_commits` finds the commits that a revert syncs back.
 //! - `revert` undoes the commits that groups have made since a stop.
+//! - `own_readers` keeps the offsets of the destination's own groups from returning to them.
 //! - `reset` makes a group follow the source again.
 //! - `late` brings a group forward after a promotion.
 //! - `owed` decides whether a stop may still commit a stored offset.
@@ -43,6 +44,7 @@ pub mod late_start;
 pub mod ledger;
 pub mod moved;
 pub mod owed;
+pub mod own_readers;
 pub mod plan;
 pub mod removal;
 pub mod repeats;

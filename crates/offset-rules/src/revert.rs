@@ -10,9 +10,10 @@ use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop_offsets::{StopOffset, TopicOffsets};
 use catalog::{Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::GroupOffset;
+use kafka::api::groups::{GroupOffset, GroupOffsets};
 use settings::link_keys::OFFSET_SYNC_ENABLE;
 
+use crate::own_readers::Copies;
 use crate::plan::{NO_OFFSET, Positions, original};
 use crate::settings::OffsetSettings;
 
@@ -90,10 +91,16 @@ impl RevertFacts {
     pub fn plan(&self, link: &Link) -> RevertPlan {
         let settings = OffsetSettings::of(&link.configs);
         let mut plan = RevertPlan::default();
+        let mut at_source = self.at_source.clone();
+        Copies::take(link, &mut at_source);
         for (group, positions) in &self.at_destination {
             let is_selected = settings.as_ref().is_some_and(|settings| settings.at_source(group).is_some());
             for (at, found) in positions {
-                let fate = if is_selected { self.fate(link, group, at, found) } else { Fate::Unselected };
+                let fate = if is_selected {
+                    fate(link, group, at_source.get(group), at, found)
+                } else {
+                    Fate::Unselected
+                };
                 let (commit, list) = match fate {
                     Fate::FollowsSource => (Some(GroupOffset::new(NO_OFFSET, "")), None),
                     Fate::Returns(position) => (Some(position), Some(&mut plan.undone)),
@@ -111,24 +118,29 @@ impl RevertFacts {
         }
         plan
     }
+}
 
-    fn fate(&self, link: &Link, group: &str, at: &TopicPartition, found: &GroupOffset) -> Fate {
-        let at_source = self.at_source.get(group);
-        let Some(record) = link.stopped_mirror(&at.topic).and_then(|mirror| mirror.offsets_at_stop.as_ref())
-        else {
-            return if at_source.is_some() { Fate::FollowsSource } else { Fate::Unrecorded };
-        };
-        if at_source.zip(original(link, at)).is_some_and(|(positions, at)| positions.contains_key(&at)) {
-            return Fate::FollowsSource;
+fn fate(
+    link: &Link,
+    group: &str,
+    at_source: Option<&GroupOffsets>,
+    at: &TopicPartition,
+    found: &GroupOffset,
+) -> Fate {
+    let Some(record) = link.stopped_mirror(&at.topic).and_then(|mirror| mirror.offsets_at_stop.as_ref())
+    else {
+        return if at_source.is_some() { Fate::FollowsSource } else { Fate::Unrecorded };
+    };
+    if at_source.zip(original(link, at)).is_some_and(|(positions, at)| positions.contains_key(&at)) {
+        return Fate::FollowsSource;
+    }
+    match record.get(group).and_then(|offsets| offsets.get(&at.partition)) {
+        None => Fate::Returns(GroupOffset::new(NO_OFFSET, "")),
+        Some(before) if before.offset < found.offset => {
+            Fate::Returns(GroupOffset::new(before.offset, &before.metadata))
         }
-        match record.get(group).and_then(|offsets| offsets.get(&at.partition)) {
-            None => Fate::Returns(GroupOffset::new(NO_OFFSET, "")),
-            Some(before) if before.offset < found.offset => {
-                Fate::Returns(GroupOffset::new(before.offset, &before.metadata))
-            }
-            // A group that has gone back since the stop must not skip records.
-            Some(_) => Fate::Unchanged,
-        }
+        // A group that has gone back since the stop must not skip records.
+        Some(_) => Fate::Unchanged,
     }
 }
 

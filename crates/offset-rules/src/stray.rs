@@ -12,6 +12,7 @@ use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::kept::list;
 use crate::ledger::{Ledger, fingerprint, recorded_author};
+use crate::own_readers;
 use crate::plan::{Author, Positions, original};
 use crate::settings::OffsetSettings;
 
@@ -60,11 +61,23 @@ impl StraySearch<'_> {
         strays
     }
 
+    /// Returns the [`Self::candidates`] of the groups that belong to the destination.
+    pub fn of_own_readers(self, candidates: &Positions) -> Positions {
+        let mut found = candidates.clone();
+        found.retain(|group, positions| {
+            !self.follows_source(group)
+                && !self.has_ended(group, positions)
+                && !self.settings.sends_back(self.catalog, self.link, group)
+        });
+        found
+    }
+
     /// Returns true if the source has the group, and its commits on the mirrors are not meant to go there.
     pub fn follows_source(self, group: &str) -> bool {
         let Some(id) = self.settings.at_source(group) else { return false };
         let reads_topics = self.at_source.get(group).is_some_and(|positions| !positions.is_empty());
-        (reads_topics || (self.listed.contains(id) && !self.may_be_copy(id)))
+        let is_copy = || self.may_be_copy(id) || own_readers::may_be_copied(self.link, group);
+        (reads_topics || (self.listed.contains(id) && !is_copy()))
             && !self.settings.sends_back(self.catalog, self.link, group)
     }
 
@@ -78,7 +91,11 @@ impl StraySearch<'_> {
             let end = former.and_then(|former| former.topic.ends.get(at.partition as usize));
             end.is_some_and(|end| found.offset <= *end) || self.is_restored_at_home(group, at, found)
         };
-        if self.listed.contains(id) || !at_destination.iter().all(is_from_before) {
+        let is_own_reader = self.link.topics_of_own_reader(group).next().is_some();
+        if is_own_reader || self.listed.contains(id) || !at_destination.iter().all(is_from_before) {
+            return false;
+        }
+        if at_destination.iter().all(|(at, found)| self.is_synced_back(group, at, found)) {
             return false;
         }
         let outward = Vec::from_iter(self.catalog.routes().opposite(self.link));
@@ -88,6 +105,16 @@ impl StraySearch<'_> {
         // A reverse link has inherited the filters of a deleted original.
         (outward.is_empty() || outward.iter().any(has_selected))
             && !self.settings.sends_back(self.catalog, self.link, group)
+    }
+
+    /// Returns true if a link to a third cluster has synced the position back from its copy of the mirror.
+    fn is_synced_back(self, group: &str, at: &TopicPartition, found: &GroupOffset) -> bool {
+        self.catalog.routes().next_hops(self.link, &at.topic).any(|hop| {
+            let Some(settings) = OffsetSettings::of(&hop.link.configs) else { return false };
+            let key = hop.link.key(&hop.mirror.name);
+            let record = self.catalog.saved_position(&key, &settings.at_destination(group), at.partition);
+            record.is_some_and(|record| record.fingerprint == fingerprint(found).synced_back())
+        })
     }
 
     /// Returns true if the restore of a failback has put the position back. The catalog forgets the log ends of a topic

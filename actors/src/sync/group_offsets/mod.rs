@@ -45,7 +45,8 @@ use data_path::status::registry::OFFSETS_TASK;
 use data_path::support::catalog_port::CatalogPort;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
-use offset_rules::plan::Author;
+use offset_rules::own_readers::Copies;
+use offset_rules::plan::{Author, Positions};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
 
@@ -84,6 +85,12 @@ impl OffsetSyncContext {
     fn record(&self, group: &str, at: &TopicPartition) -> Option<SavedPosition> {
         let key = MirrorKey { link: self.link.clone(), topic: at.topic.clone() };
         self.applied.catalog.saved_position(&key, group, at.partition)
+    }
+
+    /// Removes the source's positions that are only copies of those of the destination's own readers.
+    fn take_copies(&self, at_source: &mut Positions) -> Copies {
+        let link = self.applied.catalog.links.get(&self.link);
+        link.map(|link| Copies::take(link, at_source)).unwrap_or_default()
     }
 
     /// Returns the author of a position that was just read at the destination.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use catalog::MirrorTopic;
 use data_path::status::problem::{Problem, ProblemKind};
 use kafka::Client;
+use offset_rules::own_readers::{Copies, OwnReaderSearch};
 use offset_rules::plan::Positions;
 use offset_rules::stray::StraySearch;
 use tokio::time::Instant;
@@ -35,6 +36,8 @@ pub struct StrayCommits {
     /// False until a search has been complete for the present mirrors and settings.
     is_searched: bool,
     is_due: bool,
+    /// True from a complete search until the catalog has the destination's own readers that it has found.
+    has_unrecorded_search: bool,
     failing_since: Option<Instant>,
     read_at: Option<Instant>,
 }
@@ -80,6 +83,30 @@ impl StrayCommits {
         self.ended = self.found.keys().filter(|group| !search.follows_source(group)).cloned().collect();
     }
 
+    /// Gives the catalog the destination's own readers that the last search has found. After a failure, the next round
+    /// tries again.
+    pub(super) async fn record_own_readers(
+        &mut self,
+        context: &OffsetSyncContext,
+        search: StraySearch<'_>,
+        mirrors: &[&Arc<MirrorTopic>],
+        copies: &Copies,
+    ) {
+        if !self.has_unrecorded_search {
+            return;
+        }
+        let mirrors = &Vec::from_iter(mirrors.iter().map(|mirror| &***mirror));
+        let found = &search.of_own_readers(&self.candidates);
+        let Some(action) = (OwnReaderSearch { mirrors, found, copies }).command(search.catalog, search.link)
+        else {
+            self.has_unrecorded_search = false;
+            return;
+        };
+        if let Err(error) = context.catalog.submit(action).await {
+            tracing::info!(%error, "cannot record the destination's own groups in the catalog yet");
+        }
+    }
+
     async fn search(
         &mut self,
         context: &OffsetSyncContext,
@@ -101,6 +128,7 @@ impl StrayCommits {
         };
         errors.retain(|error| error.subject.name().is_none_or(|group| search.follows_source(group)));
         self.error = problems::first(errors);
+        self.has_unrecorded_search = self.error.is_none();
         if self.error.is_none() {
             (self.candidates, self.is_searched, self.failing_since) = (Positions::new(), true, None);
         } else {

@@ -3,9 +3,12 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::abandoned::GroupInTopic;
 use crate::acls::{AclBinding, AclRecord, AclState};
 use crate::events::{EventKind, LinkChange, LinkName, TransitionCause};
 use crate::homes::{LinkHomes, OWN_CHANGES_MAX, OWN_MAX, OwnAcl, OwnChanges, WayBack};
+use crate::own_readers::{OWN_READERS_MAX, OwnReader};
+use crate::positions::GROUP_ID_BYTES_MAX;
 use crate::{Catalog, CommandError, Feature, Link, LinkId, MirrorKey, Outcome, PersistentMap};
 
 impl Catalog {
@@ -33,6 +36,36 @@ impl Catalog {
         let homes = &mut self.link_mut(id)?.homes;
         homes.knows_all_mirrors |= has_whole_history;
         homes.own = Some(own);
+        Ok(Outcome::Done)
+    }
+
+    /// `None` removes an entry.
+    pub(super) fn record_own_readers(
+        &mut self,
+        id: &LinkId,
+        changes: Vec<(GroupInTopic, Option<OwnReader>)>,
+    ) -> ApplyResult {
+        if changes.len() > OWN_CHANGES_MAX {
+            let message = format!("the command has more than {OWN_CHANGES_MAX} changes");
+            return Err(CommandError::Invalid { field: "changes".into(), message });
+        }
+        let link = self.link_before_change(id)?;
+        let mut readers = link.homes.own_readers.clone();
+        readers.retain(|key, _| self.routes().was_mirror(&link, &key.topic));
+        for (key, reader) in changes {
+            let has_room = readers.len() < OWN_READERS_MAX || readers.contains_key(&key);
+            match reader {
+                None => drop(readers.remove(&key)),
+                Some(reader) if has_room && key.group.len() <= GROUP_ID_BYTES_MAX => {
+                    readers.insert(key, reader);
+                }
+                Some(_) => {}
+            }
+        }
+        if readers == link.homes.own_readers {
+            return Ok(Outcome::Unchanged);
+        }
+        self.link_mut(id)?.homes.own_readers = readers;
         Ok(Outcome::Done)
     }
 

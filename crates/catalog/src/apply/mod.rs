@@ -261,6 +261,7 @@ impl Catalog {
             }
             Action::RecordStopOffsets { link, topics } => self.record_stop_offsets(&link, topics),
             Action::RecordOwnResources { link, changes } => self.record_own_resources(&link, changes),
+            Action::RecordOwnReaders { link, changes } => self.record_own_readers(&link, changes),
             Action::RecordTakeover { link, takeover } => self.record_takeover(&link, takeover),
             Action::HandOver { moves } => self.hand_over(&moves),
             Action::Release { node, released } => self.release(node, &released),

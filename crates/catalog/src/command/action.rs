@@ -634,6 +634,11 @@ pub enum Action {
         round: u64,
         step: crate::history_skip::PaddingStep,
     },
+    /// Changes the list of the groups that read a link's mirrors and belong to its destination. `None` removes an entry.
+    RecordOwnReaders {
+        link: LinkId,
+        changes: Vec<(crate::abandoned::GroupInTopic, Option<crate::own_readers::OwnReader>)>,
+    },
 }
 
 impl Action {

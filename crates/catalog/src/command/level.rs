@@ -17,7 +17,7 @@ impl Action {
         match self.inner() {
             Self::Batch { actions } => actions.iter().map(Self::level).fold(OLDEST_PEER_LEVEL, u32::max),
             Self::RecordKeptStarts { .. } | Self::RecordSightings { .. } => Feature::Homes.level(),
-            Self::RecordOwnResources { .. } => Feature::Homes.level(),
+            Self::RecordOwnResources { .. } | Self::RecordOwnReaders { .. } => Feature::Homes.level(),
             Self::RecoverLink { record, .. } if LinkRecord::has_current_format(record) => {
                 Feature::Homes.level()
             }

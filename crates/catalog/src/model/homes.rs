@@ -9,9 +9,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::acls::AclBinding;
+use crate::own_readers::OwnReaders;
 use crate::{LinkId, PersistentMap, PersistentSet};
 
-/// The maximum number of topics, and of ACLs, in one command.
+/// The maximum number of topics, of ACLs or of readers in one command.
 pub const OWN_CHANGES_MAX: usize = 1_000;
 /// The maximum number of topics, and of ACLs, in one link's list. They take about 10 MB of a snapshot.
 pub const OWN_MAX: usize = 100_000;
@@ -32,6 +33,7 @@ pub struct LinkHomes {
     /// The Kafka cluster ids through which a recorded ACL had come to the link's source, if any. They are stored, because
     /// the upstream links forget a revoked ACL before this link has deleted its copy.
     pub acl_routes: PersistentMap<AclBinding, Arc<BTreeSet<Arc<str>>>>,
+    pub own_readers: OwnReaders,
 }
 
 /// The topics and ACLs of a destination that no link has put there.

@@ -20,6 +20,7 @@
 //! - [`access`]: the users whom a destination would refuse, or allows to write to a mirror.
 //! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
+//! - [`own_readers`]: the groups that read mirrors and belong to the destination.
 //! - [`abandoned`]: the times since which a source has lacked synced offsets.
 //! - [`share_groups`]: where share groups are to start, and which of their configs are copies.
 //! - [`ordering`]: the mirrors for which group offsets wait.
@@ -58,6 +59,7 @@ pub mod link_operation;
 pub mod manager;
 mod mirror;
 pub mod ordering;
+pub mod own_readers;
 pub mod ownership;
 mod partition;
 pub mod persistent;

@@ -17,6 +17,7 @@ use catalog::whereabouts::{Side, Sighting};
 use catalog::{Action, Command, Link};
 use data_path::status::readings::Check;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
+use offset_rules::plan::original;
 use operations::views::link_operation::OperationPlan;
 
 use crate::cluster::partition;
@@ -223,7 +224,7 @@ impl World {
         {
             kinds.push(ProblemKind::GroupWithoutOffset);
         }
-        if self.has_visitor_without_new_record(link) {
+        if self.visitors_without_new_record(link).next().is_some() || self.has_newcomer_ahead(link) {
             kinds.push(GroupOffsetObsolete);
         }
         // The former source can have offsets that the failover has missed.
@@ -243,10 +244,10 @@ impl World {
         kinds
     }
 
-    /// Returns true if a visitor that the source lacks has read only what a former source had at its reversal. The clusters
+    /// Returns the visitors that the source lacks and that have read only what a former source had at its reversal. The clusters
     /// then look exactly as if a group had left with the clients and ended, so the link asks the operator to decide.
-    fn has_visitor_without_new_record(&self, link: &Link) -> bool {
-        self.seats.iter().any(|((group, _), Place(site, topic))| {
+    pub fn visitors_without_new_record(&self, link: &Link) -> impl Iterator<Item = Group> {
+        let seats = self.seats.iter().filter(move |((group, _), Place(site, topic))| {
             let former = link.mirrors.get(topic).and_then(|mirror| mirror.former_source.as_ref());
             let is_old = |index: usize, end: &i64| {
                 let position = self[*site].position(&group.id(), &partition(topic, index));
@@ -258,6 +259,19 @@ impl World {
                 && former.is_some_and(|former| {
                     former.topic.ends.iter().enumerate().all(|(index, end)| is_old(index, end))
                 })
+        });
+        seats.map(|((group, _), _)| *group)
+    }
+
+    /// Returns true if a visitor has read on beyond the source's copy of its offsets, and no link could know it for the
+    /// destination's own. The clusters then look exactly as if a test had run under the id of a group that has gone home.
+    fn has_newcomer_ahead(&self, link: &Link) -> bool {
+        self.judge.newcomers.iter().any(|group| {
+            let positions = self[destination(link)].groups.get(&group.id());
+            positions.into_iter().flatten().any(|(at, found)| {
+                let copy = original(link, at).and_then(|at| self[source(link)].position(&group.id(), &at));
+                copy.is_some_and(|copy| copy.offset < found.offset)
+            })
         })
     }
 

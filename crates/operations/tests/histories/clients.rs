@@ -93,7 +93,11 @@ impl World {
     pub fn consume(&mut self, group: Group) -> Played {
         for place in self.places_of(group).unwrap_or_default() {
             if let Reader::Visitor(_) = group.1 {
-                self.seats.insert((group, self.log(&place).stream), place.clone());
+                let stream = self.log(&place).stream;
+                let is_first = self.seats.insert((group, stream), place.clone()).is_none();
+                if is_first && self.homes[&stream] == place {
+                    self.judge.newcomers.insert(group);
+                }
             }
             if group.1 == Reader::Clerk && !self.judge.before_clerk.contains_key(&place.0) {
                 self.judge.before_clerk.insert(place.0, self[place.0].acls.clone());

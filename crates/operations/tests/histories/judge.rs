@@ -83,6 +83,8 @@ pub struct Judge {
     pub carried: BTreeSet<Group>,
     /// The groups that have followed a failover to a mirror with a prefix.
     pub travellers: BTreeSet<Group>,
+    /// The visitors that no link can tell from the groups of the moved clients.
+    pub newcomers: BTreeSet<Group>,
     /// True once a failover has not waited for the links.
     pub has_hurried: bool,
     read: BTreeSet<(Group, u32)>,

@@ -3,6 +3,7 @@
 use crate::events::Event::{self, *};
 use crate::events::Kind::*;
 use crate::events::Reader::*;
+use crate::events::Requests::*;
 use crate::events::Rule::*;
 use crate::events::Site::*;
 use crate::events::Topic::*;
@@ -403,6 +404,42 @@ fn a_new_visitor_of_a_former_source_is_reported_until_it_reads_a_new_record() {
     assert_no_fault(PAIR, &[Create(ORDERS)], &events);
 }
 
+const VISIT: Event = Consume(Group(West, Visitor(East)));
+const VISITED_TRIP: [Event; 7] =
+    [VISIT, Switch(OUT, Trusted), Switch(HOME, Trusted), Produce(ORDERS, 0), Settle, VISIT, Settle];
+
+#[test]
+fn a_visitor_reads_on_after_a_round_trip() {
+    assert_no_fault(PAIR, &[Create(ORDERS)], &[VISITED_TRIP, VISITED_TRIP].concat());
+}
+
+#[test]
+fn a_revert_does_not_rewind_a_visitor_to_its_copy_at_home() {
+    let drill = [Drill(OUT, Group(East, Job)), Resume, Settle, VISIT, Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS)], &[&VISITED_TRIP[..], &drill].concat());
+}
+
+#[test]
+fn a_rewound_visitor_is_not_moved_to_its_copy_at_home() {
+    let events = [VISIT, Switch(OUT, Trusted), Switch(HOME, Trusted), Settle];
+    let rewind = [Reset(Group(West, Visitor(East))), VISIT];
+    assert_no_fault(PAIR, &[Create(ORDERS)], &[&events[..], &rewind].concat());
+}
+
+#[test]
+fn a_commit_that_is_synced_back_to_a_former_source_is_no_group_that_has_ended() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Prefixed), Edge(South, East, Prefixed)];
+    let events = [Switch(OUT, Trusted), Consume(Group(South, Visitor(East))), Settle];
+    assert_no_fault(&edges, &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn a_group_that_is_new_at_the_standby_during_an_outage_may_be_reported_after_the_return() {
+    let events =
+        [Failover(OUT), VISIT, Resume, Switch(HOME, Trusted), Produce(ORDERS, 0), Settle, VISIT, Settle];
+    assert_no_fault(PAIR, &[Create(ORDERS)], &events);
+}
+
 #[test]
 fn a_later_mirror_may_report_a_group_among_the_markers_of_a_skipped_history() {
     let shared = Consume(Group(East, Shared));
@@ -499,4 +536,29 @@ fn a_ring_reports_a_pattern_that_does_not_return_with_a_new_topic() {
     let edges = [Edge(East, West, Plain), Edge(West, South, Prefixed), Edge(South, East, Prefixed)];
     let events = [Migrate(OUT, Trusted), Create(Stream(East, New)), Settle];
     assert_no_fault(&edges, &[Create(ORDERS), Grant(ReadFamily(East))], &events);
+}
+
+#[test]
+fn a_revoked_grant_does_not_return_from_a_drilled_third_cluster() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Prefixed), Edge(South, West, Prefixed)];
+    let drill = Drill(Via(East, South, 0), Group(East, Late));
+    let events = [Switch(OUT, Blocked), drill, Revoke(Join(ORDERS)), Settle];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Join(ORDERS))], &events);
+}
+
+#[test]
+fn a_revoked_grant_does_not_return_from_a_standby_of_the_lost_source() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(South, West, Plain)];
+    let before = [Create(ORDERS), Grant(Join(ORDERS)), Prepare(ORDERS, West)];
+    assert_no_fault(&edges, &before, &[Failover(OUT), Revoke(Join(ORDERS)), Settle]);
+}
+
+#[test]
+fn a_revoked_grant_that_two_clusters_had_does_not_return_through_a_ring() {
+    let edges = [Edge(East, South, Plain), Edge(West, East, Plain), Edge(South, West, Prefixed)];
+    let stream = Stream(West, A);
+    let before = [Create(stream), Grant(Join(stream)), Prepare(stream, East)];
+    let events =
+        [Revoke(Join(stream)), SyncAcls(Via(South, West, 0), Unanswered), Leave(Via(East, South, 0))];
+    assert_no_fault(&edges, &before, &events);
 }

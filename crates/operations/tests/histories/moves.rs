@@ -100,6 +100,8 @@ impl World {
 
     fn move_clients(&mut self, link: &Link, moved: Vec<(Stream, Place)>) -> Played {
         let (from, to) = (source(link), destination(link));
+        let undecided = Vec::from_iter(self.visitors_without_new_record(link));
+        self.judge.newcomers.extend(undecided);
         let living =
             Vec::from_iter(self.homes.iter().filter(|(_, home)| home.0 == to).map(|(stream, _)| *stream));
         if living.iter().all(|stream| stream.0 != from) {
@@ -128,6 +130,9 @@ impl World {
                 made.sites.insert(source(&link));
             }
         }
+        // The recovery record has no list of the destination's own groups.
+        let seated = self.seats.keys().map(|(group, _)| *group);
+        self.judge.newcomers.extend(seated.filter(|group| matches!(group.1, Reader::Visitor(_))));
         self.former_fleet = Some(std::mem::take::<Fleet>(&mut self.fleet));
         self.start_fleet(&[])?;
         let (name, cluster_id) = (cluster.name.clone(), cluster.cluster_id.clone());

@@ -11,7 +11,8 @@ use kafka::api::groups::{GroupOffset, GroupOffsets, RETENTION_MS};
 use offset_rules::back::{BackSyncStep, Position, may_write_source};
 use offset_rules::follow::Follower;
 use offset_rules::ledger::{CommitResult, Ledger};
-use offset_rules::plan::{self, CommitPlan, MirrorRange, Rules};
+use offset_rules::own_readers::{Copies, OwnReaderSearch};
+use offset_rules::plan::{self, CommitPlan, MirrorRange, Positions, Rules};
 use offset_rules::restored::{self, RestoreStep};
 use offset_rules::settings::OffsetSettings;
 use offset_rules::stray::StraySearch;
@@ -164,11 +165,19 @@ impl World {
         Follower { catalog: &self.fleet.catalog, link: pass.link, is_final, now: self.now }
     }
 
+    /// Returns the positions that the sync follows, and the copies that it leaves out.
+    fn source_positions(&self, Pass { link, mirrors, .. }: &Pass<'_>) -> (Positions, Copies) {
+        let topics = mirrors.iter().map(|mirror| &mirror.source_topic).collect();
+        let mut positions = self[source(link)].positions_in(&topics);
+        let copies = Copies::take(link, &mut positions);
+        (positions, copies)
+    }
+
     fn follow(&mut self, pass: &mut Pass<'_>) {
         let (link, none) = (pass.link, GroupOffsets::new());
         let rules = Rules { policy: pass.settings.policy, renews: pass.occasion == Occasion::Renewal };
         let mut plans = Vec::new();
-        for (group, at_source) in &self[source(link)].groups {
+        for (group, at_source) in &self.source_positions(pass).0 {
             let targets = plan::targets(at_source, &pass.ranges);
             if !targets.is_empty() && pass.settings.filters.includes(group) {
                 let current = self[destination(link)].groups.get(group).unwrap_or(&none);
@@ -201,14 +210,19 @@ impl World {
     /// Records the groups that are ahead of the source, have stray commits, or need skipped history.
     fn report_skipping(&mut self, pass: &mut Pass<'_>) -> Played {
         let (link, mirrors) = (pass.link, pass.mirrors);
-        let at_source =
-            &self[source(link)].positions_in(&mirrors.iter().map(|mirror| &mirror.source_topic).collect());
+        let (at_source, copies) = &self.source_positions(pass);
         let found =
             self[destination(link)].positions_in(&mirrors.iter().map(|mirror| &mirror.name).collect());
-        let listed = &at_source.keys().cloned().collect();
+        let listed = &self[source(link)].groups.keys().cloned().collect();
         let search =
             StraySearch { catalog: &self.fleet.catalog, link, settings: &pass.settings, at_source, listed };
-        for (group, strays) in search.among(&search.candidates(&pass.ledger, found)) {
+        let candidates = search.candidates(&pass.ledger, found);
+        let mut own = search.of_own_readers(&candidates);
+        own.retain(|group, _| pass.settings.at_source(group).is_some());
+        let searched = &Vec::from_iter(mirrors.iter().map(|mirror| &**mirror));
+        let own_readers =
+            OwnReaderSearch { mirrors: searched, found: &own, copies }.command(search.catalog, link);
+        for (group, strays) in search.among(&candidates) {
             for at in strays.into_keys() {
                 pass.skipping.entry(at.topic).or_default().insert(group.clone());
             }
@@ -219,13 +233,15 @@ impl World {
         };
         let mut changes = Vec::from_iter(mirrors.iter().map(change));
         if self.skips_history {
-            let mirrors = Vec::from_iter(mirrors.iter().map(|mirror| &**mirror));
             changes.extend(
-                mirrors
+                searched
                     .iter()
                     .map(|mirror| RiskChange::of_mirror(mirror, RiskKind::GroupWithoutOffset, None)),
             );
-            self.groups_below_start(link, &mirrors).add_risks(&mirrors, &mut changes);
+            self.groups_below_start(link, searched).add_risks(searched, &mut changes);
+        }
+        if let Some(action) = own_readers {
+            self.apply(action)?;
         }
         self.record_group_risks(link, changes)
     }
@@ -247,6 +263,7 @@ impl World {
     fn restore_offsets(&mut self, pass: &mut Pass<'_>, mirror: &MirrorTopic) -> Played {
         let (link, key) = (pass.link, pass.link.key(&mirror.name));
         let Some(saved) = self.fleet.catalog.restored_offsets.get(&key).cloned() else { return Ok(()) };
+        let (at_source, _) = self.source_positions(pass);
         let mut offsets = Vec::new();
         for (group, (&index, saved)) in
             saved.iter().flat_map(|(group, of)| of.iter().map(move |one| (group, one)))
@@ -254,7 +271,7 @@ impl World {
             let [at, original] =
                 [&mirror.name, &mirror.source_topic].map(|topic| partition(topic, index as usize));
             let is_synced = pass.settings.at_source(group).is_some()
-                && self[source(link)].position(group, &original).is_some();
+                && at_source.get(group).is_some_and(|positions| positions.contains_key(&original));
             let to = &self[destination(link)];
             match restored::next_step(saved, to.position(group, &at).map(|found| found.offset), is_synced) {
                 RestoreStep::Done => offsets.push((group.clone(), index)),

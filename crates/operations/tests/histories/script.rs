@@ -98,7 +98,13 @@ impl World {
             Event::Consume(group) => self.places_of(group).is_some(),
             // A rewind does not undo a commit that has come back from a mirror.
             Event::Reset(group) => {
-                let is_at_home = |stream: &Stream| !self.seats.contains_key(&(group, *stream));
+                // A visitor has its home at its seat, unless a link syncs its commits back.
+                let is_own_reader = matches!(group.1, Reader::Visitor(_))
+                    && !self.judge.newcomers.contains(&group)
+                    && !self.judge.has_hurried
+                    && !self.fleet.catalog.links.values().any(|link| syncs_back(link));
+                let is_at_home =
+                    |stream: &Stream| is_own_reader || !self.seats.contains_key(&(group, *stream));
                 is_normal
                     && !group.is_share_group()
                     && !self.judge.travellers.contains(&group)

@@ -172,7 +172,9 @@ impl World {
 
     pub fn apply(&mut self, action: Action) -> Played {
         let (of_access, of_data) = match action {
-            Action::SavePositions { .. } | Action::OffsetsRestored { .. } => (false, true),
+            Action::SavePositions { .. }
+            | Action::OffsetsRestored { .. }
+            | Action::RecordOwnReaders { .. } => (false, true),
             Action::RecordAcls { .. } | Action::RecordOwnResources { .. } | Action::RecordDenies { .. } => {
                 (true, false)
             }

@@ -1,5 +1,5 @@
 //! Tests that a commit on a mirror is reported if the source's group has none in that partition, and that a group is
-//! reported while it needs records from before a mirror's start.
+//! reported while it needs records from before a mirror's start. The destination's own readers are neither reported nor moved.
 
 use std::time::Duration;
 
@@ -74,6 +74,62 @@ fn a_group_that_would_skip_records_lowers_the_protection_and_makes_a_stop_incomp
         ensure!(result["complete"] == false && !result.to_string().contains("'local'"), "{result:#}");
         has(&result.to_string(), &["can skip records after a move", "'app'"])?;
         has(&node.mirror_json(WEST, LINK, LATE)?["stop_result"].to_string(), &["'etl'", BELOW_START])?;
+        link.node.sigterm()
+    });
+}
+
+#[test]
+fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
+    const READER: &str = "reports";
+    Scenario::share("own-reader", |scenario| {
+        let mut link = LinkFixture::start(scenario, "3.9.1", scenario.directory(), &[])?;
+        let (east, west) = (link.east.bootstrap(), link.west.bootstrap());
+        let node = &link.node;
+        let wait_for = |texts: &[&str]| {
+            wait_until("the link has its level", 3 * LIMIT, || {
+                has(&run(node, "link describe east-west -o json")?, texts)
+            })
+        };
+        let expect_offset = |cluster: &str, offset: i64| {
+            let found = committed_offsets(cluster, READER, TOPIC, 1)?;
+            ensure!(found == [(0, offset)].into(), "the reader is at {found:?} instead of {offset}");
+            Ok(())
+        };
+        create_topic(&east, TOPIC, 1, &[])?;
+        write_keyed(&east, TOPIC, 0, 100)?;
+        link.mirror(&[TOPIC])?;
+        link.settle(TOPIC, LIMIT)?;
+        commit_offsets(&west, READER, TOPIC, &[(0, 60)])?;
+        run(node, "link update east-west --groups *")?;
+        wait_for(&["\"PROTECTED\""])?;
+        run(node, "link promote east-west --reverse --yes --wait=3m")?;
+        wait_until("east has a copy", LIMIT, || expect_offset(&east, 60))?;
+        wait_until("the clients go home", 3 * LIMIT, || {
+            run(node, "link promote east-west-back --reverse --dry-run")
+        })?;
+        run(node, "link promote east-west-back --reverse --yes --wait=3m")?;
+
+        // The reader goes back, and then passes the copy.
+        for offset in [20, 80] {
+            commit_offsets(&west, READER, TOPIC, &[(0, offset)])?;
+            commit_offsets(&east, "app", TOPIC, &[(0, offset)])?;
+            run(node, "link sync-offsets east-west")?;
+            wait_for(&["\"PROTECTED\""])?;
+            expect_offset(&west, offset)?;
+        }
+        let plan = run(node, "link failover east-west --dry-run -o json")?;
+        ensure!(!plan.contains(READER), "{plan}");
+        run(node, "link failover east-west --yes --wait=2m")?;
+        run(node, "link revert east-west --yes --wait=3m")?;
+        wait_for(&["\"PROTECTED\""])?;
+        expect_offset(&west, 80)?;
+
+        commit_offsets(&east, READER, TOPIC, &[(0, 70)])?;
+        wait_until("a commit at the source makes the reader follow it", LIMIT, || {
+            has(&exits_with(1, node, "link sync-offsets east-west")?, &["AHEAD", READER])
+        })?;
+        commit_offsets(&east, READER, TOPIC, &[(0, 90)])?;
+        wait_until("west follows east", LIMIT, || expect_offset(&west, 90))?;
         link.node.sigterm()
     });
 }

@@ -18,6 +18,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 use offset_rules::kept;
 use offset_rules::ledger::recorded_author;
+use offset_rules::own_readers::Copies;
 use offset_rules::plan::{self, Author, Rules, Targets};
 use offset_rules::settings::OffsetSettings;
 use offset_rules::stray::{self, StraySearch};
@@ -76,11 +77,13 @@ pub fn compare<'a>(
         let by_source = by_source(&mirrors);
         let (mut targets, mut wanted) = (BTreeMap::new(), Wanted::new());
         let mut commits_below_start = CommitsBelowStart::new();
-        for (group, offsets) in &groups.positions {
-            commits_below_start.insert(settings.at_destination(group), below_start(offsets, &by_source));
+        let at_source = &mut settings.by_destination_group(groups.positions);
+        Copies::take(link, at_source);
+        for (group, offsets) in &*at_source {
+            commits_below_start.insert(group.clone(), below_start(offsets, &by_source));
             let of_group = source_targets(offsets, &by_source);
-            wanted.insert(settings.at_destination(group), of_group.keys().cloned().collect());
-            targets.insert(settings.at_destination(group), of_group);
+            wanted.insert(group.clone(), of_group.keys().cloned().collect());
+            targets.insert(group.clone(), of_group);
         }
         // After a failed read, it is not known which positions the source lacks.
         if groups.errors.is_empty() {
@@ -92,7 +95,6 @@ pub fn compare<'a>(
             read::named_groups((Side::Destination, &destination), &wanted, &mut BTreeMap::new()).await;
         let rules = Rules { policy: settings.policy, renews: false };
         let mut differences = Differences::default();
-        let at_source = &settings.by_destination_group(groups.positions);
         let search = StraySearch { catalog, link, settings: &settings, at_source, listed: &groups.listed };
         for (group, current) in &current {
             let record =

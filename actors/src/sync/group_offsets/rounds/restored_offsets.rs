@@ -18,6 +18,7 @@ use data_path::support::concurrency::join_unordered;
 use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
+use offset_rules::own_readers::Copies;
 use offset_rules::plan::target;
 use offset_rules::restored::{RestoreStep, next_step};
 use offset_rules::settings::OffsetSettings;
@@ -94,18 +95,20 @@ impl OffsetRestore {
         let groups: BTreeSet<&str> =
             pending.iter().flat_map(|(_, saved)| saved.keys()).map(|id| &**id).collect();
         let settings = OffsetSettings::of(&link.configs);
-        let synced: BTreeMap<&str, &str> =
-            groups.iter().filter_map(|group| Some((*group, settings.as_ref()?.at_source(group)?))).collect();
-        let at_source = match synced.values().copied().collect::<BTreeSet<&str>>() {
+        let synced = groups.iter().filter_map(|group| settings.as_ref()?.at_source(group));
+        let at_source = match synced.collect::<BTreeSet<&str>>() {
             wanted if wanted.is_empty() => Groups::new(),
             wanted => {
                 let topics = pending.iter().map(|(mirror, _)| mirror.source_topic.clone()).collect();
                 read_groups(Side::Source, context.clusters.group_source(), &topics, Some(&wanted)).await?
             }
         };
+        let mut at_source =
+            settings.map(|settings| settings.by_destination_group(at_source)).unwrap_or_default();
+        Copies::take(link, &mut at_source);
         let is_synced = |mirror: &MirrorTopic, group: &str, partition: i32| {
             let source = TopicPartition { topic: mirror.source_topic.clone(), partition };
-            synced.get(group).is_some_and(|id| offset_of(&at_source, id, &source).is_some())
+            offset_of(&at_source, group, &source).is_some()
         };
         let mut unsynced = pending.clone();
         unsynced.retain(|(mirror, saved)| {

@@ -9,6 +9,7 @@ use data_path::status::problem::{Problem, ProblemKind, Subject};
 use kafka::Metadata;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffsets;
+use offset_rules::own_readers::Copies;
 use offset_rules::plan::{self, Author, Limits, MirrorRange, OffsetSyncPolicy, Positions, Rules, Targets};
 use offset_rules::settings::OffsetSettings;
 use offset_rules::stray::StraySearch;
@@ -86,6 +87,7 @@ struct Round<'a> {
 struct Reading {
     groups: ClusterGroups,
     positions: Positions,
+    copies: Copies,
     /// The groups that may need a commit.
     due: Positions,
     /// The mirrors whose topic ids were found unchanged, and their metadata.
@@ -158,6 +160,7 @@ impl Round<'_> {
                 let (destination, mirrors) =
                     (context.clusters.group_destination(), Vec::from_iter(self.mirrors));
                 Box::pin(cache.strays.update(context, destination, search, &mirrors)).await;
+                Box::pin(cache.strays.record_own_readers(context, search, &mirrors, &reading.copies)).await;
             }
             found.add_obsolete(&cache.obsolete, &cache.strays, &unchanged);
             // An incomplete result would look like the end of a mass loss.
@@ -198,7 +201,8 @@ impl Round<'_> {
         let topics = self.mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
         let is_selected = |group: &str| self.settings.filters.includes(group);
         let mut groups = cache.scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
-        let positions = self.settings.by_destination_group(std::mem::take(&mut groups.positions));
+        let mut positions = self.settings.by_destination_group(std::mem::take(&mut groups.positions));
+        let copies = self.context.take_copies(&mut positions);
         let mut due = Positions::new();
         for (group, offsets) in &positions {
             if cache.groups.get(group).is_none_or(|known| known.is_due(offsets, Instant::now())) {
@@ -216,7 +220,7 @@ impl Round<'_> {
                 || cache.failed_topics.contains(&mirror.name)
         };
         let mirrors: Vec<_> = self.mirrors.iter().filter(needs_check).cloned().collect();
-        let mut reading = Reading { groups, positions, due, ..Reading::default() };
+        let mut reading = Reading { groups, positions, copies, due, ..Reading::default() };
         if !mirrors.is_empty() {
             // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
             // belong to the new topic.

@@ -14,6 +14,7 @@ use kafka::Client;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::subscriptions::{self, Subscription};
 use offset_rules::late_start::{BelowStart, may_start_late};
+use offset_rules::own_readers::Copies;
 use offset_rules::plan::Positions;
 use offset_rules::settings::OffsetSettings;
 use tokio::time::{Instant, timeout_at};
@@ -113,6 +114,7 @@ pub async fn groups_below_start(
         let groups = GroupScan::default().read(Side::Source, (source, &brokers), is_selected, topics).await;
         first_error(groups.errors)?;
         let mut positions = settings.by_destination_group(groups.positions);
+        Copies::take(link, &mut positions);
         let ids = Vec::from_iter(groups.share_groups.iter().map(|id| settings.at_destination(id)));
         positions.extend(share_groups::commands::source_positions(source, link, &late, &ids).await?);
         LateStarts::read((source, destination), &late, &positions).await

@@ -8,6 +8,7 @@ use catalog::{Catalog, Link, MirrorTopic};
 use kafka::Client;
 use kafka::api::groups;
 use offset_rules::ledger::{fingerprint, recorded_author};
+use offset_rules::own_readers::Copies;
 use offset_rules::plan::{Author, Positions, original};
 use offset_rules::settings::OffsetSettings;
 use offset_rules::stray::StraySearch;
@@ -76,12 +77,13 @@ pub async fn forecast(
         }
     }
     // The source is read second, so that a commit of the sync in between cannot look like one that is ahead.
-    let at_source = read_source(source, &wanted, deadline).await;
+    let mut at_source = settings.by_destination_group(read_source(source, &wanted, deadline).await);
+    Copies::take(link, &mut at_source);
     let search = (catalog, link, &settings);
     ahead.skipping.extend(stray_groups(source, search, &found, &at_source, deadline).await);
     let mut not_compared = GroupsByTopic::new();
     for (group, offsets) in &found {
-        let of_source = settings.at_source(group).and_then(|id| at_source.get(id));
+        let of_source = at_source.get(group);
         for (at, position) in offsets {
             let Some(mirror) = link.mirrors.get(&at.topic) else { continue };
             if let Some(of_source) = of_source {
@@ -162,7 +164,6 @@ async fn stray_groups(
     at_source: &Positions,
     deadline: Instant,
 ) -> Vec<String> {
-    let at_source = &settings.by_destination_group(at_source.clone());
     let mut compared = found.clone();
     compared.retain(|group, _| at_source.contains_key(group));
     let mut listed = BTreeSet::new();

@@ -167,6 +167,7 @@ impl<'a> Attempt<'a> {
         found.error = problems::first(groups.errors).map(|error| error.message());
         found.is_complete = found.error.is_none();
         found.positions = settings.by_destination_group(groups.positions);
+        self.context.take_copies(&mut found.positions);
 
         // The ids are checked after the offsets, which may belong to a topic that was recreated in between.
         let topics = found.topics();

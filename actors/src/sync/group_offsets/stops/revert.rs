@@ -12,6 +12,7 @@ use kafka::api::groups::{self, GroupOffsets};
 use kafka::api::subscriptions::Subscription;
 use kafka::net::connection::Gate;
 use offset_rules::kept_commits::{KeptCommits, are_kept, saved_positions};
+use offset_rules::own_readers::Copies;
 use offset_rules::plan::original;
 use offset_rules::revert::{RevertFacts, RevertPlan};
 use offset_rules::settings::OffsetSettings;
@@ -239,7 +240,9 @@ async fn synced_partitions(
     found.errors.retain(|error| error.subject == Subject::Link || error.kind != ProblemKind::NotAuthorized);
     first_error(found.errors)?;
     let mut wanted = Wanted::new();
-    for (group, positions) in settings.by_destination_group(found.positions) {
+    let mut at_source = settings.by_destination_group(found.positions);
+    Copies::take(link, &mut at_source);
+    for (group, positions) in at_source {
         let partitions = wanted.entry(group).or_default();
         for at in positions.keys() {
             for topic in mirrors.get(&at.topic).into_iter().flatten() {

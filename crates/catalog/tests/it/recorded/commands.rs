@@ -339,6 +339,7 @@ Action::RecordWriteBlocks { cluster_id: "c".into(), changes: vec![write_blocks::
         Action::RecordKeptStarts { mirror: mirror(), round: 4, starts: vec![(1, 5)] },
         Action::RecordSightings { link: LinkId("l".into()), sightings: vec![catalog::whereabouts::Sighting { topic: "t".into(), producer: None, side: catalog::whereabouts::Side::Destination }] },
         Action::AdvancePadding { mirror: mirror(), round: 4, step: catalog::history_skip::PaddingStep::Begin { fence: catalog::FillIdentity { producer_id: 2, producer_epoch: 1 }, partitions: [3].into() } },
+        Action::RecordOwnReaders { link: LinkId("l".into()), changes: vec![(catalog::abandoned::GroupInTopic { group: "g".into(), topic: "t".into() }, Some(catalog::own_readers::OwnReader { producer: ProducerIdentity { producer_id: 2, producer_epoch: 1 }, copies: [(1, 5)].into() }))] },
     ]
 }
 
