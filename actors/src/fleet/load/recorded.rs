@@ -1,12 +1,15 @@
-//! Checks the messages about a node's load as version 0.4.0 sends them. Never adapt the bytes to a newer build.
+//! Checks the messages about a node's load as version 0.4.0 sends them, and those about its distances and paths as
+//! 0.5.0 does. Never adapt the bytes to a newer build.
 
 use std::collections::BTreeMap;
 
 use catalog::placement::NodeLimit;
-use catalog::{LinkId, codec};
+use catalog::placement::destination::Access;
+use catalog::{LinkId, NodeId, codec};
+use data_path::status::paths::PathReport;
 
 use super::report::{Broker, Flow, LoadReport, Shortfall, Standing};
-use crate::fleet::heartbeat::{CoordinatorRequest, CoordinatorResponse};
+use crate::fleet::heartbeat::{AgedReport, CoordinatorRequest, CoordinatorResponse};
 
 #[test]
 fn a_load_report_keeps_its_encoding() {
@@ -48,5 +51,39 @@ fn a_standing_keeps_its_encoding_with_each_limit() {
         let response = CoordinatorResponse::Standing(Standing { limit: Some(limit), shortfall, setbacks: 8 });
         assert_eq!(response.encode(), recorded);
         assert_eq!(codec::decode::<CoordinatorResponse>(recorded).expect("readable"), response);
+    }
+}
+
+#[test]
+fn a_report_of_distances_keeps_its_encoding() {
+    let request = CoordinatorRequest::Distances(BTreeMap::from([(LinkId("l".into()), 1_000)]));
+    let recorded: [u8; 8] = [1, 3, 1, 1, b'l', 0xfb, 0xe8, 0x03];
+    assert_eq!(request.encode(), recorded);
+    assert_eq!(codec::decode::<CoordinatorRequest>(&recorded).expect("readable"), request);
+}
+
+#[test]
+fn a_path_report_keeps_its_encoding_with_each_result_of_a_probe() {
+    let results = [Access::Pending, Access::Works, Access::Failing, Access::Failed, Access::Recovering];
+    for (number, access) in (0_u8..).zip(results) {
+        let report = PathReport {
+            responding: [NodeId(2)].into(),
+            silent: [NodeId(3)].into(),
+            without_source: [LinkId("s".into())].into(),
+            without_destination: [LinkId("d".into())].into(),
+            destinations: [("w".into(), access)].into(),
+            failovers: ["x".into()].into(),
+        };
+        let response = CoordinatorResponse::Paths(vec![AgedReport { node: NodeId(7), age_ms: 9, report }]);
+        let fields: [&[u8]; 5] = [
+            &[1, 4, 1, 7, 9],
+            &[1, 2, 1, 3],
+            &[1, 1, b's', 1, 1, b'd'],
+            &[1, 1, b'w', number],
+            &[1, 1, b'x'],
+        ];
+        let recorded: Vec<u8> = fields.concat();
+        assert_eq!(response.encode(), recorded);
+        assert_eq!(codec::decode::<CoordinatorResponse>(&recorded).expect("readable"), response);
     }
 }

@@ -49,7 +49,7 @@ fn new_link(source: &str) -> NewLink {
     }
 }
 
-fn new_mirror() -> NewMirror {
+pub fn new_mirror() -> NewMirror {
     NewMirror {
         mirror: mirror(),
         source_topic: "east.orders".into(),

@@ -1,14 +1,14 @@
 //! Checks the snapshots that the released commits wrote and read back: formats 4 to 15 by b033b91, format 16 by
-//! e6761b88, format 17 by 45663d1b (0.2.0), format 18 by 0.3.0, and format 19 by 0.4.0.
+//! e6761b88, format 17 by 45663d1b (0.2.0), format 18 by 0.3.0, format 19 by 0.4.0, and format 20 by 0.5.0.
 
 use std::ops::RangeInclusive;
 
 use catalog::Catalog;
 use catalog::codec::{CATALOG_VERSION, CodecError, decode_catalog, encode_catalog};
 
-use super::{read_lines, values, values_16, values_17, values_18, values_19};
+use super::{read_lines, values, values_16, values_17, values_18, values_19, values_20};
 
-pub const FORMATS: RangeInclusive<u8> = 4..=19;
+pub const FORMATS: RangeInclusive<u8> = 4..=20;
 
 fn recorded() -> Vec<Vec<u8>> {
     let snapshots = read_lines("snapshots.txt");
@@ -18,6 +18,7 @@ fn recorded() -> Vec<Vec<u8>> {
 
 pub fn value_of(format: u8) -> Catalog {
     match format {
+        20 => values_20::catalog(),
         19 => values_19::catalog(),
         18 => values_18::catalog(),
         17 => values_17::catalog(),
@@ -35,7 +36,13 @@ fn every_released_snapshot_is_read_completely() {
 
 #[test]
 fn a_catalog_without_newer_fields_is_written_as_the_release_wrote_it() {
-    assert_eq!(Some(encode_catalog(&value_of(19))), recorded().pop());
+    assert_eq!(Some(encode_catalog(&value_of(19))), recorded().into_iter().find(|bytes| bytes[0] == 19));
+}
+
+/// If this test fails, freeze format 20 as the documentation of `codec` describes.
+#[test]
+fn the_current_format_is_written_as_the_release_wrote_it() {
+    assert_eq!(Some(encode_catalog(&value_of(CATALOG_VERSION))), recorded().pop());
 }
 
 #[test]

@@ -1,11 +1,13 @@
-//! Checks the fields that versions 0.3.0 and 0.4.0 added to a node's status. A reader ignores an unknown field, so a
+//! Checks the fields that versions 0.3.0 to 0.5.0 added to a node's status. A reader ignores an unknown field, so a
 //! renamed field would be lost without an error during an upgrade.
 
-use assessment::snapshot::{ObservedLink, ObservedMirror, StatusResponse};
+use assessment::snapshot::{LinkEnd, ObservedLink, ObservedMirror, StatusResponse};
 use catalog::NodeId;
 use data_path::status::copy_work::CopyWork;
 use data_path::status::readings::{Ages, Check};
 use serde_json::{Value, from_str, from_value, to_value};
+
+use crate::doctor::reach::Reach;
 
 const LINK: &str = r#"{
     "state": "ACTIVE", "error": "NO_ERROR", "source_available": true,
@@ -36,6 +38,27 @@ const LINK_0_4: &str = r#"{
 const MIRROR_0_4: &str = r#"{"readings": {"records": 5, "offsets": 6, "configs": 7}}"#;
 
 const RESPONSE_0_4: &str = r#"{"slow_nodes": [[8, "slow"]]}"#;
+
+const LINK_0_5: &str = r#"{
+    "state": "ACTIVE", "error": "NO_ERROR", "source_available": true,
+    "problems": {"task": [
+        {"kind": "CLIENTS_MOVED", "subject": {"topic": "t"}, "detail": "a"},
+        {"kind": "OTHER_STANDBY_AHEAD", "subject": "link", "detail": "b"},
+        {"kind": "SHARE_GROUP_REPEATS", "subject": {"group": "g"}, "detail": "c"},
+        {"kind": "CROWDED_OUT", "subject": {"topic": "t"}, "detail": "d"},
+        {"kind": "ACCESS_LOST", "subject": "link", "detail": "e"},
+        {"kind": "MIRROR_WRITABLE", "subject": "link", "detail": "f"}
+    ]}
+}"#;
+
+const MIRRORS_0_5: [(&str, LinkEnd); 2] = [
+    (r#"{"crowded_out_at": "source", "stop_delay": "late"}"#, LinkEnd::Source),
+    (r#"{"crowded_out_at": "destination", "stop_delay": "late"}"#, LinkEnd::Destination),
+];
+
+const REACH_0_5: &str = r#"{
+    "brokers": [1], "addresses": ["b:9092"], "problems": [], "round_trip_ms": 2, "fetch_errors": {"1": "refused"}
+}"#;
 
 #[test]
 fn the_status_of_a_link_keeps_its_fields() {
@@ -89,4 +112,30 @@ fn the_status_of_the_coordinator_keeps_its_slow_nodes() {
     let response: StatusResponse = from_str(RESPONSE_0_4).unwrap();
     assert_eq!(response.slow_nodes, [(NodeId(8), "slow".to_owned())]);
     assert_eq!(to_value(response).unwrap()["slow_nodes"], recorded["slow_nodes"]);
+}
+
+#[test]
+fn the_status_of_a_link_keeps_the_problems_of_version_0_5() {
+    let recorded: Value = from_str(LINK_0_5).unwrap();
+    let link: ObservedLink = from_str(LINK_0_5).unwrap();
+    assert_eq!(to_value(link).unwrap()["problems"], recorded["problems"]);
+}
+
+#[test]
+fn the_status_of_a_mirror_keeps_the_causes_of_its_delays() {
+    for (text, end) in MIRRORS_0_5 {
+        let recorded: Value = from_str(text).unwrap();
+        let mirror: ObservedMirror = from_str(text).unwrap();
+        assert_eq!((mirror.crowded_out_at, mirror.stop_delay.as_deref()), (Some(end), Some("late")));
+        let written = to_value(mirror).unwrap();
+        assert_eq!(written["crowded_out_at"], recorded["crowded_out_at"]);
+        assert_eq!(written["stop_delay"], recorded["stop_delay"]);
+    }
+}
+
+#[test]
+fn the_report_on_a_cluster_keeps_its_fetch_errors() {
+    let recorded: Value = from_str(REACH_0_5).unwrap();
+    let reach: Reach = from_str(REACH_0_5).unwrap();
+    assert_eq!(to_value(reach).unwrap(), recorded);
 }
