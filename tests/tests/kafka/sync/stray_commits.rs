@@ -84,6 +84,10 @@ fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
     Scenario::share("own-reader", |scenario| {
         let mut link = LinkFixture::start(scenario, "3.9.1", scenario.directory(), &[])?;
         let (east, west) = (link.east.bootstrap(), link.west.bootstrap());
+        create_topic(&east, TOPIC, 1, &[])?;
+        write_keyed(&east, TOPIC, 0, 100)?;
+        link.mirror(&[TOPIC])?;
+        link.settle(TOPIC, LIMIT)?;
         let node = &link.node;
         let wait_for = |texts: &[&str]| {
             wait_until("the link has its level", 3 * LIMIT, || {
@@ -95,10 +99,6 @@ fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
             ensure!(found == [(0, offset)].into(), "the reader is at {found:?} instead of {offset}");
             Ok(())
         };
-        create_topic(&east, TOPIC, 1, &[])?;
-        write_keyed(&east, TOPIC, 0, 100)?;
-        link.mirror(&[TOPIC])?;
-        link.settle(TOPIC, LIMIT)?;
         commit_offsets(&west, READER, TOPIC, &[(0, 60)])?;
         run(node, "link update east-west --groups *")?;
         wait_for(&["\"PROTECTED\""])?;
