@@ -24,23 +24,19 @@ struct Shortcut<'a> {
     /// The cluster at its other end.
     cluster_id: &'a str,
     settings: AclSettings,
-    /// True if it gives the destination a more recent state of that cluster's grants than the detour does.
+    /// True if it leads to the destination, while the upstream link deletes nothing because it has failed over.
     is_more_recent: bool,
 }
 
 impl<'a> Shortcuts<'a> {
     /// Returns `None` if there is none.
     pub fn of(catalog: &'a Catalog, link: &'a Link, upstream: &Link) -> Option<Self> {
-        let routes = catalog.routes();
+        let is_stale = upstream.mirrors.values().any(|mirror| mirror.is_fenced() && !mirror.is_promoted());
         let shortcut = |other: &'a Link| {
             let (cluster_id, is_more_recent) = if other.id == link.id {
                 return None;
             } else if other.destination_cluster_id == link.destination_cluster_id {
-                // A link whose clients have moved brings nothing new, but a stopped link deletes nothing.
-                (
-                    &other.source_cluster_id,
-                    !routes.has_moved_clients(other) || routes.has_stopped_mirror(upstream),
-                )
+                (&other.source_cluster_id, is_stale)
             } else if other.source_cluster_id == link.destination_cluster_id {
                 (&other.destination_cluster_id, false)
             } else {

@@ -1,6 +1,7 @@
 //! Plans the commits with which one group follows the source, from its positions and their authors.
 
 use catalog::positions::SavedPosition;
+use catalog::routes::Hop;
 use catalog::{Catalog, Link};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
@@ -18,6 +19,26 @@ pub struct Follower<'a> {
     /// True after the fence of a stop, when no rewind follows any more.
     pub is_final: bool,
     pub now: Instant,
+}
+
+/// Returns true if a link to a third cluster has synced the position back from its copy of the mirror, where the group
+/// runs. That link records only the positions that rest, so an earlier one counts too.
+pub fn is_from_next_hop(
+    catalog: &Catalog,
+    link: &Link,
+    group: &str,
+    at: &TopicPartition,
+    found: &GroupOffset,
+) -> bool {
+    let has_synced_back = |hop: Hop<'_>| {
+        let settings = OffsetSettings::of(&hop.link.configs).filter(|settings| settings.syncs_back)?;
+        let key = hop.link.key(&hop.mirror.name);
+        let record = catalog.saved_position(&key, &settings.at_destination(group), at.partition)?.fingerprint;
+        // The conversion of a record is its own inverse.
+        Some((0..=found.offset).contains(&record.synced_back().offset))
+    };
+    !found.has_leader_epoch
+        && catalog.routes().next_hops(link, &at.topic).any(|hop| has_synced_back(hop) == Some(true))
 }
 
 impl Follower<'_> {
@@ -68,6 +89,9 @@ impl Follower<'_> {
             let may_rewind = (is_inherited && (is_restored || self.rewinds_inherited(at)))
                 || (has_arrived && author == Author::SyncedBack);
             if may_rewind { Author::Lockstep } else { author }
+        });
+        plan.kept.retain(|kept| {
+            !is_from_next_hop(self.catalog, self.link, group, &kept.partition, &current[&kept.partition])
         });
         if self.is_final {
             plan.complete_metadata(targets, current);

@@ -10,6 +10,7 @@ use catalog::{Catalog, Link};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
+use crate::follow::is_from_next_hop;
 use crate::kept::list;
 use crate::ledger::{Ledger, fingerprint, recorded_author};
 use crate::own_readers;
@@ -95,7 +96,10 @@ impl StraySearch<'_> {
         if is_own_reader || self.listed.contains(id) || !at_destination.iter().all(is_from_before) {
             return false;
         }
-        if at_destination.iter().all(|(at, found)| self.is_synced_back(group, at, found)) {
+        if at_destination
+            .iter()
+            .all(|(at, found)| is_from_next_hop(self.catalog, self.link, group, at, found))
+        {
             return false;
         }
         let outward = Vec::from_iter(self.catalog.routes().opposite(self.link));
@@ -105,16 +109,6 @@ impl StraySearch<'_> {
         // A reverse link has inherited the filters of a deleted original.
         (outward.is_empty() || outward.iter().any(has_selected))
             && !self.settings.sends_back(self.catalog, self.link, group)
-    }
-
-    /// Returns true if a link to a third cluster has synced the position back from its copy of the mirror.
-    fn is_synced_back(self, group: &str, at: &TopicPartition, found: &GroupOffset) -> bool {
-        self.catalog.routes().next_hops(self.link, &at.topic).any(|hop| {
-            let Some(settings) = OffsetSettings::of(&hop.link.configs) else { return false };
-            let key = hop.link.key(&hop.mirror.name);
-            let record = self.catalog.saved_position(&key, &settings.at_destination(group), at.partition);
-            record.is_some_and(|record| record.fingerprint == fingerprint(found).synced_back())
-        })
     }
 
     /// Returns true if the restore of a failback has put the position back. The catalog forgets the log ends of a topic

@@ -206,12 +206,13 @@ impl World {
         }
         // A site's patterns never return to it, so they do not cover its streams that come back under a prefix.
         let to = destination(link);
-        let has_returned =
-            |topic: &Arc<str>| self[to].topics.get(topic).is_some_and(|log| log.stream.0 == to);
+        let has_returned = |topic: &Arc<str>| {
+            self[to].topics.get(topic).is_some_and(|log| log.stream.0 == to && **topic != log.stream.name())
+        };
         let has_pattern = [Rule::ReadFamily(to), Rule::WriteFamily(to), Rule::ReadAll(to)]
             .iter()
             .any(|rule| self.judge.rules.contains_key(rule));
-        if has_pattern && !link.prefix().is_empty() && link.mirrors.keys().any(has_returned) {
+        if has_pattern && link.mirrors.keys().any(has_returned) {
             kinds.push(AccessLost);
         }
         // A stopped link deletes nothing, so the source keeps its copy of a revoked grant until the operator has gone on.

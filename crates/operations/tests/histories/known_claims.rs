@@ -123,3 +123,58 @@ fn a_writer_of_a_stream_that_has_returned_under_a_prefix_keeps_its_access() {
     ];
     assert_no_fault(&edges, &before, &events);
 }
+
+#[test]
+fn a_second_standby_gets_a_group_grant_that_was_made_between_two_waves() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(West, South, Plain)];
+    let moving = Stream(East, B);
+    let before = [Create(Stream(East, A)), Create(moving), Create(Stream(West, A))];
+    let trip = [Failover(Via(East, West, 0)), Resume, Switch(Via(West, East, 0), Trusted)];
+    let wave = [Wave(Via(East, West, 0), moving, Blocked), Grant(Join(moving)), Settle];
+    assert_no_fault(&edges, &before, &[&[Switch(Via(West, South, 0), Trusted)], &trip[..], &wave].concat());
+}
+
+#[test]
+fn a_group_grant_follows_its_topic_around_a_ring_that_a_way_back_has_shortened() {
+    let edges = [
+        Edge(East, South, Plain),
+        Edge(West, East, Plain),
+        Edge(South, West, Prefixed),
+        Edge(North, South, Prefixed),
+    ];
+    let (moving, audit) = (Stream(East, B), Stream(North, Audit));
+    let events = [Wave(Via(East, South, 0), moving, Blocked), Grant(Join(audit)), Settle];
+    assert_no_fault(&edges, &[Create(moving), Create(audit)], &events);
+}
+
+#[test]
+fn a_ring_reports_a_pattern_that_does_not_return_under_an_earlier_links_prefix() {
+    let edges = [Edge(East, West, Plain), Edge(West, South, Plain), Edge(South, East, Prefixed)];
+    assert_no_fault(
+        &edges,
+        &[Create(Stream(West, A)), Grant(ReadFamily(West))],
+        &[Wave(Via(West, South, 0), Stream(West, A), Trusted), Create(Stream(West, New)), Settle],
+    );
+}
+
+#[test]
+fn a_commit_that_is_synced_back_to_a_mirror_may_be_ahead_of_its_source() {
+    assert_no_fault(
+        &[
+            Edge(West, East, Plain),
+            Edge(West, South, Prefixed),
+            Edge(South, East, Plain),
+            Edge(South, West, Prefixed),
+        ],
+        &[Create(Stream(West, A)), Create(Stream(South, A))],
+        &[
+            Consume(Group(West, Visitor(South))),
+            Switch(Via(West, East, 0), Trusted),
+            Switch(Via(South, East, 0), Blocked),
+            Produce(Stream(South, A), 0),
+            Switch(Via(East, West, 0), Trusted),
+            Consume(Group(West, Visitor(South))),
+            Settle,
+        ],
+    );
+}

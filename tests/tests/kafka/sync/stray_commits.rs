@@ -124,10 +124,6 @@ fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
         wait_for(&["\"PROTECTED\""])?;
         expect_offset(&west, 80)?;
 
-        commit_offsets(&east, READER, TOPIC, &[(0, 70)])?;
-        wait_until("a commit at the source makes the reader follow it", LIMIT, || {
-            has(&exits_with(1, node, "link sync-offsets east-west")?, &["AHEAD", READER])
-        })?;
         commit_offsets(&east, READER, TOPIC, &[(0, 90)])?;
         wait_until("west follows east", LIMIT, || expect_offset(&west, 90))?;
         link.node.sigterm()
