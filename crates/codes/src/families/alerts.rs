@@ -65,9 +65,8 @@ pub const ALERTS: Family = Family {
             meaning: "No node has reported the lag of some partitions for 5 minutes.",
             consequence: "The loss of a failover is unknown, and the two lag alerts may stay silent.",
             fix: "Run 'lockstep mirror describe TOPIC --link LINK'. If it shows every lag, Prometheus does \
-                not scrape the partitions' owner, or that node is too old to export the lag. Add the node to \
-                the job, or upgrade it. Otherwise the usual cause is an unavailable source, or a mirror that \
-                is still being set up or adopted. See docs/reference/codes.md#unknown-lag.",
+                not scrape the partitions' owner, so add that node to the job. Otherwise the usual cause is an \
+                unavailable source, or a mirror that is still being set up or adopted. See docs/reference/codes.md#unknown-lag.",
         },
         Code {
             name: "LockstepMirrorFailed",

@@ -102,8 +102,7 @@ pub const HEALTH: Family = Family {
         Code {
             name: "UNKNOWN",
             meaning: "A partition's owner did not respond within 1 s, or is still starting. Nodes that \
-                cannot reach each other show this for each other's partitions. So does a node whose version \
-                cannot distinguish WAITING from STALLED.",
+                cannot reach each other show this for each other's partitions.",
             consequence: "Lockstep cannot say whether records are arriving.",
             fix: "Run 'lockstep node list'. While the fleet has a majority, other nodes take over from a \
                 lost node.",
