@@ -207,6 +207,7 @@ mod tests {
         let action = Action::DeleteCluster { name: "c".into() };
         check(&RaftRequest::Submit { action, within_ms: 9 }, &[1, 6, 3, 1, b'c', 9]);
         check(&RaftRequest::ReadIndex, &[1, 7]);
+        check(&RaftRequest::Detour { to: 7, request: data() }, &[1, 8, 7, 2, 5, 6]);
     }
 
     #[test]
@@ -217,6 +218,7 @@ mod tests {
         check(&RaftResponse::Failed(RemoteFailure::Unreadable("u".into())), &[1, 0, 2, 1, b'u']);
         check(&RaftResponse::Failed(RemoteFailure::NoQuorum), &[1, 0, 3]);
         check(&RaftResponse::Failed(RemoteFailure::Deadline), &[1, 0, 4]);
+        check(&RaftResponse::Failed(RemoteFailure::NotPassedOn), &[1, 0, 5]);
         check(&RaftResponse::Appended, &[1, 1]);
         check(&RaftResponse::AppendedUpTo(Some(log_id())), &[1, 2, 1, 3, 7, 9]);
         check(&RaftResponse::Conflict, &[1, 3]);
