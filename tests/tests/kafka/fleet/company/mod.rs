@@ -114,6 +114,8 @@ pub struct Company {
     is_paused: bool,
     /// Whether the link to each cluster closes its mirrors.
     is_read_only: [bool; 2],
+    /// What the operator's last command has printed.
+    last_output: String,
     ledger: Ledger,
     /// What the judge has found wrong with the moves.
     findings: Vec<String>,
@@ -142,6 +144,7 @@ impl Company {
             is_stopped: false,
             is_paused: false,
             is_read_only: [false; 2],
+            last_output: String::new(),
             ledger: Ledger::default(),
             findings: Vec::new(),
             local_records: Default::default(),

@@ -108,6 +108,9 @@ impl Company {
         self.is_stopped = false;
         self.forget_given_up(exports, &plan)?;
         let mut findings = self.leave_history(&plan, &before);
+        if self.past.skips_history && flags.contains("--block-writes") {
+            findings.extend(self.leave_forgotten_history()?);
+        }
         findings.extend(self.vanished(&clients::view(self.active())?, &clients::view(self.standby())?));
         findings.extend(judge::access(
             &self.settled(rights),

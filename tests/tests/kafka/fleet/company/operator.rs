@@ -59,6 +59,7 @@ impl Company {
         let printed = output.stdout + &output.stderr;
         ensure!(output.status.success(), "`lockstep {command}` has failed:\n{printed}");
         printed.lines().for_each(|line| eprintln!("      {line}"));
+        self.last_output = printed;
         Ok(())
     }
 

@@ -13,6 +13,8 @@ use super::{Company, LIMIT, access};
 
 /// No ACL sync withholds this grant, because it is made in the standby.
 const STANDBY_GRANT: Name = "ALLOW User:local WRITE TOPIC LITERAL shop.orders";
+/// The partitions of the forgotten producers. The first one leaves a transaction open.
+pub const FORGOTTEN: [(Name, usize); 2] = [("pay.ledger", 1), (ORDERS, 1)];
 const PAUSE: Duration = Duration::from_millis(100);
 
 impl Company {
@@ -57,7 +59,8 @@ impl Company {
         let transactional = Writer::new(config)?;
         transactional.0.init_transactions(LIMIT)?;
         transactional.0.begin_transaction()?;
-        transactional.send(BaseRecord::to("pay.ledger").partition(1).payload("never committed"))?;
+        let [open, busy] = FORGOTTEN.map(|(topic, index)| (topic, index as i32));
+        transactional.send(BaseRecord::to(open.0).partition(open.1).payload("never committed"))?;
         transactional.acknowledged()?;
         let forgotten = &Writer::new(self.standby().user(SHOP))?;
         thread::scope(|scope| {
@@ -68,7 +71,7 @@ impl Company {
                     number += 1;
                     let value = format!("forgotten-{number}");
                     // Only the acknowledged records count.
-                    forgotten.send(BaseRecord::to(ORDERS).partition(1).payload(&*value)).ok();
+                    forgotten.send(BaseRecord::to(busy.0).partition(busy.1).payload(&*value)).ok();
                 }
             });
             self.fail_back_with(true, "--block-writes")

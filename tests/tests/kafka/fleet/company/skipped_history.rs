@@ -7,6 +7,7 @@ use super::Company;
 use super::clients::View;
 use super::names::{GROUPS, is_compacted};
 use super::operator::{items, text};
+use super::read_only::FORGOTTEN;
 
 impl Company {
     /// Accepts that the standby lacks the history that the plan names. `before` is the standby before the failback.
@@ -29,6 +30,27 @@ impl Company {
             }
         }
         findings
+    }
+
+    /// A failback that blocks writes plans again behind its block, because forgotten producers write until then. Their
+    /// partitions may therefore leave more history than the dry run has named, if the command names their topics.
+    pub fn leave_forgotten_history(&mut self) -> Result<Vec<String>> {
+        let mut findings = Vec::new();
+        let mut warnings = self.last_output.lines().filter(|line| line.contains("older offsets of"));
+        let warning = warnings.next_back().unwrap_or_default().to_owned();
+        for (topic, index) in FORGOTTEN {
+            let mirror = self.get(&format!("/kafka/v3/{}/mirrors/{topic}", self.link_path()))?;
+            let start = mirror["start_offsets"][index].as_i64().unwrap_or_default();
+            if start <= self.ledger.partition(topic, index as i32).start {
+                continue;
+            }
+            eprintln!("    {topic}-{index} leaves its history below {start}");
+            if !warning.contains(&format!("'{topic}'")) {
+                findings.push(format!("{topic}-{index} starts at {start}, and the failback does not say so"));
+            }
+            self.ledger.leave_history(topic, index, start);
+        }
+        Ok(findings)
     }
 
     /// Lets the groups that a risk names read the history that the standby lacks. A group that needs none stays where it
