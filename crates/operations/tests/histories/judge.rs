@@ -332,6 +332,12 @@ impl World {
                 _ if self.is_hidden(stream, acl) => true,
                 // A stop expands the pattern only for the topics that it knows.
                 Rule::WriteFamily(_) if self.judge.born_abroad.contains(&stream) => true,
+                // A site's patterns never return to it, so the link reports the users of a copy that returns under a prefix.
+                Rule::ReadFamily(_) | Rule::WriteFamily(_) | Rule::ReadAll(_)
+                    if home.0 == stream.0 && *home.1 != stream.name() && self.reports_refusal(home, acl) =>
+                {
+                    true
+                }
                 // Another cluster's owner may refuse a guest.
                 Rule::Read(_) if home.0 != stream.0 && self.judge.rules.keys().any(is_distrusted) => true,
                 _ => has(Permission::Allow) && !has(Permission::Deny),
@@ -341,6 +347,12 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn reports_refusal(&self, Place(site, topic): &Place, grant: &Acl) -> bool {
+        let links = self.fleet.catalog.links.values().filter(|link| destination(link) == *site);
+        let mut refused = links.flat_map(|link| &link.access.differences.refused.listed);
+        refused.any(|user| user.principal == grant.principal && user.concerns(|name| name == &**topic))
     }
 
     /// A link that Lockstep has created for the way back mirrors nothing that was there before.

@@ -153,7 +153,12 @@ fn a_ring_reports_a_pattern_that_does_not_return_under_an_earlier_links_prefix()
     assert_no_fault(
         &edges,
         &[Create(Stream(West, A)), Grant(ReadFamily(West))],
-        &[Wave(Via(West, South, 0), Stream(West, A), Trusted), Create(Stream(West, New)), Settle],
+        &[
+            Wave(Via(West, South, 0), Stream(West, A), Trusted),
+            Create(Stream(West, New)),
+            Settle,
+            Leave(Via(East, West, 0)),
+        ],
     );
 }
 
