@@ -16,6 +16,7 @@ pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) ->
 }
 
 /// A position on a mirror that is not known to be Lockstep's.
+#[derive(Clone)]
 pub struct Position {
     pub mirror: TopicPartition,
     pub original: TopicPartition,
@@ -37,6 +38,14 @@ pub enum BackSyncStep {
 }
 
 impl Position {
+    /// Works like [`Self::step`] if the source has only an old copy of the position. The group belongs to the destination, so
+    /// its position replaces that copy, also backwards and whenever it was committed.
+    pub fn step_over_copy(&self, offsets: (i64, i64)) -> BackSyncStep {
+        let is_older = matches!(self.author, Author::Unknown | Author::BeforeMirror);
+        let author = if is_older { Author::Other } else { self.author };
+        Self { author, ..self.clone() }.step(None, offsets)
+    }
+
     /// `offsets` are the mirror's start offset and high watermark.
     pub fn step(&self, at_source: Option<&GroupOffset>, (start, end): (i64, i64)) -> BackSyncStep {
         let is_equal = at_source.map(fingerprint) == Some(fingerprint(&self.found));

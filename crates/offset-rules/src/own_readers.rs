@@ -4,7 +4,7 @@
 //! there, the way back copies the group's offsets, because the group may have to leave with them. If it stays, the source
 //! keeps a copy that never moves again. The sync treats such a copy as missing, until the group runs at the source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::abandoned::GroupInTopic;
 use catalog::homes::OWN_CHANGES_MAX;
@@ -14,6 +14,7 @@ use catalog::{Action, Catalog, Feature, Link, MirrorTopic};
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 
 use crate::plan::Positions;
+use crate::settings::OffsetSettings;
 
 /// The source's positions that are only copies of an own reader's, by the groups' ids at the destination.
 #[derive(Debug, Default)]
@@ -23,22 +24,17 @@ impl Copies {
     /// Removes the copies from the source's positions. A group that has no other position leaves `at_source`.
     pub fn take(link: &Link, at_source: &mut Positions) -> Self {
         let mut copies = Positions::new();
-        for (key, reader) in &link.homes.own_readers {
-            let Some(mirror) = link.mirrors.get(&key.topic) else { continue };
-            let Some(positions) = at_source.get_mut(&*key.group) else { continue };
-            let mut in_topic = positions.iter().filter(|(at, _)| at.topic == mirror.source_topic).peekable();
-            if in_topic.peek().is_none()
-                || !in_topic.all(|(at, position)| is_copy(mirror, reader, at.partition, position))
-            {
+        for group in BTreeSet::from_iter(link.homes.own_readers.keys().map(|key| &*key.group)) {
+            let Some(positions) = at_source.get_mut(group) else { continue };
+            let taken = copies_among(link, group, positions);
+            if taken.is_empty() {
                 continue;
             }
-            let (taken, rest): (GroupOffsets, GroupOffsets) =
-                std::mem::take(positions).into_iter().partition(|(at, _)| at.topic == mirror.source_topic);
-            *positions = rest;
+            positions.retain(|at, _| !taken.contains_key(at));
             if positions.is_empty() {
-                at_source.remove(&*key.group);
+                at_source.remove(group);
             }
-            copies.entry(key.group.to_string()).or_default().extend(taken);
+            copies.insert(group.to_owned(), taken);
         }
         Self(copies)
     }
@@ -48,6 +44,19 @@ impl Copies {
         let in_topic = positions.filter(|(at, _)| at.topic == mirror.source_topic);
         in_topic.map(|(at, position)| (at.partition, position.offset)).collect()
     }
+}
+
+/// Returns the copies among one group's positions at the source. A topic has none once the group has committed in it there.
+pub fn copies_among(link: &Link, group: &str, at_source: &GroupOffsets) -> GroupOffsets {
+    let mut copies = GroupOffsets::new();
+    for (topic, reader) in link.topics_of_own_reader(group) {
+        let Some(mirror) = link.mirrors.get(topic) else { continue };
+        let in_topic = at_source.iter().filter(|(at, _)| at.topic == mirror.source_topic);
+        if in_topic.clone().all(|(at, position)| is_copy(mirror, reader, at.partition, position)) {
+            copies.extend(in_topic.map(|(at, position)| (at.clone(), position.clone())));
+        }
+    }
+    copies
 }
 
 /// Lockstep commits no leader epoch. A new copy can arrive only while the topic is the source of a way back, so it lies
@@ -96,7 +105,12 @@ impl OwnReaderSearch<'_> {
             }
         }
         let listed = &link.homes.own_readers;
-        for key in listed.keys().filter(|key| running.contains_key(&key.topic)) {
+        // The search has not read an excluded group, which may be selected again.
+        let settings = OffsetSettings::of(&link.configs)?;
+        let is_searched = |key: &&GroupInTopic| {
+            running.contains_key(&key.topic) && settings.at_source(&key.group).is_some()
+        };
+        for key in listed.keys().filter(is_searched) {
             // The group gets its offsets back when the restore has copied enough.
             let is_restoring = catalog.restored_offsets.contains_key(&link.key(&key.topic));
             wanted.entry(key.clone()).or_insert_with_key(|key| reader(key).filter(|_| is_restoring));
@@ -107,5 +121,40 @@ impl OwnReaderSearch<'_> {
         });
         let changes = Vec::from_iter(wanted.into_iter().take(OWN_CHANGES_MAX));
         (!changes.is_empty()).then(|| Action::RecordOwnReaders { link: link.id.clone(), changes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use catalog::ProducerIdentity;
+    use data_path::support::fixture::{self, HERE};
+    use kafka::api::fetch::TopicPartition;
+
+    use super::*;
+
+    /// Returns the number of copies among the offsets of a reader whose recorded copies are 50 and 60.
+    fn copies(offsets: [i64; 2], has_leader_epoch: bool) -> usize {
+        let mut link = fixture::link(&[("orders", vec![fixture::owned_by(HERE, false); 2])]);
+        let producer = ProducerIdentity { producer_id: 7, producer_epoch: 0 };
+        Arc::make_mut(link.mirrors.get_mut("orders").unwrap()).producer = Some(producer);
+        let key = GroupInTopic { group: "reports".into(), topic: "orders".into() };
+        link.homes.own_readers.insert(key, OwnReader { producer, copies: [(0, 50), (1, 60)].into() });
+        let position = |(partition, offset)| {
+            let at = TopicPartition { topic: "orders".into(), partition };
+            (at, GroupOffset { has_leader_epoch, ..GroupOffset::new(offset, "") })
+        };
+        let at_source = (0..).zip(offsets).map(position).collect();
+        assert!(copies_among(&link, "billing", &at_source).is_empty());
+        copies_among(&link, "reports", &at_source).len()
+    }
+
+    #[test]
+    fn any_commit_at_the_source_ends_the_copies_of_its_topic() {
+        assert_eq!(copies([50, 60], false), 2);
+        assert_eq!(copies([50, 60], true), 0);
+        assert_eq!(copies([50, 61], false), 0);
+        assert_eq!(copies([49, 60], false), 0);
     }
 }

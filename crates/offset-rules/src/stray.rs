@@ -62,13 +62,22 @@ impl StraySearch<'_> {
         strays
     }
 
-    /// Returns the [`Self::candidates`] of the groups that belong to the destination.
-    pub fn of_own_readers(self, candidates: &Positions) -> Positions {
+    /// Returns the [`Self::candidates`] of the groups that belong to the destination. The destination has got the groups
+    /// `new` while the mirrors ran, so they are not left from before a reversal.
+    pub fn of_own_readers(self, candidates: &Positions, new: &BTreeSet<String>) -> Positions {
         let mut found = candidates.clone();
         found.retain(|group, positions| {
+            // A restore creates groups too.
+            let is_reversed = |at: &TopicPartition| {
+                self.link.mirrors.get(&at.topic).is_some_and(|mirror| mirror.former_source.is_some())
+                    && !self.catalog.restored_offsets.contains_key(&self.link.key(&at.topic))
+            };
+            let is_new = new.contains(group) && positions.keys().all(is_reversed);
+            // A listed reader stays listed until its offsets have gone back.
+            let is_listed = self.link.topics_of_own_reader(group).next().is_some();
             !self.follows_source(group)
-                && !self.has_ended(group, positions)
-                && !self.settings.sends_back(self.catalog, self.link, group)
+                && (is_new || !self.has_ended(group, positions))
+                && (is_listed || !self.settings.sends_back(self.catalog, self.link, group))
         });
         found
     }

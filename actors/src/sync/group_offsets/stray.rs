@@ -32,6 +32,10 @@ pub struct StrayCommits {
     /// The reason why the last search was incomplete.
     pub error: Option<Problem>,
     candidates: Positions,
+    /// The selected groups that the destination had at the first search, if it has listed them all.
+    older_groups: Option<BTreeSet<String>>,
+    /// The other groups of the last complete search.
+    new_groups: BTreeSet<String>,
     scan: GroupScan,
     /// False until a search has been complete for the present mirrors and settings.
     is_searched: bool,
@@ -80,6 +84,9 @@ impl StrayCommits {
             self.read_at = Some(Instant::now());
         }
         self.found = search.among(&self.candidates);
+        // The catalog does not list a new reader yet.
+        let own_readers = search.of_own_readers(&self.found, &self.new_groups);
+        self.found.retain(|group, _| !own_readers.contains_key(group));
         self.ended = self.found.keys().filter(|group| !search.follows_source(group)).cloned().collect();
     }
 
@@ -96,7 +103,7 @@ impl StrayCommits {
             return;
         }
         let mirrors = &Vec::from_iter(mirrors.iter().map(|mirror| &***mirror));
-        let found = &search.of_own_readers(&self.candidates);
+        let found = &search.of_own_readers(&self.candidates, &self.new_groups);
         let Some(action) = (OwnReaderSearch { mirrors, found, copies }).command(search.catalog, search.link)
         else {
             self.has_unrecorded_search = false;
@@ -114,27 +121,37 @@ impl StrayCommits {
         search: StraySearch<'_>,
         mirrors: &[&Arc<MirrorTopic>],
     ) {
-        let (positions, mut errors) = match destination.metadata(Some(&[])).await {
+        let (positions, listed, mut errors) = match destination.metadata(Some(&[])).await {
             Ok(brokers) => {
                 let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
                 let is_selected = |group: &str| search.settings.at_source(group).is_some();
                 let groups =
                     self.scan.read(Side::Destination, (destination, &brokers), is_selected, topics).await;
-                (groups.positions, groups.errors)
+                (groups.positions, groups.is_complete.then_some(groups.listed), groups.errors)
             }
             Err(error) => {
-                (Positions::new(), vec![problems::of_request(Side::Destination, Request::Read, &error)])
+                (Positions::new(), None, vec![problems::of_request(Side::Destination, Request::Read, &error)])
             }
         };
         errors.retain(|error| error.subject.name().is_none_or(|group| search.follows_source(group)));
         self.error = problems::first(errors);
         self.has_unrecorded_search = self.error.is_none();
+        self.sort_groups(listed);
         if self.error.is_none() {
             (self.candidates, self.is_searched, self.failing_since) = (Positions::new(), true, None);
         } else {
             self.failing_since.get_or_insert_with(Instant::now);
         }
         self.replace(context, search, positions);
+    }
+
+    /// `listed` is `None` if the listing was incomplete.
+    fn sort_groups(&mut self, listed: Option<BTreeSet<String>>) {
+        if !self.is_searched {
+            (self.older_groups, self.new_groups) = (listed, BTreeSet::new());
+        } else if let Some((older, listed)) = self.older_groups.as_ref().zip(listed) {
+            self.new_groups = &listed - older;
+        }
     }
 
     /// A group that cannot be read keeps its commits.

@@ -11,7 +11,7 @@ use kafka::api::groups::{GroupOffset, GroupOffsets, RETENTION_MS};
 use offset_rules::back::{BackSyncStep, Position, may_write_source};
 use offset_rules::follow::Follower;
 use offset_rules::ledger::{CommitResult, Ledger};
-use offset_rules::own_readers::{Copies, OwnReaderSearch};
+use offset_rules::own_readers::{Copies, OwnReaderSearch, copies_among};
 use offset_rules::plan::{self, CommitPlan, MirrorRange, Positions, Rules};
 use offset_rules::restored::{self, RestoreStep};
 use offset_rules::settings::OffsetSettings;
@@ -143,7 +143,11 @@ impl World {
                     author,
                     awaits_wave: settings.awaits_wave(catalog, link, group),
                 };
-                let step = position.step(from.position(group, &position.original), (0, to.end(at)));
+                let copies = from.groups.get(group).map(|at_source| copies_among(link, group, at_source));
+                let step = match copies.is_some_and(|copies| copies.contains_key(&position.original)) {
+                    true => position.step_over_copy((0, to.end(at))),
+                    false => position.step(from.position(group, &position.original), (0, to.end(at))),
+                };
                 if step == BackSyncStep::Confirm || (step == BackSyncStep::Commit && occasion.is_answered()) {
                     ledger.set_synced_back(group, at, found, self.now);
                 }
@@ -217,7 +221,7 @@ impl World {
         let search =
             StraySearch { catalog: &self.fleet.catalog, link, settings: &pass.settings, at_source, listed };
         let candidates = search.candidates(&pass.ledger, found);
-        let mut own = search.of_own_readers(&candidates);
+        let mut own = search.of_own_readers(&candidates, &BTreeSet::new());
         own.retain(|group, _| pass.settings.at_source(group).is_some());
         let searched = &Vec::from_iter(mirrors.iter().map(|mirror| &**mirror));
         let own_readers =

@@ -1,7 +1,7 @@
 //! Tests that a commit on a mirror is reported if the source's group has none in that partition, and that a group is
 //! reported while it needs records from before a mirror's start. The destination's own readers are neither reported nor moved.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use serde_json::Value;
@@ -81,6 +81,8 @@ fn a_group_that_would_skip_records_lowers_the_protection_and_makes_a_stop_incomp
 #[test]
 fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
     const READER: &str = "reports";
+    /// The sync searches the destination's groups in each full round.
+    const FULL_ROUND_WITHIN: Duration = Duration::from_secs(15);
     Scenario::share("own-reader", |scenario| {
         let mut link = LinkFixture::start(scenario, "3.9.1", scenario.directory(), &[])?;
         let (east, west) = (link.east.bootstrap(), link.west.bootstrap());
@@ -119,11 +121,31 @@ fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
         }
         let plan = run(node, "link failover east-west --dry-run -o json")?;
         ensure!(!plan.contains(READER), "{plan}");
+
+        // A new reader of the old records is no group that the clients have left behind.
+        commit_offsets(&west, "trends", TOPIC, &[(0, 5)])?;
+        let watched = Instant::now();
+        while watched.elapsed() < FULL_ROUND_WITHIN {
+            has(&run(node, "link describe east-west -o json")?, &["\"PROTECTED\""])?;
+            std::thread::sleep(Duration::from_secs(1));
+        }
+
+        // A drill, during which the reader is excluded, ends with a restore.
+        run(node, "link update east-west --exclude-groups reports")?;
         run(node, "link failover east-west --yes --wait=2m")?;
-        run(node, "link revert east-west --yes --wait=3m")?;
+        write_keyed(&west, TOPIC, 0, 1)?;
+        run(node, "link revert east-west --discard --yes --wait=3m")?;
+        wait_for(&["\"PROTECTED\""])?;
+        run(node, "link update east-west --exclude-groups other")?;
+        run(node, "link sync-offsets east-west")?;
         wait_for(&["\"PROTECTED\""])?;
         expect_offset(&west, 80)?;
 
+        // The reader goes back behind the copy, and then moves to east.
+        commit_offsets(&west, READER, TOPIC, &[(0, 30)])?;
+        run(node, "link update east-west --config consumer.offset.sync.back.enable=true")?;
+        wait_until("east has the reader's offset", LIMIT, || expect_offset(&east, 30))?;
+        expect_offset(&west, 30)?;
         commit_offsets(&east, READER, TOPIC, &[(0, 90)])?;
         wait_until("west follows east", LIMIT, || expect_offset(&west, 90))?;
         link.node.sigterm()

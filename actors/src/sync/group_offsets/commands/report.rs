@@ -129,7 +129,7 @@ pub fn compare<'a>(
             kept::quoted(&differences.only_at_destination).map(|groups| {
                 format!(
                     "some offsets of {groups} exist only at the destination, so they were not compared; the source has no \
-                     such group in these topics"
+                     such group in these topics, or only an old copy. Sync a group's offsets back before it moves to the source"
                 )
             }),
             // The sync itself does not need a destination that lists its groups.

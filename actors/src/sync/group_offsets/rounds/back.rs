@@ -17,6 +17,7 @@ use kafka::api::groups::GroupOffsets;
 use kafka::net::connection::Gate;
 use offset_rules::back::{BackSyncStep, Position, may_write_source};
 use offset_rules::kept::list;
+use offset_rules::own_readers::copies_among;
 use offset_rules::plan::{Author, original};
 use offset_rules::settings::OffsetSettings;
 use tokio::time::Instant;
@@ -136,6 +137,7 @@ impl BackRound<'_> {
                 continue;
             };
             let (group, mut due, mut refused) = (settings.at_destination(id), Vec::new(), Vec::new());
+            let copies = copies_among(link, &group, at_source);
             for position in positions {
                 let Position { mirror, original, found, .. } = position;
                 let range = ranges.get(original).into_iter().flatten().find(|range| range.mirror == *mirror);
@@ -144,7 +146,11 @@ impl BackRound<'_> {
                 };
                 let may_write =
                     || may_write_source(&context.applied.catalog, link, &link.mirrors[&mirror.topic]);
-                let step = match position.step(at_source.get(original), offsets) {
+                let step = match copies.contains_key(original) {
+                    true => position.step_over_copy(offsets),
+                    false => position.step(at_source.get(original), offsets),
+                };
+                let step = match step {
                     BackSyncStep::Commit if !may_write() => {
                         BackSyncStep::Refuse("the source topic is a STOPPED mirror")
                     }
