@@ -32,6 +32,7 @@ impl Company {
             }
             if risk["code"] == "ACCESS_LOST" {
                 self.add_missing_logins(message)?;
+                self.remove_missed_denies(message)?;
                 self.accept_the_auditor(text(&risk["fix"]))?;
             }
             if risk["kind"] == "GROUP_WITHOUT_OFFSET" {
@@ -69,6 +70,20 @@ impl Company {
                 eprintln!("    the operator creates {user} in {}", self.standby().name);
                 self.standby().add_user(user)?;
                 self.ledger.new_users.remove(user);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a DENY that the former source got just before its outage, and without which the clients have worked since.
+    fn remove_missed_denies(&mut self, message: &str) -> Result<()> {
+        for grant in self.ledger.missed_grants.clone() {
+            let principal = grant.strip_prefix("DENY ").and_then(|rest| rest.split(' ').next());
+            let is_named =
+                principal.is_some_and(|principal| message.contains(&format!("{principal} (a DENY")));
+            if is_named && self.ledger.revoked_grants.remove(grant) {
+                eprintln!("    the operator removes '{grant}' in {}", self.standby().name);
+                self.standby().set_grants(&[grant], false)?;
             }
         }
         Ok(())
