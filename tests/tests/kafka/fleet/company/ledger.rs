@@ -11,6 +11,8 @@ use super::shop::Report;
 pub struct Position {
     /// The last acknowledged commit. It is `None` after the group was deleted.
     pub committed: Option<i64>,
+    /// The offset that the active cluster has from before the group's deletion, because a move came before its removal.
+    pub leftover: Option<i64>,
     /// The group still has to read every record from this offset on.
     pub unread: i64,
     /// The highest value of `unread` since the last check. A failover may miss a later reset.
@@ -54,6 +56,12 @@ impl Partition {
         committed.zip(self.last_left_behind).is_some_and(|(committed, last)| committed <= last)
     }
 
+    /// Returns true if the offset of a deleted group is in the history, which no link can tell from a living group's.
+    pub fn has_leftover_in_history(&self, group: Name) -> bool {
+        let leftover = self.positions.get(group).and_then(|position| position.leftover);
+        leftover.zip(self.last_left_behind).is_some_and(|(leftover, last)| leftover <= last)
+    }
+
     /// Returns true if the group has not read a purged record. A purge just before a failover spares the new active cluster.
     pub fn is_behind_purge(&self, group: Name) -> bool {
         let committed = self.positions.get(group).and_then(|position| position.committed);
@@ -70,6 +78,7 @@ impl Partition {
         self.last_left_behind = None;
         for (group, position) in &mut self.positions {
             position.committed = position.committed.and(log.offsets.get(group).copied());
+            position.leftover = log.offsets.get(group).copied().filter(|_| position.committed.is_none());
             position.read_to(log.offsets.get(group).copied().unwrap_or(0));
             position.unread = position.unread.min(log.end);
         }

@@ -248,6 +248,7 @@ impl Company {
                 }
                 position.read_to(offset);
                 position.committed = Some(offset);
+                position.leftover = None;
                 partition.positions.insert(group, position);
                 offsets.add_partition_offset(topic, number, Offset::Offset(offset))?;
             }
@@ -259,6 +260,7 @@ impl Company {
         let partitions = self.ledger.topics.values_mut().flat_map(|topic| &mut topic.partitions);
         for position in partitions.filter_map(|partition| partition.positions.get_mut(group)) {
             position.committed = None;
+            position.leftover = None;
             position.unread = 0;
             position.is_confirmed = false;
         }

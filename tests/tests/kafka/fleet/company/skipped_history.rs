@@ -61,7 +61,9 @@ impl Company {
             topics.retain(|topic| {
                 let is_named = items(&risk["topics"]).any(|named| named == *topic);
                 self.ledger.topics[topic].partitions.iter().any(|partition| {
-                    partition.needs_history(group) || (is_named && partition.is_behind_purge(group))
+                    partition.needs_history(group)
+                        || partition.has_leftover_in_history(group)
+                        || (is_named && partition.is_behind_purge(group))
                 })
             });
             if !topics.is_empty() {
