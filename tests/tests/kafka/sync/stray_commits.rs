@@ -139,7 +139,7 @@ fn a_reader_of_the_standby_keeps_its_place_after_a_round_trip_until_it_moves() {
         run(node, "link update east-west --exclude-groups other")?;
         run(node, "link sync-offsets east-west")?;
         wait_for(&["\"PROTECTED\""])?;
-        expect_offset(&west, 80)?;
+        wait_until("the restore has given the reader its offset back", LIMIT, || expect_offset(&west, 80))?;
 
         // The reader goes back behind the copy, and then moves to east.
         commit_offsets(&west, READER, TOPIC, &[(0, 30)])?;
