@@ -1,8 +1,8 @@
 //! Keeps a copy of a copy from bringing a revoked grant back (ADR 32).
 //!
-//! A *shortcut* is a link between a link's destination and a cluster through which a grant has come to that link's source.
-//! The destination can then learn of a revocation before the source does. A grant on a topic needs no such rule, because it
-//! goes only where its topic goes.
+//! Suppose that a grant travels from A through B to C. A *shortcut* is a direct link between A and C, in either direction.
+//! C can then lose the grant before B does, and the link from B must not create it again. A grant on a topic needs no
+//! such rule, because it goes only where its topic goes.
 
 use catalog::homes::OwnAcl;
 use catalog::{Catalog, Link};
@@ -45,7 +45,9 @@ impl<'a> Shortcuts<'a> {
             Some(Shortcut { cluster_id, settings: AclSettings::of(&other.configs)?, is_more_recent })
         };
         let shortcuts = Vec::from_iter(catalog.links.values().filter_map(|other| shortcut(other)));
-        shortcuts.first()?;
+        if shortcuts.is_empty() {
+            return None;
+        }
         let detour = [AclSettings::of(&link.configs)?, AclSettings::of(&upstream.configs)?];
         Some(Self { catalog, link, detour, shortcuts })
     }

@@ -22,7 +22,7 @@ pub struct Follower<'a> {
 }
 
 /// Returns true if a link to a third cluster has synced the position back from its copy of the mirror, where the group
-/// runs. That link records only the positions that rest, so an earlier one counts too.
+/// runs. That link saves a position only after it has stopped changing, so a lower saved offset counts too.
 pub fn is_from_next_hop(
     catalog: &Catalog,
     link: &Link,
@@ -34,7 +34,7 @@ pub fn is_from_next_hop(
         let settings = OffsetSettings::of(&hop.link.configs).filter(|settings| settings.syncs_back)?;
         let key = hop.link.key(&hop.mirror.name);
         let record = catalog.saved_position(&key, &settings.at_destination(group), at.partition)?.fingerprint;
-        // The conversion of a record is its own inverse.
+        // Applied to a saved record, `synced_back` returns the committed offset. Lockstep's own yields a negative one.
         Some((0..=found.offset).contains(&record.synced_back().offset))
     };
     !found.has_leader_epoch

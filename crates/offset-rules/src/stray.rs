@@ -62,8 +62,8 @@ impl StraySearch<'_> {
         strays
     }
 
-    /// Returns the [`Self::candidates`] of the groups that belong to the destination. The destination has got the groups
-    /// `new` while the mirrors ran, so they are not left from before a reversal.
+    /// Returns the [`Self::candidates`] of the groups that belong to the destination. `new` has the groups that
+    /// first appeared there while the mirrors ran, which therefore are not left from before a reversal.
     pub fn of_own_readers(self, candidates: &Positions, new: &BTreeSet<String>) -> Positions {
         let mut found = candidates.clone();
         found.retain(|group, positions| {
@@ -74,7 +74,7 @@ impl StraySearch<'_> {
             };
             let is_new = new.contains(group) && positions.keys().all(is_reversed);
             // A listed reader stays listed until its offsets have gone back.
-            let is_listed = self.link.topics_of_own_reader(group).next().is_some();
+            let is_listed = self.is_listed_reader(group);
             !self.follows_source(group)
                 && (is_new || !self.has_ended(group, positions))
                 && (is_listed || !self.settings.sends_back(self.catalog, self.link, group))
@@ -101,8 +101,10 @@ impl StraySearch<'_> {
             let end = former.and_then(|former| former.topic.ends.get(at.partition as usize));
             end.is_some_and(|end| found.offset <= *end) || self.is_restored_at_home(group, at, found)
         };
-        let is_own_reader = self.link.topics_of_own_reader(group).next().is_some();
-        if is_own_reader || self.listed.contains(id) || !at_destination.iter().all(is_from_before) {
+        if self.is_listed_reader(group)
+            || self.listed.contains(id)
+            || !at_destination.iter().all(is_from_before)
+        {
             return false;
         }
         if at_destination
@@ -134,6 +136,10 @@ impl StraySearch<'_> {
             other.mirrors.values().any(|mirror| !mirror.is_fenced())
                 && OffsetSettings::of(&other.configs).is_some_and(|settings| settings.at_source(id).is_some())
         })
+    }
+
+    fn is_listed_reader(self, group: &str) -> bool {
+        self.link.topics_of_own_reader(group).next().is_some()
     }
 
     fn lacks(self, group: &str, at: &TopicPartition) -> bool {
