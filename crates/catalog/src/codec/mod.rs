@@ -53,7 +53,7 @@ use crate::model::Catalog;
 /// The format version of every value except a whole catalog.
 pub const VERSION: u8 = 1;
 
-/// The newest format version of a whole catalog. No release writes it yet, so its layout may still change.
+/// The newest format version of a whole catalog. Version 0.5.0 writes it, so its layout must not change.
 pub const CATALOG_VERSION: u8 = released::VERSION + 1;
 
 /// The maximum decoded size. It bounds the allocation that a corrupt length can cause.
