@@ -89,12 +89,20 @@ pub async fn gather(
     let mut snapshot = fleet.mirrors(catalog, &pairs).await;
     let running: Vec<_> =
         mirrors.iter().copied().filter(|mirror| mirror.status != MirrorStatus::Stopped).collect();
-    if running.is_empty() {
-        return (link.clone(), snapshot);
-    }
     let has_source = snapshot.link_view(link).is_none_or(|(_, view)| view.source_available);
     // The smaller factor keeps this limit below the minute for which the CLI waits.
     let limit = time_limit(kind) * size.urgent_factor();
+    if running.is_empty() {
+        // A promotion ends auto-create, which may not have seen the source's topics yet.
+        let mut observed = Observations::default();
+        if let (StopKind::Promote, true, Ok((source, destination))) =
+            (kind, has_source, api.clients.both(catalog, link))
+        {
+            let unseen = unseen_topics((&source, &destination), (catalog, link), Instant::now() + limit);
+            observed.risks.extend(Box::pin(unseen).await);
+        }
+        return (observed.add_to(link, &mut snapshot, api.clock.now_ms()), snapshot);
+    }
     let observed = async {
         match has_source {
             true => Box::pin(observe(api, catalog, link, &running, Some(kind), Instant::now() + limit)).await,

@@ -62,6 +62,22 @@ async fn a_block_is_planned_only_if_the_source_has_an_authorizer() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_promotion_is_refused_before_auto_create_has_made_its_first_mirror() {
+    let node = TestNode::with_link().await;
+    node.east().add_topic("payments");
+    let filters = json!({"topicFilters": [{"name": "*", "patternType": "LITERAL", "filterType": "INCLUDE"}]});
+    let changes = json!({"data": [
+        {"name": "auto.create.mirror.topics.enable", "value": "true"},
+        {"name": "auto.create.mirror.topics.filters", "value": filters.to_string()},
+    ]});
+    let altered = node.put(&format!("{LINK}/configs:alter"), changes).await;
+    assert!(altered.status < 300, "{altered:?}");
+    let refused = node.post(&format!("{LINK}/operation:promote"), json!({})).await;
+    let (status, _, message) = refused.error();
+    assert!(status == 409 && message.contains("'payments'"), "{refused:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_plan_of_a_failover_compares_the_topics_of_a_source_that_responds() {
     let node = TestNode::with_mirror().await;
     node.add_running("orders").await;
