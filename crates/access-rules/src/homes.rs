@@ -136,6 +136,10 @@ impl Homes {
             other.mirrors.contains_key(topic)
                 || catalog.acls.get(&other.id).is_some_and(|record| record.stopped.contains_key(topic))
         };
+        // Each of several parallel links can carry the ACLs for the topics of the others.
+        let comes_with = |other: &Link, topic: &str| {
+            brings(other, topic) || routes.parallel(other).any(|parallel| brings(parallel, topic))
+        };
         // The clients may have moved on to a third cluster, from which another way back brings what they have made.
         let is_on_their_way = |other: &Link| {
             other.homes.way_back.is_some() && link.mirrors.keys().any(|topic| brings(other, topic))
@@ -145,7 +149,7 @@ impl Homes {
         let lists_of_third_clusters = Vec::from_iter(others.iter().map(|other| {
             let mut outward = routes.opposite(other).filter(|out| routes.has_stopped_mirror(out));
             let has_led =
-                |out: &&Link| link.mirrors.keys().any(|topic| brings(out, topic) && brings(other, topic));
+                |out: &&Link| link.mirrors.keys().any(|topic| brings(out, topic) && comes_with(other, topic));
             outward.find(has_led).and_then(|out| out.homes.own.as_ref())
         }));
         let was_there = |acl: &Acl| {
@@ -155,7 +159,7 @@ impl Homes {
                 || others.iter().zip(&lists_of_third_clusters).any(|(other, list)| {
                     record::state(catalog, &other.id, &key).is_some()
                         && list.is_none_or(|list| list.acls.contains_key(&key))
-                        && !(is_for_own_mirror && brings(other, topic))
+                        && !(is_for_own_mirror && comes_with(other, topic))
                 })
         };
         // A write grant that another link takes to the same destination is not meant for the source alone.
@@ -211,7 +215,7 @@ pub(crate) fn listed_for(list: &OwnResources, topic: &str) -> Vec<Acl> {
     found
 }
 
-fn covers_a_mirror(link: &Link, acl: &Acl) -> bool {
+pub(crate) fn covers_a_mirror(link: &Link, acl: &Acl) -> bool {
     let first: Arc<str> = Resource::of(acl).prefix().unwrap_or(&acl.resource_name).into();
     acl.resource_type == ResourceType::Topic
         && link.mirrors.range(first..).next().is_some_and(|(name, _)| acl.covers(name))

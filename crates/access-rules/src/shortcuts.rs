@@ -2,12 +2,14 @@
 //!
 //! Suppose that a grant travels from A through B to C. A *shortcut* is a direct link between A and C, in either direction.
 //! C can then lose the grant before B does, and the link from B must not create it again. A grant on a topic needs no
-//! such rule, because it goes only where its topic goes.
+//! such rule, because it goes only where its topic goes. A DENY goes everywhere, so the rule also covers one on topics
+//! that the link does not mirror. A direct link must then be in charge of it.
 
 use catalog::homes::OwnAcl;
 use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 
+use crate::homes::covers_a_mirror;
 use crate::record::{self, binding};
 use crate::settings::AclSettings;
 
@@ -52,24 +54,30 @@ impl<'a> Shortcuts<'a> {
         Some(Self { catalog, link, detour, shortcuts })
     }
 
-    /// Returns true if the destination may lack the grant only because it was revoked, so that the link must not create it.
-    /// The grant has come through the clusters that `has_passed` accepts.
-    pub fn may_have_revoked(&self, grant: &Acl, has_passed: impl Fn(&str) -> bool) -> bool {
-        let carries_unchanged = |settings: &AclSettings| {
-            settings.prefix.one_at_destination(grant) == *grant && settings.selects(grant)
-        };
-        if !is_grant_without_topic(grant) || !self.detour.iter().all(carries_unchanged) {
+    /// Returns true if the destination may lack the ACL only because it was revoked, so that the link must not create it.
+    /// The ACL has come through the clusters that `has_passed` accepts.
+    pub fn may_have_revoked(&self, acl: &Acl, has_passed: impl Fn(&str) -> bool) -> bool {
+        let carries_unchanged =
+            |settings: &AclSettings| settings.prefix.one_at_destination(acl) == *acl && settings.selects(acl);
+        let is_grant = is_grant_without_topic(acl);
+        if !(is_grant || self.is_deny_on_other_topics(acl)) || !self.detour.iter().all(carries_unchanged) {
             return false;
         }
-        let key = binding(grant);
+        let key = binding(acl);
         let own = self.link.homes.own.as_ref();
         let was_at_destination = own.is_some_and(|own| own.acls.get(&key) == Some(&OwnAcl::InBoth));
         let is_newer = |shortcut: &Shortcut<'_>| {
-            (was_at_destination || shortcut.is_more_recent)
+            ((is_grant && was_at_destination) || shortcut.is_more_recent)
                 && has_passed(shortcut.cluster_id)
                 && carries_unchanged(&shortcut.settings)
         };
         record::state(self.catalog, &self.link.id, &key).is_none() && self.shortcuts.iter().any(is_newer)
+    }
+
+    fn is_deny_on_other_topics(&self, acl: &Acl) -> bool {
+        acl.permission == Permission::Deny
+            && acl.resource_type == ResourceType::Topic
+            && !covers_a_mirror(self.link, acl)
     }
 }
 
