@@ -34,6 +34,7 @@ kinds! {
     ChainNotMirrored = "CHAIN_NOT_MIRRORED",
     UpstreamRisk = "UPSTREAM_RISK",
     ClientsMoved = "CLIENTS_MOVED",
+    MirrorReturns = "MIRROR_RETURNS",
     OtherStandbyAhead = "OTHER_STANDBY_AHEAD",
     TopicSkipped = "TOPIC_SKIPPED",
     MirrorDeleted = "MIRROR_DELETED",

@@ -296,6 +296,7 @@ impl Facts<'_> {
         findings.extend(transactions::of_mirror(self, mirror));
         findings.extend(standbys::moved_clients(self, mirror));
         findings.extend(standbys::stayed_clients(self, mirror));
+        findings.extend(standbys::returning(self, mirror));
         if loss.ms >= Some(BEHIND_FROM_MS)
             && self.link.is_mirroring(mirror)
             && !transactions::explain_lag(self, mirror)

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use api_model::ProblemKind::{ClientsMoved, OtherStandbyAhead, SourceUnavailable, UpstreamRisk};
+use api_model::ProblemKind::{
+    ClientsMoved, MirrorReturns, OtherStandbyAhead, SourceUnavailable, UpstreamRisk,
+};
 use catalog::routes::{Departure, Hop};
 use catalog::{Link, LinkId, MirrorTopic, NodeId};
 use codes::problems::Standbys;
@@ -57,6 +59,15 @@ pub(super) fn stayed_clients(
         "{upstream} has stopped while clients still use its source, so this link copies nothing that they write"
     );
     Some(Finding::new(UpstreamRisk, detail))
+}
+
+/// Returns the risk of a mirror whose records come through its own destination, under another name.
+pub(super) fn returning(Facts { catalog, link, .. }: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {
+    let hops = catalog.routes().to_origin(link, &mirror.source_topic);
+    let leaving = hops.iter().find(|hop| hop.link.source_cluster_id == link.destination_cluster_id)?;
+    let original = &leaving.mirror.source_topic;
+    let detail = format!("'{}' already has these records, in its topic '{original}'", link.destination);
+    (*original != mirror.name).then(|| Finding::new(MirrorReturns, detail))
 }
 
 /// Keeps the fix for an outage from advising a second failover of the running `mirrors`.

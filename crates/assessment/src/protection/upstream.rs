@@ -16,7 +16,7 @@ impl Facts<'_> {
     /// Adds each upstream link of the running `mirrors` to their assessment.
     pub(super) fn add_upstream(self, assessed: &mut Assessment, mirrors: &[&MirrorTopic]) {
         let routes = self.catalog.routes();
-        if routes.upstream(self.link).next().is_none() {
+        if routes.arriving_at(&self.link.source_cluster_id).next().is_none() {
             return;
         }
         let mut by_link: BTreeMap<&LinkId, (&Link, Vec<&MirrorTopic>)> = BTreeMap::new();

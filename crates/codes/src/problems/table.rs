@@ -72,6 +72,11 @@ table! {
         "The mirror gets none of their new records, and its stop would make a second writable copy.",
         "Do not fail over or promote these topics again. To protect them, delete their mirrors with 'lockstep mirror \
          delete TOPIC --link LINK', which keeps the records, and adopt them on a link from the clients' cluster.";
+    MirrorReturns(Warning, Incomplete) in UpstreamRisk:
+        "A mirror brings a topic back to a cluster that its records come through. That can follow a move of the clients.",
+        "The mirror protects nothing that its destination lacks, and gets none of the grants that are made there. Its stop \
+         would make a second writable copy.",
+        "Move the mirror's readers to the topic that the risk names, and run 'lockstep mirror delete TOPIC --link LINK'.";
     OtherStandbyAhead(Warning, None) in Behind:
         "Another link of the same source has copied records that this link has not.",
         "A failover of this link loses them, although they have survived.",

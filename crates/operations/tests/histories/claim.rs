@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use access_rules::after_move::{self, Logins};
 use api_model::ProblemKind::{
-    self, AccessLost, GroupOffsetObsolete, LossNotChecked, MirrorWritable, ShareGroupsNotSynced, UpstreamRisk,
+    self, AccessLost, GroupOffsetObsolete, LossNotChecked, MirrorReturns, MirrorWritable,
+    ShareGroupsNotSynced, UpstreamRisk,
 };
 use api_model::{ProtectionLevel, RiskSeverity};
 use assessment::protection::{Assessment, Facts, Finding};
@@ -215,6 +216,9 @@ impl World {
         if has_pattern && link.mirrors.keys().any(has_returned) {
             kinds.push(AccessLost);
         }
+        if link.mirrors.keys().any(|topic| self.has_second_name(&Place(to, topic.clone()))) {
+            kinds.push(MirrorReturns);
+        }
         // A stopped link deletes nothing, so the source keeps its copy of a revoked grant until the operator has gone on.
         let is_left = |rule: &Rule| self[source(link)].acls.contains(&rule.acl());
         if self.phase != Phase::Normal && self.judge.revoked.iter().any(is_left) {
@@ -243,6 +247,12 @@ impl World {
             kinds.push(ShareGroupsNotSynced);
         }
         kinds
+    }
+
+    /// Returns true if the cluster also has the topic's stream under another name.
+    fn has_second_name(&self, place: &Place) -> bool {
+        let stream = self.log(place).stream;
+        self[place.0].topics.iter().any(|(name, log)| log.stream == stream && *name != place.1)
     }
 
     /// Returns the visitors that the source lacks and that have read only what a former source had at its reversal. The clusters

@@ -407,9 +407,13 @@ impl World {
         let facts = Facts { catalog: &self.fleet.catalog, link, snapshot: &self.snapshot() };
         let loss = facts.of_link().loss;
         // A link states only a lower bound if it may lack a topic. That holds after its auto-create has ended, and for a
-        // reverse link that is no way back, because it takes no chained topic.
-        let may_lack_topics = link.operations.has_ended_auto_create
-            || (!self.is_operators(link) && link.homes.way_back.is_none());
+        // reverse link that is no way back, because it takes no chained topic. A chain lacks what any of its links lacks.
+        let routes = self.fleet.catalog.routes();
+        let hops = link.mirrors.values().flat_map(|mirror| routes.to_origin(link, &mirror.source_topic));
+        let may_lack_topics = hops.map(|hop| hop.link).chain([link]).any(|link| {
+            link.operations.has_ended_auto_create
+                || (!self.is_operators(link) && link.homes.way_back.is_none())
+        });
         match loss.offsets.or(may_lack_topics.then_some(loss.offsets_min)) {
             forecast if forecast == Some(lost) => Ok(()),
             forecast => Err(Fault::WrongLoss { forecast, lost }),

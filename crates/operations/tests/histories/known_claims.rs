@@ -183,3 +183,59 @@ fn a_commit_that_is_synced_back_to_a_mirror_may_be_ahead_of_its_source() {
         ],
     );
 }
+
+#[test]
+fn a_mirror_that_returns_to_its_home_through_a_third_cluster_is_not_protected() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(East, South, Prefixed),
+        Edge(West, South, Plain),
+        Edge(South, West, Plain),
+    ];
+    let events = [
+        Switch(OUT, Trusted),
+        Drill(Via(South, West, 0), Group(East, Visitor(East))),
+        Resume,
+        Switch(Via(West, South, 0), Trusted),
+        Grant(Write(ORDERS)),
+        Settle,
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Create(Stream(East, Audit))], &events);
+}
+
+#[test]
+fn a_mirror_that_returns_to_its_home_over_the_opposite_link_is_not_protected() {
+    let edges = [Edge(East, West, Plain), Edge(West, East, Prefixed)];
+    let events = [
+        Wave(OUT, ORDERS, Trusted),
+        Create(Stream(East, New)),
+        Failover(OUT),
+        Resume,
+        Switch(Via(West, East, 0), Blocked),
+        Switch(OUT, Trusted),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Create(Stream(East, B))], &events);
+}
+
+#[test]
+fn a_revoked_deny_does_not_return_from_a_drilled_standby() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(South, West, Plain)];
+    let hidden = Stream(East, B);
+    let before = [Create(hidden), Grant(ReadFamily(East)), Grant(Hide(hidden))];
+    let events = [Drill(Via(East, South, 0), Group(West, Inbox)), Revoke(Hide(hidden)), Settle];
+    assert_no_fault(&edges, &before, &events);
+}
+
+#[test]
+fn a_chain_states_a_lower_bound_while_its_upstream_link_may_lack_topics() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Plain), Edge(West, East, Plain)];
+    let (moving, back) = (Stream(East, B), Via(West, East, 0));
+    let events = [
+        Switch(OUT, Trusted),
+        Wave(back, moving, Trusted),
+        Migrate(back, Blocked),
+        Wave(OUT, moving, Trusted),
+        Leave(Via(East, South, 0)),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Create(moving)], &events);
+}

@@ -39,7 +39,7 @@ pub fn shown(kind: ProblemKind) -> Shown {
         PossibleApplicationState | SchemaSyncAffectsStop | NewestSchemasNotAwaited => Shown::InForecast,
         UncountedLoss | StopRemark | StoppedWithoutOrder | StopNote => Shown::InResult,
         SourceTopicRecreated | PurgesNotFollowed => Shown::OnLink,
-        LinkTaken | UpstreamRisk | MirrorWritable | ClientsMoved => Shown::OnLink,
+        LinkTaken | UpstreamRisk | MirrorWritable | ClientsMoved | MirrorReturns => Shown::OnLink,
         OtherStandbyAhead => Shown::InForecast,
         TransactionOpen | TransactionStuck => Shown::OnLink,
         RecoveryRecordNotWritten => Shown::OnLink,
@@ -155,6 +155,12 @@ pub fn arrange(world: &mut World, kind: ProblemKind) {
                 world,
                 Link { source_cluster_id: "north".into(), destination_cluster_id: "east".into(), ..upstream },
             );
+        }
+        MirrorReturns => {
+            let mut opposite = World::new(others.len());
+            opposite.each_mirror(|mirror| mirror.source_topic = format!("own-{}", mirror.name).into());
+            let (source_cluster_id, destination_cluster_id) = ("west".into(), "east".into());
+            add_link(world, Link { source_cluster_id, destination_cluster_id, ..opposite.link });
         }
         ClientsMoved => world.each_mirror(|mirror| mirror.whereabouts.left_for = Some("south".into())),
         OtherStandbyAhead => {
