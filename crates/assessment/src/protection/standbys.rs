@@ -54,10 +54,17 @@ pub(super) fn stayed_clients(
     Facts { catalog, link, snapshot }: Facts<'_>,
     mirror: &MirrorTopic,
 ) -> Option<Finding> {
-    let upstream = snapshot.visible.upstream_link(catalog.routes().bypassed_stop(link, mirror)?.link);
-    let detail = format!(
-        "{upstream} has stopped while clients still use its source, so this link copies nothing that they write"
-    );
+    let stopped = catalog.routes().bypassed_stop(link, mirror)?;
+    let upstream = snapshot.visible.upstream_link(stopped.link);
+    let detail = match stopped.mirror.whereabouts.seen_at {
+        Some(_) => format!(
+            "{upstream} has stopped while clients still use its source, so this link copies nothing that they write"
+        ),
+        None => format!(
+            "{upstream} has stopped, and no client has written to its copy since, so this link lacks what clients \
+             write at the start of the chain"
+        ),
+    };
     Some(Finding::new(UpstreamRisk, detail))
 }
 

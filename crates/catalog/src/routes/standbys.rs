@@ -115,13 +115,17 @@ impl<'a> Routes<'a> {
         })
     }
 
-    /// Returns the stopped mirror from which a running one gets its records, if the clients were seen to stay behind it.
+    /// Returns the stopped mirror from which a running one gets its records, if the clients have stayed behind it.
+    /// Without a sighting, that is assumed of a failover whose source was a running mirror and had no clients.
     pub fn bypassed_stop(self, link: &Link, mirror: &MirrorTopic) -> Option<Hop<'a>> {
         let lineage = self.lineage(link, &mirror.source_topic);
-        let stopped = lineage.hops.get(lineage.to_home().len()).copied()?;
-        let have_stayed = stopped.mirror.may_have_taken_clients()
-            && stopped.mirror.whereabouts.seen_at == Some(Side::Source);
-        (have_stayed && !stopped.link.is_reverse_of(link)).then_some(stopped)
+        let (stopped, earlier) = lineage.hops[lineage.to_home().len()..].split_first()?;
+        let have_stayed = match stopped.mirror.whereabouts.seen_at {
+            Some(side) => side == Side::Source,
+            None => !stopped.mirror.is_promoted() && earlier.first().is_some_and(Hop::is_copy),
+        };
+        (have_stayed && stopped.mirror.may_have_taken_clients() && !stopped.link.is_reverse_of(link))
+            .then_some(*stopped)
     }
 
     /// Returns the mirror of a third cluster's link that has the source topic of a stopped mirror. A failback needs its name.
