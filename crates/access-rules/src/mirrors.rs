@@ -33,6 +33,8 @@ pub struct DestinationMirrors {
     /// True if a mirror of this link was failed over, and none still runs. Clients may now depend on the
     /// destination's ACLs, and an ACL that is missing at the source may have been lost instead of revoked.
     pub has_failed_over: bool,
+    /// The mirrors that other links still run, if this link has failed over.
+    pub running_beside_failover: BTreeSet<Arc<str>>,
     /// True if all mirrors of this link have stopped, so that operators now manage access at the destination.
     pub have_clients_moved: bool,
     /// True if the destination has staging topics, or a link that creates them.
@@ -96,6 +98,11 @@ impl DestinationMirrors {
             || kinds.into_iter().any(|kind| *kind == StopKind::FailOver);
         all.has_failed_over &=
             !link.mirrors.values().any(|mirror| mirror.producer.is_some() && mirror.stop.is_none());
+        if all.has_failed_over {
+            let theirs = catalog.routes().neighbours(link).flat_map(|other| other.mirrors.values());
+            let running = theirs.filter(|mirror| mirror.producer.is_some() && mirror.stop.is_none());
+            all.running_beside_failover = running.map(|mirror| mirror.name.clone()).collect();
+        }
         let had_mirrors = !link.mirrors.is_empty()
             || catalog.acls.get(&link.id).is_some_and(|record| !record.stopped.is_empty());
         all.have_clients_moved =
@@ -134,6 +141,11 @@ impl DestinationMirrors {
     /// Returns true if the ACL is a literal ACL for a fenced or stopped mirror.
     pub fn is_for_stopped_mirror(&self, acl: &Acl) -> bool {
         is_literal_for(acl, &acl.resource_name) && self.stopped.contains(&acl.resource_name)
+    }
+
+    /// Returns true if the ACL is a literal ACL for a mirror that another link runs after this link's failover.
+    pub fn is_for_mirror_of_neighbour(&self, acl: &Acl) -> bool {
+        is_literal_for(acl, &acl.resource_name) && self.running_beside_failover.contains(&acl.resource_name)
     }
 
     /// Returns true if the ACL allows writes to one running mirror and applies to no other topic.

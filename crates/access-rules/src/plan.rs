@@ -365,6 +365,10 @@ impl AclPlan {
     fn withhold(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
         match (input.recorded.get(acl), input.at_destination.contains(acl)) {
             (Some(AclState::Written), true) => self.delete(input, acl, &why),
+            // As in `write`, Lockstep has created the ACL. The next round withdraws it.
+            (Some(AclState::Intended), true) if input.opens_one_mirror(acl) => {
+                self.record(acl, Some(AclState::Written))
+            }
             (state, is_present) => {
                 if state == Some(&AclState::Written) {
                     self.disowned.insert(acl.clone());
@@ -459,8 +463,10 @@ impl AclPlan {
 
     fn delete(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &str) {
         let stopped_topic = input.mirrors.stopped_mirror(acl);
-        // No client of a topic that was failed over depends on an ACL that opens another mirror.
-        let failed_over = input.mirrors.has_failed_over && !input.is_left_from_stop(acl);
+        // No client of a topic that was failed over depends on an ACL that opens another mirror, or that names only that.
+        let failed_over = input.mirrors.has_failed_over
+            && !input.is_left_from_stop(acl)
+            && !input.mirrors.is_for_mirror_of_neighbour(acl);
         let kept = match (stopped_topic, input.settings.mode, failed_over) {
             (Some(topic), ..) => format!("it applies to mirror topic '{topic}', which has stopped"),
             (_, AclSyncMode::Additive, _) => "acl.sync.mode is additive".to_owned(),

@@ -1,14 +1,14 @@
 //! Keeps a copy of a copy from bringing a revoked grant back (ADR 32).
 //!
 //! Suppose that a grant travels from A through B to C. A *shortcut* is a direct link between A and C, in either direction.
-//! C can then lose the grant before B does, and the link from B must not create it again. A grant on a topic needs no
-//! such rule, because it goes only where its topic goes. A DENY goes everywhere, so the rule also covers one on topics
-//! that the link does not mirror. A direct link must then be in charge of it.
+//! C can then lose the grant before B does, and the link from B must not create it again. An ACL on a topic
+//! falls under this rule only if the link does not mirror that topic, and a direct link to C is in charge of the ACL.
 
 use catalog::homes::OwnAcl;
 use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 
+use crate::grants::is_literal_for;
 use crate::homes::covers_a_mirror;
 use crate::record::{self, binding};
 use crate::settings::AclSettings;
@@ -23,6 +23,7 @@ pub struct Shortcuts<'a> {
 }
 
 struct Shortcut<'a> {
+    link: &'a Link,
     /// The cluster at its other end.
     cluster_id: &'a str,
     settings: AclSettings,
@@ -44,7 +45,12 @@ impl<'a> Shortcuts<'a> {
             } else {
                 return None;
             };
-            Some(Shortcut { cluster_id, settings: AclSettings::of(&other.configs)?, is_more_recent })
+            Some(Shortcut {
+                link: other,
+                cluster_id,
+                settings: AclSettings::of(&other.configs)?,
+                is_more_recent,
+            })
         };
         let shortcuts = Vec::from_iter(catalog.links.values().filter_map(|other| shortcut(other)));
         if shortcuts.is_empty() {
@@ -59,25 +65,32 @@ impl<'a> Shortcuts<'a> {
     pub fn may_have_revoked(&self, acl: &Acl, has_passed: impl Fn(&str) -> bool) -> bool {
         let carries_unchanged =
             |settings: &AclSettings| settings.prefix.one_at_destination(acl) == *acl && settings.selects(acl);
-        let is_grant = is_grant_without_topic(acl);
-        if !(is_grant || self.is_deny_on_other_topics(acl)) || !self.detour.iter().all(carries_unchanged) {
+        let is_on_other_topics = acl.resource_type == ResourceType::Topic && !covers_a_mirror(self.link, acl);
+        if !(is_grant_without_topic(acl) || is_on_other_topics) || !self.detour.iter().all(carries_unchanged)
+        {
             return false;
         }
         let key = binding(acl);
         let own = self.link.homes.own.as_ref();
         let was_at_destination = own.is_some_and(|own| own.acls.get(&key) == Some(&OwnAcl::InBoth));
         let is_newer = |shortcut: &Shortcut<'_>| {
-            ((is_grant && was_at_destination) || shortcut.is_more_recent)
-                && has_passed(shortcut.cluster_id)
-                && carries_unchanged(&shortcut.settings)
+            let is_in_charge = match acl.resource_type {
+                ResourceType::Topic => {
+                    self.has_topic_of(shortcut, acl)
+                        || (acl.permission == Permission::Deny && shortcut.is_more_recent)
+                }
+                _ => was_at_destination || shortcut.is_more_recent,
+            };
+            is_in_charge && has_passed(shortcut.cluster_id) && carries_unchanged(&shortcut.settings)
         };
         record::state(self.catalog, &self.link.id, &key).is_none() && self.shortcuts.iter().any(is_newer)
     }
 
-    fn is_deny_on_other_topics(&self, acl: &Acl) -> bool {
-        acl.permission == Permission::Deny
-            && acl.resource_type == ResourceType::Topic
-            && !covers_a_mirror(self.link, acl)
+    /// Returns true if the ACL names one topic, which the shortcut mirrors to the destination.
+    fn has_topic_of(&self, shortcut: &Shortcut<'_>, acl: &Acl) -> bool {
+        shortcut.link.destination_cluster_id == self.link.destination_cluster_id
+            && is_literal_for(acl, &acl.resource_name)
+            && shortcut.link.mirrors.contains_key(&acl.resource_name)
     }
 }
 

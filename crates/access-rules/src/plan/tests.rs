@@ -176,7 +176,7 @@ fn an_intended_acl_is_confirmed_when_found_and_never_deleted_unconfirmed() {
     assert_eq!(intended(world(&[])).changes(), [line("forget", READ)]);
     let withheld = world(&[]).at_source(&[WRITE]).at_destination(&[WRITE]).mirrored("orders");
     let withheld = withheld.recorded(&[WRITE], AclState::Intended);
-    assert_eq!(withheld.changes(), [line("Withheld", WRITE)]);
+    assert_eq!(withheld.changes(), [line("Written", WRITE)], "the next round withdraws it");
 }
 
 #[test]
