@@ -144,6 +144,12 @@ impl World {
         self.settle()?;
         let places = self.places_of(group).unwrap_or_default();
         for Place(site, topic) in places.clone() {
+            let stream = self[site].topics[&topic].stream;
+            let is_first =
+                matches!(group.1, Reader::Visitor(_)) && !self.seats.contains_key(&(group, stream));
+            if is_first && self.homes[&stream] == Place(site, topic.clone()) {
+                self.judge.newcomers.insert(group);
+            }
             let first = |index: usize| GroupOffset::new(self[site].topics[&topic].starts[index] as i64, "");
             let starts = PARTITIONS.map(|index| (partition(&topic, index), first(index)));
             self.commit(site, &group.id(), &starts.into(), None);

@@ -146,10 +146,14 @@ impl Judge {
         self.configured.contains(&group) || self.started.contains(&group)
     }
 
-    /// Forgets the groups that have ended with the lost cluster. `homes` has the streams that remain.
-    pub fn on_rebuild(&mut self, site: Site, homes: &BTreeMap<Stream, Place>) {
+    /// Forgets the groups that have ended with the lost cluster. `homes` has the streams that remain, and `copied` the
+    /// ids of the groups that other clusters have. A visitor resumes from such a copy, which may be behind.
+    pub fn on_rebuild(&mut self, site: Site, homes: &BTreeMap<Stream, Place>, copied: &BTreeSet<String>) {
+        let is_visitor = |group: &Group| matches!(group.1, Reader::Visitor(_)) && group.0 == site;
+        self.repeatable
+            .extend(self.read.iter().filter(|(group, _)| is_visitor(group) && copied.contains(&group.id())));
         let is_lost = |group: &Group| match group.1 {
-            Reader::Visitor(_) => group.0 == site,
+            Reader::Visitor(_) => group.0 == site && !copied.contains(&group.id()),
             _ => group.streams().iter().any(|stream| !homes.contains_key(stream)),
         };
         self.rebuilt.insert(site);

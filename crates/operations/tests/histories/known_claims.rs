@@ -4,6 +4,7 @@ use crate::events::Event::*;
 use crate::events::Kind::*;
 use crate::events::Mishap::*;
 use crate::events::Reader::*;
+use crate::events::Requests::*;
 use crate::events::Rule::*;
 use crate::events::Site::*;
 use crate::events::Topic::*;
@@ -238,4 +239,74 @@ fn a_chain_states_a_lower_bound_while_its_upstream_link_may_lack_topics() {
         Leave(Via(East, South, 0)),
     ];
     assert_no_fault(&edges, &[Create(ORDERS), Create(moving)], &events);
+}
+
+#[test]
+fn a_drill_keeps_no_revoked_deny_on_the_mirror_of_a_parallel_link() {
+    let hidden = Stream(East, B);
+    let before = [Create(ORDERS), Create(hidden), Grant(ReadFamily(East)), Grant(Hide(hidden))];
+    let events = [Drill(OUT, Group(East, Shared)), Revoke(Hide(hidden)), Settle];
+    assert_no_fault(&[Edge(East, West, Split)], &before, &events);
+}
+
+#[test]
+fn a_reader_that_starts_with_a_reset_at_the_standby_is_a_newcomer() {
+    let (visitor, back) = (Group(West, Visitor(East)), Via(West, East, 0));
+    let events = [
+        Switch(OUT, Trusted),
+        Reset(visitor),
+        Wave(back, ORDERS, Trusted),
+        Switch(back, Trusted),
+        Consume(visitor),
+        Wave(OUT, Stream(East, B), Trusted),
+    ];
+    assert_no_fault(PAIR, &[Create(ORDERS), Create(Stream(East, B))], &events);
+}
+
+#[test]
+fn a_reader_of_a_rebuilt_cluster_resumes_from_the_copy_of_its_offsets() {
+    let read = Consume(Group(West, Visitor(East)));
+    let events = [Switch(OUT, Trusted), read, Weeks, Failover(Via(West, East, 0)), Rebuild, Resume, read];
+    assert_no_fault(PAIR, &[Create(ORDERS)], &events);
+}
+
+#[test]
+fn a_failover_in_the_middle_of_a_chain_ends_the_protection_of_its_end() {
+    let edges = [
+        Edge(East, West, Prefixed),
+        Edge(West, South, Prefixed),
+        Edge(South, West, Prefixed),
+        Edge(South, North, Plain),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS)], &[Failover(Via(West, South, 0)), Settle]);
+}
+
+#[test]
+fn a_former_home_brings_no_revoked_grant_to_the_mirror_of_another_link() {
+    let edges = [
+        Edge(East, West, Plain),
+        Edge(East, South, Plain),
+        Edge(West, East, Plain),
+        Edge(West, South, Plain),
+    ];
+    let events = [
+        Switch(OUT, Blocked),
+        Migrate(Via(West, East, 0), Trusted),
+        Revoke(Read(ORDERS)),
+        Leave(Via(East, South, 0)),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Read(ORDERS))], &events);
+}
+
+#[test]
+fn a_write_grant_whose_request_had_no_response_leaves_a_later_mirror() {
+    let edges = [Edge(East, West, Plain), Edge(East, South, Prefixed), Edge(West, South, Prefixed)];
+    let events = [
+        Drill(OUT, JOB),
+        Resume,
+        SyncAcls(Via(West, South, 0), Unanswered),
+        Switch(OUT, Blocked),
+        Switch(Via(West, East, 0), Blocked),
+    ];
+    assert_no_fault(&edges, &[Create(ORDERS), Grant(Write(ORDERS))], &events);
 }

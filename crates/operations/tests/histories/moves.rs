@@ -164,7 +164,8 @@ impl World {
         self[site] = Cluster::default();
         self.apply(action)?;
         self.homes.retain(|_, home| home.0 != site);
-        self.judge.on_rebuild(site, &self.homes);
+        let copied = self.sites.iter().flat_map(|site| self[*site].groups.keys().cloned()).collect();
+        self.judge.on_rebuild(site, &self.homes, &copied);
         self.seats.retain(|_, seat| seat.0 != site);
         self.disown_acls();
         Ok(())
