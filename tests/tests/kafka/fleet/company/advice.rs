@@ -33,6 +33,7 @@ impl Company {
             if risk["code"] == "ACCESS_LOST" {
                 self.add_missing_logins(message)?;
                 self.remove_missed_denies(message)?;
+                self.repeat_missed_revocations(message)?;
                 self.accept_the_auditor(text(&risk["fix"]))?;
             }
             if risk["kind"] == "GROUP_WITHOUT_OFFSET" {
@@ -84,6 +85,26 @@ impl Company {
             if is_named && self.ledger.revoked_grants.remove(grant) {
                 eprintln!("    the operator removes '{grant}' in {}", self.standby().name);
                 self.standby().set_grants(&[grant], false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Revokes the copy of a grant that the former source revoked just before the failover, if `doctor` names it as such.
+    fn repeat_missed_revocations(&mut self, message: &str) -> Result<()> {
+        for grant in self.ledger.revoked_grants.clone() {
+            let principal = grant.strip_prefix("ALLOW ").and_then(|rest| rest.split(' ').next());
+            let Some(principal) = principal.filter(|user| message.contains(&format!("{user} (no grant")))
+            else {
+                continue;
+            };
+            let report = self.ask(&format!("doctor --link {}", self.link()))?;
+            let is_named =
+                |text: &&str| text.contains("has deleted the originals") && text.contains(principal);
+            if messages(&report).iter().any(is_named) {
+                eprintln!("    the operator revokes '{grant}' in {}", self.active().name);
+                self.active().set_grants(&[grant], false)?;
+                self.ledger.revoked_grants.remove(grant);
             }
         }
         Ok(())

@@ -236,6 +236,7 @@ mod tests {
             ledger.create("jobs", 1);
             ledger.add(vec![Record { topic: "jobs".into(), partition: 0, offset: 0, key, value }]);
             ledger.partition("jobs", 0).positions.entry("billing").or_default().committed = Some(committed);
+            ledger.confirm();
             ledger.leave_history("jobs", 0, 5);
             let log = Log { end: 5, offsets: [("billing", 5)].into(), ..Log::default() };
             destination(&ledger, &[("jobs".into(), vec![log])].into(), Occasion::Promotion).join("\n")

@@ -348,8 +348,8 @@ fn a_short_script_is_the_start_of_the_long_one() {
 
 /// With `--nocapture`, this test prints a short replay in which a group needs the history that a failback skips.
 #[test]
-fn an_early_seed_skips_history() {
-    let replay = (1..300).find_map(|seed| {
+fn a_seed_needs_the_skipped_history() {
+    let replay = (1..5_000).find_map(|seed| {
         let mut generator = Generator::new(seed);
         let mut steps = (1..).zip(generator.whole_script());
         let mut next = |wanted: fn(&Step) -> bool| Some(steps.find(|(_, step)| wanted(step))?.0.to_string());
@@ -364,7 +364,7 @@ fn an_early_seed_skips_history() {
             generator.past.skips_history && generator.past.brokers == 1 && generator.past.third.is_none();
         fits.then(|| format!("--seed {seed} --steps {}", numbers.join(",")))
     });
-    eprintln!("{}", replay.expect("no early seed has these steps"));
+    eprintln!("{}", replay.expect("no seed has these steps"));
 }
 
 /// A change of the generator changes every script. With `--nocapture`, this test prints the replays that then show

@@ -71,9 +71,8 @@ fn a_config_arrives_before_its_group_and_the_way_back_deletes_none_that_did_not(
             set_group_config(&east, group, RESET, "earliest")?;
         }
         sites.run("link update east-west --groups wait*,hid*,named")?;
-        sites.run("link promote east-west --reverse --yes --wait")?;
-        let result = sites.json("mirror describe jobs --link east-west-back")?;
-        has(&result.to_string(), &["only if the filters name it"])?;
+        let result = sites.run("link promote east-west --reverse --yes --wait -o json")?;
+        has(&result, &["only if the filters name it"])?;
         acls::delete(&east, &NO_LIST)?;
         wait_reset(&west, "named", "earliest")?;
         wait_reset(&west, "hidden", "latest")?;
