@@ -12,6 +12,8 @@ use super::fixture::{FORWARD, Fixture, LIMIT, LOCKSTEP_ACLS, PARTITIONS, text};
 const ORDERS: &str = "orders";
 const ON_GROUPS: &str = "ALLOW User:bob DESCRIBE GROUP LITERAL * *";
 const ON_CLUSTER: &str = "ALLOW User:bob DESCRIBE CLUSTER LITERAL kafka-cluster *";
+/// A link with a pattern of groups needs this grant to find the share groups that have not started.
+const ON_CONFIGS: &str = "ALLOW User:bob DESCRIBE_CONFIGS CLUSTER LITERAL kafka-cluster *";
 
 #[test]
 fn a_link_that_may_not_see_everything_is_not_protected() {
@@ -27,7 +29,7 @@ fn a_link_that_may_not_see_everything_is_not_protected() {
         ensure!(described.matches("Lockstep may not describe all groups").count() == 1, "{described}");
 
         // The cure is a grant or a narrower filter.
-        acls::create(&east, &[ON_GROUPS, ON_CLUSTER])?;
+        acls::create(&east, &[ON_GROUPS, ON_CLUSTER, ON_CONFIGS])?;
         fixture.cli(&["link", "update", FORWARD.name, "--topics", "ord*"])?;
         wait_unknown(&fixture, &[])?;
         hide_one_group(&fixture)?;

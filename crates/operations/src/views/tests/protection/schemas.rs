@@ -112,6 +112,9 @@ fn a_link_depends_on_the_sync_of_another_link_between_the_same_clusters() {
     let mut syncing = importing(&["a"]);
     let mut other = Case::new(&["a"], &[]);
     other.link.id = LinkId("other".into());
+    for link in [&mut syncing.link, &mut other.link] {
+        link.destination_cluster_id = "west".into();
+    }
     let add =
         |case: &mut Case, link: &Link| case.catalog.links.insert(link.id.clone(), Arc::new(link.clone()));
     add(&mut syncing, &other.link);
