@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::clusters::{Network, read_grant};
-use super::{MIRRORS, TestNode};
+use super::{LINKS, MIRRORS, TestNode};
 
 const LINK: &str = "/lockstep/v1/clusters/west/links/east-west";
 
@@ -70,7 +70,7 @@ async fn a_promotion_is_refused_before_auto_create_has_made_its_first_mirror() {
         {"name": "auto.create.mirror.topics.enable", "value": "true"},
         {"name": "auto.create.mirror.topics.filters", "value": filters.to_string()},
     ]});
-    let altered = node.put(&format!("{LINK}/configs:alter"), changes).await;
+    let altered = node.put(&format!("{LINKS}/east-west/configs:alter"), changes).await;
     assert!(altered.status < 300, "{altered:?}");
     let refused = node.post(&format!("{LINK}/operation:promote"), json!({})).await;
     let (status, _, message) = refused.error();

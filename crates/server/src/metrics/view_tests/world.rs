@@ -125,7 +125,7 @@ impl World {
         let mut status = StatusResponse::default();
         let readings = [Check::Records, Check::Offsets, Check::Configs].map(|check| (check, 0)).into();
         let report = ObservedMirror { readings, ..self.report.clone() };
-        for link in self.catalog.routes().upstream(&self.link).chain([&self.link]) {
+        for link in self.catalog.routes().arriving_at(&self.link.source_cluster_id).chain([&self.link]) {
             status.links.push((link.id.clone(), serde_json::from_slice(&sent).unwrap()));
             status.mirrors.extend(link.mirrors.keys().map(|name| (link.key(name), report.clone())));
             snapshot.link_owners.insert(link.id.clone(), link_owners(link));

@@ -271,7 +271,8 @@ impl Desk {
     /// The doctor's command is a button, which opens the dialog of that command.
     fn follow_the_doctor(&self) -> Result<()> {
         self.go(&format!("{LINK_PAGE}/doctor"), "Checked at")?;
-        self.wait_for_texts(".findings button.step", &["Resume orders"])?;
+        // The last two belong to the promoted topic.
+        self.wait_for_texts(".findings button.step", &["Resume orders", "Fail back link", "Revert link"])?;
         self.wait_for_texts(".notice .step:disabled", &["Resume link"])?;
         self.browser.click("Resume orders")?;
         self.review("lockstep mirror resume orders --link east-west")?;

@@ -37,7 +37,13 @@ pub fn logs_of<'a>(view: &'a View, name: &str, topic: &Topic) -> &'a [Log] {
     let has_own_record = topic.partitions.iter().zip(logs).any(|(partition, log)| {
         log.records.iter().any(|(offset, record)| partition.records.get(offset) == Some(record))
     });
-    if topic.is_confirmed || has_own_record || logs.iter().all(|log| log.end == 0) { logs } else { &[] }
+    // A failback that leaves a topic's history behind has made a mirror of that very topic.
+    let was_emptied = topic.partitions.iter().any(|partition| partition.last_left_behind.is_some());
+    if topic.is_confirmed || has_own_record || was_emptied || logs.iter().all(|log| log.end == 0) {
+        logs
+    } else {
+        &[]
+    }
 }
 
 /// Judges the records and offsets of the cluster to which the clients move, or would move.
@@ -236,7 +242,6 @@ mod tests {
             ledger.create("jobs", 1);
             ledger.add(vec![Record { topic: "jobs".into(), partition: 0, offset: 0, key, value }]);
             ledger.partition("jobs", 0).positions.entry("billing").or_default().committed = Some(committed);
-            ledger.confirm();
             ledger.leave_history("jobs", 0, 5);
             let log = Log { end: 5, offsets: [("billing", 5)].into(), ..Log::default() };
             destination(&ledger, &[("jobs".into(), vec![log])].into(), Occasion::Promotion).join("\n")

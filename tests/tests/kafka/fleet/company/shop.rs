@@ -42,6 +42,8 @@ impl Shop {
         let writer = Arc::new(Writer::new(site.user(SHOP))?);
         let mut config = site.user(SHOP);
         config.set("session.timeout.ms", "10000");
+        // By default, the member would leave a new partition unread for five minutes, and a blocking promotion waits for it.
+        config.set("topic.metadata.refresh.interval.ms", "10000");
         let member = consumer(config, SHIPPING)?;
         member.subscribe(&[ORDERS])?;
         let report = Arc::new(Mutex::new(Report::default()));
