@@ -135,7 +135,7 @@ async fn a_revert_copies_only_diverged_topics_and_undoes_a_tests_commits() {
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn an_offset_that_a_revert_has_kept_is_a_risk_only_while_it_is_ahead() {
+async fn an_offset_that_a_revert_has_kept_is_rewound_or_is_a_risk_while_it_is_ahead() {
     let world = protected(4).await;
     let topics = [topic(0), topic(1)];
     topics.iter().for_each(|topic| world.commit(&world.west, "late", topic, 7));
@@ -148,7 +148,13 @@ async fn an_offset_that_a_revert_has_kept_is_a_risk_only_while_it_is_ahead() {
         world.commit(&world.east, "late", topic, 2);
         let has_risk =
             || world.link().mirrors[topic.as_str()].risks.contains_key(&RiskKind::GroupOffsetObsolete);
-        world.wait_until(&format!("the offset in {topic} is a risk"), has_risk).await;
+        if *topic == topics[0] {
+            // The restore has committed this offset, so it is Lockstep's own.
+            let is_rewound = || committed(&world.west, "late", topic) == Some(2);
+            world.wait_until(&format!("the offset in {topic} is rewound"), is_rewound).await;
+        } else {
+            world.wait_until(&format!("the offset in {topic} is a risk"), has_risk).await;
+        }
         world.commit(&world.east, "late", topic, 9);
         sleep(30 * SECOND).await;
         assert_eq!(committed(&world.west, "late", topic), Some(9));
