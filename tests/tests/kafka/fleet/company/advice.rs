@@ -48,6 +48,11 @@ impl Company {
             {
                 self.reset_as_advised(risk)?;
             }
+            if message.contains("these groups have none at the source")
+                && items(&risk["groups"]).all(|group| self.ledger.deleted_without_link.contains(text(group)))
+            {
+                self.reset_as_advised(risk)?;
+            }
             let is_shop_moved = risk["kind"] == "GROUP_MOVED_FORWARD" && risk["groups"] == json!([SHIPPING]);
             if is_shop_moved && std::mem::take(&mut self.ledger.has_abandoned_shop) {
                 self.reset_as_advised(risk)?;

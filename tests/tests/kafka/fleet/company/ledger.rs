@@ -118,6 +118,8 @@ pub struct Ledger {
     pub changed_grants: BTreeSet<Name>,
     /// The grants that changed just before the source was lost. Lockstep may learn of them only when it returns.
     pub missed_grants: BTreeSet<Name>,
+    /// The groups that were deleted while no link ran. The former source keeps their offsets until the operator resets them.
+    pub deleted_without_link: BTreeSet<Name>,
     /// The users that were added since the last move.
     pub new_users: BTreeSet<Name>,
 }

@@ -264,6 +264,9 @@ impl Company {
             position.unread = 0;
             position.is_confirmed = false;
         }
+        if self.is_stopped {
+            self.ledger.deleted_without_link.insert(group);
+        }
         repeat_request("the group is deleted", "GroupIdNotFound", || {
             groups::delete(&self.active().bootstrap(), group)
         })
