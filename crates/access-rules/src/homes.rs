@@ -7,15 +7,14 @@
 //! - No link takes a DENY to a topic's home from a cluster that had it before the topic came.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use catalog::acls::AclState;
 use catalog::homes::{OwnAcl, OwnResources};
 use catalog::{Catalog, Link};
-use kafka::api::acls::{Acl, ResourceType};
-use kafka::authorizer::Resource;
+use kafka::api::acls::Acl;
 
 use crate::grants::{grants_write, has_same_resource, is_literal_for, range_starts};
+use crate::mirrors::covers_a_mirror;
 use crate::other_links::{own_denies, own_denies_of};
 use crate::prefix::ResourcePrefixes;
 use crate::record::{self, RecordedAcls, binding, from_binding};
@@ -213,12 +212,6 @@ pub(crate) fn listed_for(list: &OwnResources, topic: &str) -> Vec<Acl> {
         found.extend(rest.take_while(|acl| has_same_resource(acl, &first)));
     }
     found
-}
-
-pub(crate) fn covers_a_mirror(link: &Link, acl: &Acl) -> bool {
-    let first: Arc<str> = Resource::of(acl).prefix().unwrap_or(&acl.resource_name).into();
-    acl.resource_type == ResourceType::Topic
-        && link.mirrors.range(first..).next().is_some_and(|(name, _)| acl.covers(name))
 }
 
 fn names_a_mirror(link: &Link, acl: &Acl) -> bool {

@@ -8,7 +8,8 @@ use catalog::acls::AclState;
 use catalog::routes::Role;
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
-use kafka::api::acls::Acl;
+use kafka::api::acls::{Acl, ResourceType};
+use kafka::authorizer::Resource;
 
 use crate::grants::{first_matching, grants_write, grants_write_by_pattern, is_literal_for, matching};
 use crate::record;
@@ -167,6 +168,13 @@ impl DestinationMirrors {
 /// Returns true if any link to the destination has a mirror of this name that is not STOPPED.
 pub fn is_mirrored(catalog: &Catalog, link: &Link, topic: &str) -> bool {
     catalog.routes().mirrors_at(&link.destination_cluster_id, topic).any(|hop| hop.is_copy())
+}
+
+/// Returns true if the ACL applies to one of the link's own mirrors.
+pub(crate) fn covers_a_mirror(link: &Link, acl: &Acl) -> bool {
+    let first: Arc<str> = Resource::of(acl).prefix().unwrap_or(&acl.resource_name).into();
+    acl.resource_type == ResourceType::Topic
+        && link.mirrors.range(first..).next().is_some_and(|(name, _)| acl.covers(name))
 }
 
 /// Returns true if a running mirror of the link was a source before.

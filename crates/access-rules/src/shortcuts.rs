@@ -9,7 +9,7 @@ use catalog::{Catalog, Link};
 use kafka::api::acls::{Acl, Permission, ResourceType};
 
 use crate::grants::is_literal_for;
-use crate::homes::covers_a_mirror;
+use crate::mirrors::covers_a_mirror;
 use crate::record::{self, binding};
 use crate::settings::AclSettings;
 
