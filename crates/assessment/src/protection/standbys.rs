@@ -72,9 +72,9 @@ pub(super) fn stayed_clients(
 pub(super) fn returning(Facts { catalog, link, .. }: Facts<'_>, mirror: &MirrorTopic) -> Option<Finding> {
     let hops = catalog.routes().to_origin(link, &mirror.source_topic);
     let leaving = hops.iter().find(|hop| hop.link.source_cluster_id == link.destination_cluster_id)?;
-    let original = &leaving.mirror.source_topic;
-    let detail = format!("'{}' already has these records, in its topic '{original}'", link.destination);
-    (*original != mirror.name).then(|| Finding::new(MirrorReturns, detail))
+    let detail =
+        format!("the records come through '{}', which has them under another name", link.destination);
+    (leaving.mirror.source_topic != mirror.name).then(|| Finding::new(MirrorReturns, detail))
 }
 
 /// Keeps the fix for an outage from advising a second failover of the running `mirrors`.

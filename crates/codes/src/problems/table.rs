@@ -76,7 +76,7 @@ table! {
         "A mirror brings a topic back to a cluster that its records come through. That can follow a move of the clients.",
         "The mirror protects nothing that its destination lacks, and gets none of the grants that are made there. Its stop \
          would make a second writable copy.",
-        "Move the mirror's readers to the topic that the risk names, and run 'lockstep mirror delete TOPIC --link LINK'.";
+        "Move the mirror's readers to the destination's other topic, and run 'lockstep mirror delete TOPIC --link LINK'.";
     OtherStandbyAhead(Warning, None) in Behind:
         "Another link of the same source has copied records that this link has not.",
         "A failover of this link loses them, although they have survived.",
