@@ -77,7 +77,7 @@ func providerApply() {
 	maps.Copy(settings, map[string]string{"consumer.offset.group.filters": "", "topic.config.sync.ms": "6000"})
 	done(west.alter(providerLink, settings).Execute())
 	credentials := map[string]string{"sasl.mechanism": "PLAIN", "sasl.jaas.config": env("EAST_WRONG_JAAS")}
-	refused(400, "bootstrap.servers")(west.alter(providerLink, credentials).Execute())
+	refused(400, "sasl.jaas.config")(west.alter(providerLink, credentials).Execute())
 	credentials["sasl.jaas.config"] = env("EAST_JAAS")
 	done(west.alter(providerLink, credentials).Execute())
 	west.checkState(providerLink, settings)

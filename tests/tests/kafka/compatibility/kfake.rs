@@ -11,6 +11,8 @@ use super::roles::{destination, run_all, source};
 /// kfake offers every request, so only a trial finds these. It describes only producers with an open transaction,
 /// and its sequences wrap one number early.
 const MISSING: [&str; 2] = ["producer_state", "any_first_sequence"];
+/// kfake lists ACLs although it enforces none, so it looks like a cluster that refuses everybody.
+const ACCEPTED: [&str; 1] = ["acl.sync.accepted.differences=User:*"];
 
 #[test]
 fn kfake_is_a_source_and_a_destination() {
@@ -22,7 +24,10 @@ fn kfake_is_a_source_and_a_destination() {
         run_all(scenario, &["from-kfake", "to-kfake"], |&name| {
             let outcome = match name {
                 "from-kfake" => source::check(Case::start(scenario, name, &kfake, &kafka)?, &kfake, &[]),
-                _ => destination::check(Case::start(scenario, name, &kafka, &kfake)?, &kfake, &MISSING),
+                _ => {
+                    let case = Case { configs: &ACCEPTED, ..Case::start(scenario, name, &kafka, &kfake)? };
+                    destination::check(case, &kfake, &MISSING)
+                }
             };
             outcome.context(name)
         })

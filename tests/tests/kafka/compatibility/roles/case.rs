@@ -36,12 +36,21 @@ pub struct Case<'a> {
     /// The addresses for the test's own clients, which pass no proxy.
     pub source: String,
     pub destination: String,
+    /// Further `KEY=VALUE` settings of the link.
+    pub configs: &'a [&'a str],
 }
 
 impl<'a> Case<'a> {
     pub fn start(scenario: &'a Scenario, name: &'a str, source: &str, destination: &str) -> Result<Case<'a>> {
         let node = Node::bootstrap(name, scenario.directory())?;
-        Ok(Case { scenario, name, node, source: source.to_owned(), destination: destination.to_owned() })
+        Ok(Case {
+            scenario,
+            name,
+            node,
+            source: source.to_owned(),
+            destination: destination.to_owned(),
+            configs: &[],
+        })
     }
 
     /// Registers the clusters with these addresses, and creates a link that syncs the case's group.
@@ -53,7 +62,9 @@ impl<'a> Case<'a> {
         let groups = format!(r#"consumer.offset.group.filters={{"groupFilters":[{filter}]}}"#);
         let syncs = "consumer.offset.sync.enable=true,consumer.offset.sync.ms=2000,topic.config.sync.ms=2000";
         let create = ["link", "create", self.name, "--source", EAST, "--destination", WEST];
-        self.node.cli(&[&create[..], &["--config", syncs, "--config", &groups]].concat()).map(drop)
+        let mut arguments = [&create[..], &["--config", syncs, "--config", &groups]].concat();
+        arguments.extend(self.configs.iter().flat_map(|config| ["--config", config]));
+        self.node.cli(&arguments).map(drop)
     }
 
     /// Runs a `mirror` command on the link.
