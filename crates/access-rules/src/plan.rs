@@ -365,7 +365,7 @@ impl AclPlan {
     fn withhold(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
         match (input.recorded.get(acl), input.at_destination.contains(acl)) {
             (Some(AclState::Written), true) => self.delete(input, acl, &why),
-            // As in `write`, Lockstep has created the ACL. The next round withdraws it.
+            // The ACL was absent when Lockstep sent its request, so it is Lockstep's. The next round deletes it.
             (Some(AclState::Intended), true) if input.opens_one_mirror(acl) => {
                 self.record(acl, Some(AclState::Written))
             }
@@ -463,7 +463,7 @@ impl AclPlan {
 
     fn delete(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &str) {
         let stopped_topic = input.mirrors.stopped_mirror(acl);
-        // No client of a topic that was failed over depends on an ACL that opens another mirror, or that names only that.
+        // No client of a topic that was failed over depends on an ACL that concerns only another, running mirror.
         let failed_over = input.mirrors.has_failed_over
             && !input.is_left_from_stop(acl)
             && !input.mirrors.is_for_mirror_of_neighbour(acl);
