@@ -272,10 +272,10 @@ table! {
         "While the source responds, stop the application and promote. After a failover, rebuild its state from its \
          input, or check its results.";
     FillersReadable(Warning, None) in FillersReadable:
-        "A mirror holds filler records.",
+        "A mirror holds filler records, or the former records of a partition that a failback has emptied.",
         "Consumers can receive them.",
-        "Start consumers after the fillers are gone, or let them skip records with the header __lockstep.filler. \
-         Check the results of a group that may have received some.";
+        "Start consumers after those records are gone. Consumers can also skip fillers, which have the header \
+         __lockstep.filler. Check the results of a group that may have received some.";
     HeldForReaders(Error, None) in HeldForReaders:
         "A mirror does not fill its prefix, because a group would read the fillers.",
         "The mirror gets no records.",
@@ -456,8 +456,9 @@ table! {
         "The destination has a DENY for a user of the source topics, or lacks a grant or the SCRAM login of such a \
          user. It is a notice if acl.sync.accepted.differences names the user.",
         "The destination refuses that user's clients after a move.",
-        "Remove the DENY, or create the grant or the login at the destination. While the source responds, \
-         'lockstep doctor --link LINK' prints the commands that affect nothing else.";
+        "If the user's access was revoked on purpose, revoke it at the source too. Otherwise remove the DENY, or \
+         create the grant or the login at the destination. While the source responds, 'lockstep doctor --link LINK' \
+         prints the commands that affect nothing else.";
     MirrorWritable(Warning, None) in MirrorWritable:
         "An ACL that Lockstep has not created allows a user to write to a running mirror. It is a notice if \
          acl.sync.accepted.differences names the user.",
