@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use actors::lifecycle::preflight::{self, MirrorRequest};
+use catalog::{Action, MirrorStatus};
 use tokio::time::Instant;
 
 use crate::SECOND;
-use crate::clusters::TOPIC;
+use crate::clusters::{TOPIC, mirror};
 use crate::world::TestFleet;
 
 const ONE_WAY: Duration = Duration::from_millis(50);
@@ -46,6 +47,20 @@ async fn a_new_mirror_replicates_within_five_seconds() {
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn thousands_of_partitions_are_fetched_together() {
     assert_replicates(MANY, Duration::ZERO).await;
+}
+
+/// An aborted transaction at the source's end leaves such a run of markers in the mirror.
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_mirror_that_ends_in_a_long_gap_fails_over_within_five_seconds() {
+    let world = TestFleet::start_with_delay(1, 1, ONE_WAY).await;
+    world.write_once();
+    (0..200).for_each(|_| world.write_marker(0));
+    world.until("the gap is filled", 60 * SECOND, || world.mirror_end(0) == 210).await;
+    world.consensus.apply(Action::FailOverMirror { mirror: mirror() }).expect("accepted");
+    let current = || world.consensus.catalog().mirror(&mirror()).expect("a mirror").clone();
+    world.until("the stop", 5 * SECOND, || current().status == MirrorStatus::Stopped).await;
+    let end = current().stop.as_ref().expect("a stop").ends[0];
+    assert_eq!((end.records_end, end.source_end), (210, Some(210)));
 }
 
 async fn assert_replicates(partitions: u32, delay: Duration) {

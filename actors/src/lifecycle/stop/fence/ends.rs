@@ -16,7 +16,7 @@ use kafka::record::batch::BatchHeader;
 use kafka::{Connection, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
-use super::read_back::BatchReader;
+use super::read_back::{BackwardWalk, BatchReader};
 use super::{FenceAttempt, FenceTarget, POLL, STEP_LIMIT, WrittenFences};
 
 /// The maximum number of batches that are read backwards from the log end to find the start of the fence.
@@ -73,13 +73,10 @@ impl FenceAttempt<'_> {
         let lowest_offset = start.max(adopted_end);
         let fill = partition.and_then(|partition| partition.fill.as_ref());
         let mut scan = TailScan { producer: self.producer, fill, records_end: ends.end_offset };
+        let mut walk = BackwardWalk::new(reader, self.destination, target.leader, &at, topic, lowest_offset);
         let mut offset = ends.end_offset - 1;
         for _ in 0..READ_BACK_MAX {
-            let read = match offset >= lowest_offset {
-                true => reader.read(self.destination, target.leader, &at, topic, offset).await,
-                false => Ok(None),
-            };
-            let read = match read {
+            let read = match walk.step_to(offset).await {
                 Ok(read) => read,
                 Err(error) => {
                     let before_fences = (ends.end_offset - written.offsets(fill)).max(lowest_offset);
@@ -93,7 +90,7 @@ impl FenceAttempt<'_> {
                     });
                 }
             };
-            let Some(batch) = read.filter(|batch| scan.step_back(&batch.header)) else {
+            let Some(header) = read.filter(|header| scan.step_back(header)) else {
                 return Ok(EndedPartition {
                     start,
                     end: scan.end(ends.end_offset),
@@ -101,7 +98,7 @@ impl FenceAttempt<'_> {
                     read_error: None,
                 });
             };
-            offset = batch.header.base_offset - 1;
+            offset = header.base_offset - 1;
         }
         if scan.records_end == offset + 1 {
             // Clients have written many batches since the mirror ended, so a binary search finds their first

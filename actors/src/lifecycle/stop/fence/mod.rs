@@ -12,6 +12,7 @@
 //! Where a destination cannot be fenced, `wait` lets the leases and requests of former owners run out instead.
 
 mod ends;
+mod marker_run;
 mod read_back;
 mod wait;
 

@@ -6,15 +6,17 @@ use std::time::Duration;
 use catalog::MirrorTopic;
 use catalog::stop::StopKind;
 use data_path::clusters::log::tail_check;
-use kafka::api::fetch::TopicPartition;
+use kafka::api::fetch::{FetchPosition, Isolation, TopicPartition};
 use kafka::api::shared_fetch;
-use kafka::record::batch::RawBatch;
-use kafka::{Client, Error, TopicMetadata};
+use kafka::record::batch::{self, BatchHeader, RawBatch};
+use kafka::{Client, Connection, Error, TopicMetadata};
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::FenceRetryState;
 use super::ends::EndedPartition;
+use super::marker_run::MarkerRun;
 
 /// A broker may take 5 s for a batch in remote storage.
 const SILENCE_MAX: Duration = Duration::from_secs(6);
@@ -30,34 +32,93 @@ pub(super) struct BatchReader {
     failed_leaders: Mutex<BTreeMap<i32, Error>>,
 }
 
-impl BatchReader {
-    /// Returns the batch that contains `offset`. Small batches share their requests.
-    pub async fn read(
-        &self,
-        client: &Client,
+/// The walk from the end of one partition towards its start.
+pub(super) struct BackwardWalk<'a> {
+    reader: &'a BatchReader,
+    client: &'a Client,
+    leader: i32,
+    at: &'a TopicPartition,
+    topic_id: Uuid,
+    lowest_offset: i64,
+    run: MarkerRun,
+}
+
+impl<'a> BackwardWalk<'a> {
+    pub fn new(
+        reader: &'a BatchReader,
+        client: &'a Client,
         leader: i32,
-        at: &TopicPartition,
+        at: &'a TopicPartition,
         topic: &TopicMetadata,
-        offset: i64,
-    ) -> Result<Option<RawBatch>, Error> {
-        if let Some(error) = self.failed_leaders.lock().get(&leader) {
-            return Err(error.clone());
+        lowest_offset: i64,
+    ) -> Self {
+        Self {
+            reader,
+            client,
+            leader,
+            at,
+            topic_id: topic.topic_id,
+            lowest_offset,
+            run: MarkerRun::default(),
         }
-        let connection = Box::pin(client.record_connection(leader)).await?;
-        let note_failure = |error: &Error| {
-            // An error code concerns only one partition.
-            if error.code().is_none() {
-                self.failed_leaders.lock().insert(leader, error.clone());
-            }
-        };
-        let shared = shared_fetch::batch_at(&connection, at, topic.topic_id, offset);
+    }
+
+    /// Returns the header of the batch that contains `offset`. Each call must name a lower offset than the one before.
+    pub async fn step_to(&mut self, offset: i64) -> Result<Option<BatchHeader>, Error> {
+        if offset < self.lowest_offset {
+            return Ok(None);
+        }
+        let mut found = self.run.take(offset);
+        while found.is_none()
+            && let Some(start) = self.run.next_start(offset, self.lowest_offset)
+        {
+            let fetched = self.read_from(start).await?;
+            self.run.record(start, offset, fetched);
+            found = self.run.take(offset);
+        }
+        if found.is_none() {
+            found = self.read_at(offset).await?.map(|batch| batch.header);
+        }
+        Ok(found.inspect(|header| self.run.pass(header)))
+    }
+
+    /// Returns the batch that contains `offset`. Small batches share their requests.
+    async fn read_at(&self, offset: i64) -> Result<Option<RawBatch>, Error> {
+        let connection = self.connect().await?;
+        let shared = shared_fetch::batch_at(&connection, self.at, self.topic_id, offset);
         let shared = connection.unless_silent("Fetch", SILENCE_MAX, Box::pin(shared)).await;
-        if let Some(batch) = shared.inspect_err(note_failure)? {
+        if let Some(batch) = shared.inspect_err(|error| self.note_failure(error))? {
             return Ok(Some(batch));
         }
-        let _permit = client.request_permit(leader).await;
-        let alone = tail_check::read_at(&connection, at, topic.topic_id, offset);
-        connection.unless_silent("Fetch", SILENCE_MAX, Box::pin(alone)).await.inspect_err(note_failure)
+        let _permit = self.client.request_permit(self.leader).await;
+        let alone = tail_check::read_at(&connection, self.at, self.topic_id, offset);
+        let alone = connection.unless_silent("Fetch", SILENCE_MAX, Box::pin(alone)).await;
+        alone.inspect_err(|error| self.note_failure(error))
+    }
+
+    /// Returns the headers of the batches from `offset` on that fit into a shared request, which can be none.
+    async fn read_from(&self, offset: i64) -> Result<Vec<BatchHeader>, Error> {
+        let connection = self.connect().await?;
+        let position = FetchPosition { topic_id: self.topic_id, offset, leader_epoch: -1, bytes_max: None };
+        let shared = shared_fetch::read(&connection, self.at, position, Isolation::ReadUncommitted);
+        let shared = connection.unless_silent("Fetch", SILENCE_MAX, Box::pin(shared)).await;
+        let fetched = shared.inspect_err(|error| self.note_failure(error))?;
+        let batches = fetched.iter().flat_map(|fetched| batch::all(&fetched.records));
+        Ok(batches.map(|batch| batch.header).collect())
+    }
+
+    async fn connect(&self) -> Result<Connection, Error> {
+        if let Some(error) = self.reader.failed_leaders.lock().get(&self.leader) {
+            return Err(error.clone());
+        }
+        Box::pin(self.client.record_connection(self.leader)).await
+    }
+
+    fn note_failure(&self, error: &Error) {
+        // An error code concerns only one partition.
+        if error.code().is_none() {
+            self.reader.failed_leaders.lock().insert(self.leader, error.clone());
+        }
     }
 }
 
