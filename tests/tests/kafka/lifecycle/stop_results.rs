@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tests::kafka::client::{Batching, delete_records, write_records, write_transaction};
+use tests::kafka::client::{Batching, delete_records, write_records, write_transaction, write_values};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
-use tests::load::{create_topic, now_ms};
+use tests::load::transactions::{TransactionalProducer, wait_ended};
+use tests::load::{PROFILES, create_topic, now_ms};
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
 use tests::lockstep::mirror::{create_link, mirrored};
 use tests::lockstep::node::Node;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
-use tests::verify::wire::RawReader;
+use tests::verify::wire::{Marker, RawReader};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
@@ -31,6 +32,7 @@ fn clean_stop_adds_no_marker_and_reports_missing_records() {
         scenario.sampled_versions(|version, parent| {
             let mut fixture = LinkFixture::start(scenario, version, parent, &[])?;
             promotions(&mut fixture)?;
+            failover_in_a_long_gap(&mut fixture)?;
             failovers(&mut fixture)?;
             fixture.node.sigterm()
         })
@@ -70,6 +72,27 @@ fn promotions(fixture: &mut LinkFixture) -> Result<()> {
         let result = &fixture.node.mirror_json(WEST, LINK, topic)?["stop_result"];
         ensure!(result["complete"] == complete && result["fence_reason"].is_null(), "{topic}: {result:#}");
     }
+    Ok(())
+}
+
+/// The stop reads back over a marker for each aborted record, to a batch that is too large for a shared Fetch.
+fn failover_in_a_long_gap(fixture: &mut LinkFixture) -> Result<()> {
+    const TOPIC: &str = "aborted";
+    let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
+    create_topic(&east, TOPIC, 1, &[])?;
+    write_values(&east, TOPIC, 0, &[&[7u8; 2_000][..]; 100], now_ms())?;
+    let mut producer = TransactionalProducer::new(&east, TOPIC, TOPIC, PROFILES[1])?;
+    producer.begin()?;
+    (0..150).try_for_each(|_| producer.write_text(TOPIC, "key", "value"))?;
+    producer.flush()?;
+    producer.end(Marker::Abort)?;
+    wait_ended(&east, TOPIC)?;
+    fixture.mirror(&[TOPIC])?;
+    fixture.settle(TOPIC, LIMIT)?;
+
+    let output = stop(&fixture.node, "failover", &[TOPIC])?;
+    ensure!(output.contains("the topic has all records that the source had."), "{output}");
+    ensure!(RawReader::new(&west)?.log_end(TOPIC, 0)? == 251, "the topic does not end like its source");
     Ok(())
 }
 
