@@ -6,7 +6,10 @@ use catalog::{Action, Failure, Fillers, MirrorError, MirrorStatus};
 use data_path::config::topic::cleaning::{DIRTY_RATIO, KEYS, SEGMENT_MS};
 use data_path::status::problem::Subject;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
-use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
 
 use crate::SECOND;
 use crate::clusters::{TOPIC, mirror};
@@ -86,18 +89,69 @@ async fn an_idle_partition_with_fillers_does_not_keep_a_busy_one_rolling() {
     world.until("the limit for a new leader", SECOND, || configs(&world) == LIMITED).await;
 }
 
-#[tokio::test(start_paused = true, crate = "crate::seeded")]
-async fn a_failover_restores_the_configs() {
-    let world = start_limited().await;
+/// Lets the destination describe the default dirty ratio, as a broker does that has not learned of the limit yet.
+fn hide_the_limit(world: &TestFleet) {
+    const DEFAULT_CONFIG: i8 = 5;
+    world.west.interceptors().add(|_: &Caller, _: &DescribeConfigsRequest| {
+        Fault::ApplyThenAnswer(Box::new(|mut response: DescribeConfigsResponse| {
+            let configs = response.results.iter_mut().flat_map(|result| &mut result.configs);
+            for config in configs.filter(|config| config.name.as_str() == DIRTY_RATIO) {
+                config.value = Some("0.5".into());
+                config.config_source = DEFAULT_CONFIG;
+            }
+            response
+        }))
+    });
+}
+
+async fn fail_over(world: &TestFleet) {
     world.consensus.apply(Action::FailOverMirror { mirror: mirror() }).expect("accepted");
     let status = || world.consensus.catalog().mirror(&mirror()).expect("a mirror").status;
     world.until("the stop", 60 * SECOND, || status() == MirrorStatus::Stopped).await;
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_failover_restores_the_configs() {
+    let world = start_limited().await;
+    fail_over(&world).await;
     assert_eq!(configs(&world), ["0.5", WEEK_MS]);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_failover_undoes_a_limit_that_the_broker_does_not_show_yet() {
+    let world = start_limited().await;
+    hide_the_limit(&world);
+    fail_over(&world).await;
+    assert_eq!(configs(&world), ["0.5", WEEK_MS]);
+}
+
+#[tokio::test(start_paused = true, crate = "crate::seeded")]
+async fn a_limit_that_was_always_refused_leaves_no_stop_unfinished() {
+    let world = start().await;
+    world.west.interceptors().add(|_: &Caller, request: &IncrementalAlterConfigsRequest| {
+        let mut configs = request.resources.iter().flat_map(|resource| &resource.configs);
+        if !configs.any(|config| config.name.as_str() == DIRTY_RATIO) {
+            return Fault::Pass;
+        }
+        let refusal = AlterConfigsResourceResponse::default()
+            .with_resource_type(request.resources[0].resource_type)
+            .with_resource_name(TOPIC.into())
+            .with_error_code(kafka::ErrorCode::POLICY_VIOLATION.0);
+        Fault::Answer(IncrementalAlterConfigsResponse::default().with_responses(vec![refusal]))
+    });
+    set(&world, Some(fillers_to(None)));
+    let is_recorded =
+        || !world.consensus.catalog().mirror(&mirror()).expect("a mirror").replaced_configs.is_empty();
+    world.until("the record of the limit", SECOND, is_recorded).await;
+    fail_over(&world).await;
+    let catalog = world.consensus.catalog();
+    assert!(catalog.unfinished.is_empty(), "{:?}", catalog.unfinished);
 }
 
 #[tokio::test(start_paused = true, crate = "crate::seeded")]
 async fn the_configs_can_be_restored_after_a_deletion() {
     let world = start_limited().await;
+    hide_the_limit(&world);
     let catalog = world.consensus.catalog();
     let link = &catalog.links[&mirror().link];
     world.consensus.apply(Action::DeleteMirror { mirror: mirror() }).expect("accepted");

@@ -105,17 +105,30 @@ pub fn restore_configs<'a>(
             let actual = topics::topic_configs(&destination, topic).await?;
             let is_recreated =
                 topic_id::has_changed(&destination, topic, mirror.destination_topic_id).await?;
-            let changes = cleaning::restore(&mirror.replaced_configs, &actual);
-            Ok::<_, kafka::Error>((!is_recreated && !changes.is_empty()).then_some(changes))
+            Ok::<_, kafka::Error>((!is_recreated).then_some(actual))
         };
-        match read.await {
-            Ok(Some(changes)) => topics::alter_topic_configs(&destination, topic, &changes, gate)
-                .await
-                .map_err(|error| PreflightError::Unreachable { cluster, message: error.to_string() }),
+        let actual = match read.await {
+            Ok(Some(actual)) => actual,
             Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
-                Err(super::unreachable(&cluster, &error))
+                return Err(super::unreachable(&cluster, &error));
             }
-            Ok(None) | Err(_) => Ok(()),
+            Ok(None) | Err(_) => return Ok(()),
+        };
+        let seen = cleaning::restore(&mirror.replaced_configs, &actual);
+        let unseen = cleaning::restore_unseen(&mirror.replaced_configs, &actual);
+        for (changes, is_seen) in [(seen, true), (unseen, false)] {
+            if changes.is_empty() {
+                continue;
+            }
+            match topics::alter_topic_configs(&destination, topic, &changes, gate.clone()).await {
+                Ok(()) => {}
+                // A destination that refuses to undo a limit which it does not show has refused that limit too.
+                Err(TopicAdminError::Refused { .. }) if !is_seen => {}
+                Err(error) => {
+                    return Err(PreflightError::Unreachable { cluster, message: error.to_string() });
+                }
+            }
         }
+        Ok(())
     })
 }

@@ -153,7 +153,12 @@ async fn release_held(
                 remarks.push(NO_DEAD_LETTERS.into());
             }
             let client = set.context.clusters.destination();
-            let altered = apply(client, &mirror.name, &current, all_changes(&current), set.gate).await?;
+            let needed = all_changes(&current);
+            let mut changes = topic::cleaning::restore_unseen(&mirror.replaced_configs, &current);
+            changes.extend(needed.clone());
+            let mut altered = apply(client, &mirror.name, &current, changes, set.gate).await?;
+            // A destination that refuses to undo a limit which it does not show has refused that limit too.
+            altered.reasons.retain(|key, _| needed.contains_key(key));
             // No repeated command could succeed at a destination that cannot change configs.
             let is_unsupported =
                 |reason: &Reason| matches!(reason, Reason::Refused { code: UNSUPPORTED_VERSION, .. });

@@ -73,6 +73,21 @@ pub fn restore(replaced: &ReplacedConfigs, actual: &Configs) -> Changes {
     plan(&Limits::new(), replaced, actual).changes
 }
 
+/// Returns the changes that restore the keys which have their original values in `actual`. A broker learns of a change
+/// after the controller, so its response can lack a limit that was just set. Without such a limit, these changes have no
+/// effect.
+pub fn restore_unseen(replaced: &ReplacedConfigs, actual: &Configs) -> Changes {
+    let change = |key: &str| {
+        let (entry, has) = (replaced.get(key)?, actual.get(key)?);
+        let is_original = match has.source {
+            ConfigSource::Topic => entry.is_set_on_topic && same(key, &entry.original, &has.value),
+            _ => !entry.is_set_on_topic,
+        };
+        is_original.then(|| (key.to_owned(), entry.is_set_on_topic.then(|| entry.original.clone())))
+    };
+    KEYS.into_iter().filter_map(change).collect()
+}
+
 /// Replaces the temporary values in `found` with the original ones.
 pub fn show_originals(replaced: &ReplacedConfigs, found: &mut Configs) {
     for (key, has) in found {
@@ -168,7 +183,11 @@ mod tests {
             assert_eq!(plan(&both(1_000), &record, &held), CleaningPlan::default());
             assert_eq!(values(&restore(&record, &held)), [ratio, Some("9000")]);
             assert!(restore(&record, &before).is_empty());
-            assert!(restore(&record, &topic(Some("0.3"), "7000")).is_empty(), "a user has changed both");
+            assert_eq!(values(&restore_unseen(&record, &before)), [ratio, Some("9000")]);
+            assert!(restore_unseen(&record, &held).is_empty());
+            let changed_by_user = topic(Some("0.3"), "7000");
+            assert!(restore(&record, &changed_by_user).is_empty());
+            assert!(restore_unseen(&record, &changed_by_user).is_empty());
         }
     }
 
