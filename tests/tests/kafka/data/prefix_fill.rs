@@ -11,9 +11,7 @@ use serde_json::Value;
 use tests::kafka::client::{Batching, delete_records, own_topic_configs, write_keyed, write_records};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::{Load, LoadConfig, create_topic};
-use tests::lockstep::mirror::{
-    create_mirror, create_mirror_from_latest, describe, ends_table, wait_caught_up,
-};
+use tests::lockstep::mirror::{create_link, create_mirror_from_latest, describe, ends_table, wait_caught_up};
 use tests::lockstep::node::Node;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
@@ -81,8 +79,10 @@ fn mirror_starts_at_the_source_log_start_despite_kills() {
         let (load, starts) = prepare_source(scenario, &east, &mut rng)?;
 
         let mut node = Node::bootstrap("node-1", scenario.directory())?;
-        create_mirror(&node, &east, &west, LINK, TOPIC)?;
+        create_link(&node, &east, &west, LINK)?;
         begin_state(&node, &east, &west)?;
+        // A fast machine fills the prefixes in less than a second, so nothing may precede the first kill.
+        node.cli(&["mirror", "create", TOPIC, "--link", LINK])?;
         let mut fixture = Fill { west: RawReader::new(&west.bootstrap())?, starts, kills_during_fill: 0 };
         kill_early(&mut node, &mut rng)?;
         fixture.kill_when_filling(&mut node)?;
