@@ -25,7 +25,7 @@ x-broker: &broker
   KAFKA_SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR: "1"
 
 x-node: &node
-  image: lockstep:0.5.0
+  image: lockstep:0.6.0-dev
   build:
     context: ../..
     dockerfile: deploy/container/Containerfile

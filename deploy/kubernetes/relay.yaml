@@ -43,7 +43,7 @@ spec:
                     app.kubernetes.io/name: lockstep-relay
       containers:
         - name: relay
-          image: lockstep:0.5.0
+          image: lockstep:0.6.0-dev
           args: [relay, run, --token, "file:/run/secrets/relay/token"]
           env:
             # The relay addresses of some nodes, as `lockstep relay create` prints them.

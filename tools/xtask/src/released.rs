@@ -11,12 +11,12 @@ use harness::workspace_root;
 use crate::{checkouts, exec, nextest};
 
 /// The commits of all releases, oldest first.
-pub const COMMITS: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
-/// The previous release, which is the only one from which a running fleet, the package and the pods are upgraded.
+pub const COMMITS: [&str; 6] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233", "f249422d"];
+/// The previous release, from which the package and the pods are upgraded.
 const PREVIOUS: &str = COMMITS[COMMITS.len() - 1];
-/// The releases that the upgrade tests need unless they run all variants. They open the data of the oldest and of the
-/// previous release, and try 0.3.0 as a member that this build does not run beside.
-const USUAL_COMMITS: [&str; 3] = [COMMITS[0], "fffe1ffb", PREVIOUS];
+/// The releases that the upgrade tests need unless they run all variants. They open the data of the oldest release,
+/// try 0.3.0 as a member that this build does not run beside, and upgrade running fleets of 0.4.0 and the previous release.
+const USUAL_COMMITS: [&str; 4] = [COMMITS[0], "fffe1ffb", "e34b0233", PREVIOUS];
 /// The module of the upgrade tests.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
 /// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.

@@ -21,8 +21,8 @@ use tests::verify::wire::RawReader;
 use tests::{wait_until, workspace_root};
 
 /// The previous release, from which both deployments are upgraded.
-const RELEASED: &str = "0.4.0";
-const RELEASED_COMMIT: &str = "e34b0233";
+const RELEASED: &str = "0.5.0";
+const RELEASED_COMMIT: &str = "f249422d";
 const CURRENT: &str = env!("CARGO_PKG_VERSION");
 
 /// The longest wait, for a node that gets its partitions back, takes about a minute.

@@ -16,7 +16,7 @@ use tests::verify::compare::{self, Side};
 use tests::wait_until;
 
 use super::stopped::cause_snapshot;
-use super::{LIMIT, PREVIOUS_LEVEL, Release, from_release, from_releases_since, start_upgraded, stop};
+use super::{LIMIT, Release, from_peer_releases, from_releases_since, start_upgraded, stop};
 use crate::schemas::registry::TestRegistry;
 
 const GROUP: &str = "app";
@@ -68,9 +68,7 @@ fn a_running_promotion_survives_an_upgrade() {
 #[test]
 #[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
 fn a_running_promotion_ends_in_a_fleet_of_both_versions() {
-    from_release(PREVIOUS_LEVEL, "mixed-promotion", |scenario, release| {
-        check_promotion(scenario, release, 2)
-    });
+    from_peer_releases("mixed-promotion", |scenario, release| check_promotion(scenario, release, 2));
 }
 
 /// Starts a promotion on three nodes of the release, and lets it end after `upgraded` of them were upgraded.

@@ -1,4 +1,4 @@
-//! Tests the upgrade of a running fleet from the previous release, and of a stopped fleet from each release.
+//! Tests the upgrade of a running fleet from 0.4.0 and later releases, and of a stopped fleet from each release.
 //! `cargo xtask test-kafka fleet_upgrade` builds the released binaries.
 
 mod fixture;
@@ -24,8 +24,8 @@ use tests::wait_until;
 const OLDER_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 /// The command level of the build under test.
 const LEVEL: u32 = 22;
-/// The command level of the previous release, which is the only one that runs beside this build.
-const PREVIOUS_LEVEL: u32 = 21;
+/// The command level of 0.4.0, which is the oldest release that runs beside this build.
+const OLDEST_PEER_LEVEL: u32 = 21;
 /// The command level of the first release.
 const FIRST_LEVEL: u32 = 17;
 const LIMIT: Duration = Duration::from_secs(90);
@@ -35,10 +35,15 @@ fn from_release(level: u32, name: &str, body: impl Fn(&Scenario, &Release) -> Re
     from_releases(|found| found == level, name, body);
 }
 
+/// Runs `body` for each release that runs beside this build.
+fn from_peer_releases(name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
+    from_releases(|found| found >= OLDEST_PEER_LEVEL, name, body);
+}
+
 /// Runs `body` for each release that has at least this command level. Unless all variants run, it leaves out the releases
-/// between the first and the previous one.
+/// between the first one and 0.4.0.
 fn from_releases_since(level: u32, name: &str, body: impl Fn(&Scenario, &Release) -> Result<()>) {
-    let is_chosen = |found| all_variants() || [FIRST_LEVEL, PREVIOUS_LEVEL].contains(&found);
+    let is_chosen = |found| all_variants() || found == FIRST_LEVEL || found >= OLDEST_PEER_LEVEL;
     from_releases(|found| found >= level && is_chosen(found), name, body);
 }
 
@@ -94,15 +99,16 @@ impl Release {
             Some("0.2.0") => 19,
             Some("0.3.0") => 20,
             Some("0.4.0") => 21,
+            Some("0.5.0") => 22,
             _ => bail!("the command level of {version:?} is unknown. Add it to `Release::new`"),
         };
         Ok(Release { binary, level })
     }
 
-    /// Divides the nodes into the groups that the manual upgrades together: single nodes from the previous release, and
-    /// all nodes from an older one.
+    /// Divides the nodes into the groups that the manual upgrades together: single nodes from 0.4.0 on, and all
+    /// nodes from an older release.
     fn upgrade_groups<'a>(&self, names: &'a [String]) -> impl Iterator<Item = &'a [String]> {
-        names.chunks(if self.level >= PREVIOUS_LEVEL { 1 } else { names.len() })
+        names.chunks(if self.level >= OLDEST_PEER_LEVEL { 1 } else { names.len() })
     }
 
     /// Checks that the member's fleet has reached [`LEVEL`], and therefore refuses a new node of an older level.

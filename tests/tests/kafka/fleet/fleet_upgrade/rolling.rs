@@ -1,4 +1,4 @@
-//! Upgrades a fleet of the previous release node by node without stopping a mirror. During the upgrade, nodes of both
+//! Upgrades a fleet of 0.4.0 or a later release node by node without stopping a mirror. During the upgrade, nodes of both
 //! builds own partitions and take part in Raft elections.
 
 use std::path::Path;
@@ -10,7 +10,7 @@ use tests::lockstep::fleet::fixture::{FleetFixture, THREE_NODES};
 use tests::lockstep::node::find_binary;
 use tests::wait_until;
 
-use super::{PREVIOUS_LEVEL, from_release};
+use super::from_peer_releases;
 
 /// The target is one second, which the benchmark measures. In this test, many processes share two cores.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
@@ -19,7 +19,7 @@ const LISTED_WITHIN: Duration = Duration::from_secs(30);
 #[test]
 #[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
 fn rolling_upgrade_keeps_mirroring() {
-    from_release(PREVIOUS_LEVEL, "fleet-upgrade", |scenario, release| {
+    from_peer_releases("fleet-upgrade", |scenario, release| {
         let newer = find_binary()?;
         let mut fixture = FleetFixture::start_binary(scenario, THREE_NODES, release.binary.clone())?;
         for name in fixture.fleet.names() {

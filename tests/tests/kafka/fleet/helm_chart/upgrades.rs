@@ -11,8 +11,10 @@ use super::control_plane::ControlPlane;
 use super::{LIMIT, list, text, with_kubernetes};
 
 const UPGRADE: &str = "helm upgrade --install lockstep helm/lockstep --values=helm/example-values.yaml";
-/// The commits of all releases, oldest first.
-const RELEASES: [&str; 5] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb", "e34b0233"];
+/// The commits of the releases before 0.4.0, which do not run beside this build.
+const OUTDATED_RELEASES: [&str; 4] = ["b033b91", "e6761b88", "45663d1b", "fffe1ffb"];
+/// The commits of all later releases.
+const PEER_RELEASES: [&str; 2] = ["e34b0233", "f249422d"];
 
 fn bootstraps(plane: &ControlPlane) -> Result<bool> {
     Ok(text(&plane.get("configmap/lockstep-first-start")?["data"]["lockstep-0.toml"]).contains("bootstrap"))
@@ -61,11 +63,11 @@ fn upgrades_keep_the_fleet() {
     });
 }
 
-/// The previous release is upgraded while it runs, and an older one after the manual's steps have stopped it.
+/// A release from 0.4.0 on is upgraded while it runs, and an older one after the manual's steps have stopped it.
 #[test]
 fn the_released_charts_upgrade_with_their_values() {
     with_kubernetes("chart-releases", |plane| {
-        for commit in RELEASES {
+        for commit in OUTDATED_RELEASES.into_iter().chain(PEER_RELEASES) {
             let mut archive = Command::new("git");
             archive.current_dir(workspace_root()).args(["archive", "--prefix=lockstep/", "--output"]);
             stdout(
@@ -77,7 +79,7 @@ fn the_released_charts_upgrade_with_their_values() {
                 .run("helm install lockstep ./released.tgz --set=fleet.bootstrap=false,credentials={east}")?;
             let (secret, before) = (plane.get("secret/lockstep-join")?, plane.get("statefulset/lockstep")?);
             let upgrade = "helm upgrade lockstep helm/lockstep --reuse-values";
-            if RELEASES.last() == Some(&commit) {
+            if PEER_RELEASES.contains(&commit) {
                 plane.run(upgrade)?;
             } else {
                 plane.run("kubectl scale statefulset lockstep --replicas=0")?;
