@@ -122,7 +122,7 @@ pub fn restore_configs<'a>(
             }
             match topics::alter_topic_configs(&destination, topic, &changes, gate.clone()).await {
                 Ok(()) => {}
-                // A destination that refuses to undo a limit which it does not show has refused that limit too.
+                // This write is only a precaution. A policy that refuses it has also refused the temporary value.
                 Err(TopicAdminError::Refused { .. }) if !is_seen => {}
                 Err(error) => {
                     return Err(PreflightError::Unreachable { cluster, message: error.to_string() });

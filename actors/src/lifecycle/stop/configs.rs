@@ -157,7 +157,7 @@ async fn release_held(
             let mut changes = topic::cleaning::restore_unseen(&mirror.replaced_configs, &current);
             changes.extend(needed.clone());
             let mut altered = apply(client, &mirror.name, &current, changes, set.gate).await?;
-            // A destination that refuses to undo a limit which it does not show has refused that limit too.
+            // The other keys were only a precaution. A policy that refuses them has also refused the temporary value.
             altered.reasons.retain(|key, _| needed.contains_key(key));
             // No repeated command could succeed at a destination that cannot change configs.
             let is_unsupported =

@@ -16,7 +16,7 @@ use kafka::record::batch::BatchHeader;
 use kafka::{Connection, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
-use super::read_back::{BackwardWalk, BatchReader};
+use super::read_back::{BackwardWalk, FailedLeaders};
 use super::{FenceAttempt, FenceTarget, POLL, STEP_LIMIT, WrittenFences};
 
 /// The maximum number of batches that are read backwards from the log end to find the start of the fence.
@@ -39,10 +39,10 @@ impl FenceAttempt<'_> {
         topic: &TopicMetadata,
         mirror: &MirrorTopic,
         target: &FenceTarget,
-        reader: &BatchReader,
+        failed_leaders: &FailedLeaders,
         written: WrittenFences,
     ) -> Result<EndedPartition, String> {
-        let mut found = self.walk_back(topic, mirror, target, reader, written).await?;
+        let mut found = self.walk_back(topic, mirror, target, failed_leaders, written).await?;
         if let Some(partition) = mirror.partitions.get(target.partition as usize) {
             found.end.records_end = partition.mirrored_end(found.end.records_end);
         }
@@ -54,7 +54,7 @@ impl FenceAttempt<'_> {
         topic: &TopicMetadata,
         mirror: &MirrorTopic,
         target: &FenceTarget,
-        reader: &BatchReader,
+        failed_leaders: &FailedLeaders,
         written: WrittenFences,
     ) -> Result<EndedPartition, String> {
         let connection = self.destination.control(target.leader).await.map_err(|e| e.to_string())?;
@@ -73,7 +73,8 @@ impl FenceAttempt<'_> {
         let lowest_offset = start.max(adopted_end);
         let fill = partition.and_then(|partition| partition.fill.as_ref());
         let mut scan = TailScan { producer: self.producer, fill, records_end: ends.end_offset };
-        let mut walk = BackwardWalk::new(reader, self.destination, target.leader, &at, topic, lowest_offset);
+        let mut walk =
+            BackwardWalk::new(failed_leaders, self.destination, target.leader, &at, topic, lowest_offset);
         let mut offset = ends.end_offset - 1;
         for _ in 0..READ_BACK_MAX {
             let read = match walk.step_to(offset).await {

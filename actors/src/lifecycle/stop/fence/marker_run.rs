@@ -14,7 +14,7 @@ const LONG_RUN_MIN: i64 = 4;
 pub(super) struct MarkerRun {
     /// The number of markers that the walk has passed in a row.
     length: i64,
-    /// A Fetch that starts below this offset does not reach the walk.
+    /// The response to a Fetch from below this offset ends before the batch that the walk needs.
     useful_from: Option<i64>,
     /// The batches that were fetched and not passed yet, in the order of the log.
     fetched: Vec<BatchHeader>,
@@ -30,7 +30,7 @@ impl MarkerRun {
     /// Returns the offset at which the next Fetch should start, or `None` if the batch at `offset` should be read alone.
     pub fn next_start(&mut self, offset: i64, lowest_offset: i64) -> Option<i64> {
         if self.useful_from.is_some_and(|useful_from| useful_from >= offset) {
-            // A response also ends with a log segment, so the run may continue below that offset.
+            // A response also ends at the end of a log segment, so more markers may lie below `useful_from`.
             *self = Self::default();
         }
         let doubled = (offset - self.length).max(lowest_offset);

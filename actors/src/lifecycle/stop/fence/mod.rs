@@ -34,7 +34,7 @@ use tokio::time::Instant;
 
 use super::stopping::Step;
 use crate::lifecycle::create;
-use read_back::{BatchReader, FailedReads};
+use read_back::{FailedLeaders, FailedReads};
 use wait::wait_out;
 
 /// The time limit for a coordinator to complete a step or for replicas to catch up. After it, the fence is
@@ -182,13 +182,13 @@ pub async fn end_mirror(
     } else if mirror.writers.fence != FenceDecision::NotNeeded {
         attempt.show(Step::Fence.phrase());
     }
-    let reader = BatchReader::default();
+    let failed_leaders = FailedLeaders::default();
     let written = retry_state.written;
     // All partitions of a link run this together, and the join would hold an unboxed future twice.
     let ends = attempt
         .targets
         .iter()
-        .map(|target| Box::pin(attempt.partition_end(&topic, mirror, target, &reader, written)));
+        .map(|target| Box::pin(attempt.partition_end(&topic, mirror, target, &failed_leaders, written)));
     let found = concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, ends.collect()).await?;
     let unread = retry_state.accept_unread(mirror, &found, &remarks)?;
     let ends = found.iter().map(|partition| partition.end).collect();

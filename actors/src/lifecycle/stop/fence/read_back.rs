@@ -26,15 +26,12 @@ const ATTEMPTS_MIN: u32 = 3;
 const FAILOVER_PATIENCE: Duration = Duration::from_secs(5);
 const PROMOTION_PATIENCE: Duration = Duration::from_secs(60);
 
-/// The reads of one attempt. A leader that has failed is not asked for its other partitions.
-#[derive(Default)]
-pub(super) struct BatchReader {
-    failed_leaders: Mutex<BTreeMap<i32, Error>>,
-}
+/// The partition leaders that have failed a read in one attempt. They are not asked for their other partitions.
+pub(super) type FailedLeaders = Mutex<BTreeMap<i32, Error>>;
 
 /// The walk from the end of one partition towards its start.
 pub(super) struct BackwardWalk<'a> {
-    reader: &'a BatchReader,
+    failed_leaders: &'a FailedLeaders,
     client: &'a Client,
     leader: i32,
     at: &'a TopicPartition,
@@ -45,7 +42,7 @@ pub(super) struct BackwardWalk<'a> {
 
 impl<'a> BackwardWalk<'a> {
     pub fn new(
-        reader: &'a BatchReader,
+        failed_leaders: &'a FailedLeaders,
         client: &'a Client,
         leader: i32,
         at: &'a TopicPartition,
@@ -53,7 +50,7 @@ impl<'a> BackwardWalk<'a> {
         lowest_offset: i64,
     ) -> Self {
         Self {
-            reader,
+            failed_leaders,
             client,
             leader,
             at,
@@ -108,7 +105,7 @@ impl<'a> BackwardWalk<'a> {
     }
 
     async fn connect(&self) -> Result<Connection, Error> {
-        if let Some(error) = self.reader.failed_leaders.lock().get(&self.leader) {
+        if let Some(error) = self.failed_leaders.lock().get(&self.leader) {
             return Err(error.clone());
         }
         Box::pin(self.client.record_connection(self.leader)).await
@@ -117,7 +114,7 @@ impl<'a> BackwardWalk<'a> {
     fn note_failure(&self, error: &Error) {
         // An error code concerns only one partition.
         if error.code().is_none() {
-            self.reader.failed_leaders.lock().insert(self.leader, error.clone());
+            self.failed_leaders.lock().insert(self.leader, error.clone());
         }
     }
 }
