@@ -70,16 +70,6 @@ impl SyncWriter {
         mirrors: ExpectedProducers,
         wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
     ) -> Gate {
-        self.gate_while(mirrors, is_synced, wanted)
-    }
-
-    /// Works like [`Self::gate`] for a sync that writes for as long as each mirror satisfies `is_due`.
-    pub fn gate_while(
-        &self,
-        mirrors: ExpectedProducers,
-        is_due: fn(&Link, &MirrorTopic) -> bool,
-        wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
-    ) -> Gate {
         let context = match self {
             Self::Stop(gate) => return gate.clone(),
             Self::Sync(context) => context,
@@ -89,7 +79,7 @@ impl SyncWriter {
             let is_unchanged = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
                 let mirror = link.mirrors.get(topic);
                 mirror.is_some_and(|mirror| {
-                    mirror.is_managed_by(node) && mirror.producer == *producer && is_due(link, mirror)
+                    mirror.is_managed_by(node) && mirror.producer == *producer && is_synced(link, mirror)
                 })
             };
             wanted(link) && mirrors.iter().all(is_unchanged)

@@ -60,8 +60,6 @@ struct MirrorEntries {
     has_history: bool,
     /// True once a round has read all synced positions. A position that appears later is not an earlier owner's.
     is_watched: bool,
-    /// True once a sweep has left no legacy mark.
-    is_swept: bool,
     /// The time at which a promotion last read the source. A round that began earlier may have older offsets.
     superseded_at: Option<Instant>,
     moves: ForwardMoves,
@@ -181,7 +179,6 @@ impl Ledger {
                     ownership,
                     has_history: mirror.former_source.is_some() || mirror.adopted.is_some(),
                     is_watched: false,
-                    is_swept: false,
                     superseded_at: None,
                     moves: ForwardMoves::default(),
                     groups: BTreeMap::new(),
@@ -212,16 +209,6 @@ impl Ledger {
 
     pub fn is_superseded(&self, topic: &str, round_started_at: Instant) -> bool {
         self.mirrors.get(topic).is_some_and(|mirror| mirror.superseded_at >= Some(round_started_at))
-    }
-
-    pub fn set_swept(&mut self, topic: &str) {
-        if let Some(mirror) = self.mirrors.get_mut(topic) {
-            mirror.is_swept = true;
-        }
-    }
-
-    pub fn is_swept(&self, topic: &str) -> bool {
-        self.mirrors.get(topic).is_some_and(|mirror| mirror.is_swept)
     }
 
     /// Records that a round has read all synced positions of the mirror.

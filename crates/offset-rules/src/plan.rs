@@ -213,13 +213,6 @@ pub fn plan(
     plan
 }
 
-/// Plans commits that replace each legacy mark by empty metadata and move no offset.
-pub fn replace_marks(at_destination: &GroupOffsets) -> CommitPlan {
-    let marked = at_destination.iter().filter(|(_, found)| is_marked(found));
-    let commits = marked.map(|(at, found)| (at.clone(), GroupOffset::new(found.offset, ""))).collect();
-    CommitPlan { commits, ..CommitPlan::default() }
-}
-
 /// Plans the removal of those `obsolete` positions that the destination still has.
 pub fn remove(obsolete: &GroupOffsets, at_destination: &GroupOffsets) -> CommitPlan {
     let mut plan = CommitPlan::default();

@@ -58,7 +58,7 @@ use super::{ExpectedProducers, SyncWriter};
 /// The task name that users see.
 pub const TASK: &str = OFFSETS_TASK;
 
-/// The dependencies of one round or one sweep.
+/// The dependencies of one round.
 #[derive(Clone)]
 struct OffsetSyncContext {
     clusters: Arc<LinkClusters>,

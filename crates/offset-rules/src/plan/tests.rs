@@ -106,8 +106,6 @@ fn the_legacy_mark_is_replaced_and_never_written() {
     assert_eq!(committed(&planned((40, "m"), marked(40), NO_REWIND)), Some((40, "m")));
     assert_eq!(committed(&planned((30, "m"), marked(40), NO_REWIND)), Some((30, "m")));
     assert_eq!(committed(&planned((40, LEGACY_MARK), None, NO_REWIND)), Some((40, "")));
-    let at_destination = offsets(&[("a", 0, 5, LEGACY_MARK), ("a", 1, 6, "theirs")]);
-    assert_eq!(replace_marks(&at_destination).commits, offsets(&[("a", 0, 5, "")]));
 }
 
 #[test]

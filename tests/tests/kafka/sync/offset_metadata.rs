@@ -40,8 +40,8 @@ fn commits_carry_the_sources_metadata_and_only_locksteps_own_are_rewound() {
                 ("metadata", world.metadata_is_copied()),
                 ("limit", world.metadata_over_the_destinations_limit_is_an_error()),
                 ("restart", world.a_restart_rewinds_only_known_commits()),
-                ("marks", world.marks_are_replaced_except_on_a_stopped_mirror()),
-                ("promotion", world.a_promotion_leaves_no_mark()),
+                ("marks", world.the_marks_of_synced_groups_are_replaced()),
+                ("promotion", world.a_promotion_copies_the_last_metadata()),
                 ("pattern", world.a_pattern_without_a_match_fails()),
             ];
             let failed =
@@ -161,7 +161,7 @@ impl Fixture {
     }
 
     /// The marks are committed while the node is down, as if an earlier version had left them.
-    fn marks_are_replaced_except_on_a_stopped_mirror(&mut self) -> Result<()> {
+    fn the_marks_of_synced_groups_are_replaced(&mut self) -> Result<()> {
         self.node.cli(&["mirror", "pause", PAUSED, "--link", LINK])?;
         self.node.cli(&["mirror", "failover", FAILED_OVER, "--link", LINK, "--yes", "--wait"])?;
         self.node.kill9()?;
@@ -171,28 +171,25 @@ impl Fixture {
         }
         commit(&self.west, "marked", UNMIRRORED, 0, MARK)?;
         commit(&self.east, "was-reset", ORDERS, 10, "reset")?;
-        for group in ["was-reset", "gone", "excluded"] {
+        for group in ["was-reset", "gone"] {
             commit(&self.west, group, ORDERS, 50, MARK)?;
         }
         self.node.restart()?;
         self.wait_for("marked", ORDERS, 50, "the source's")?;
         self.wait_for("was-reset", ORDERS, 10, "reset")?;
-        for (group, topic) in [("gone", ORDERS), ("excluded", ORDERS), ("marked", PAUSED)] {
-            self.wait_for(group, topic, 50, "")?;
-        }
+        self.wait_for("marked", PAUSED, 50, MARK)?;
         self.wait_for("marked", FAILED_OVER, 50, MARK)?;
         self.wait_for("marked", UNMIRRORED, 0, MARK)?;
         commit(&self.east, "gone", ORDERS, 20, "")?;
-        self.wait_for("gone", ORDERS, 20, "").context("a replaced mark still counts as Lockstep's commit")
+        self.wait_for("gone", ORDERS, 20, "").context("a mark counts as Lockstep's commit")
     }
 
-    fn a_promotion_leaves_no_mark(&self) -> Result<()> {
+    fn a_promotion_copies_the_last_metadata(&self) -> Result<()> {
         self.node.cli(&["link", "update", LINK, "--config", "consumer.offset.sync.ms=86400000"])?;
-        commit(&self.west, "late", ORDERS, 50, MARK)?;
         commit(&self.east, "app", ORDERS, 77, "last")?;
         self.node.cli(&["mirror", "promote", ORDERS, "--link", LINK, "--yes", "--wait"])?;
-        let found = [self.committed_offset("app", ORDERS)?, self.committed_offset("late", ORDERS)?];
-        ensure!(found == [(77, "last".to_owned()), (50, String::new())], "{found:?}");
+        let found = self.committed_offset("app", ORDERS)?;
+        ensure!(found == (77, "last".to_owned()), "{found:?}");
         Ok(())
     }
 

@@ -174,7 +174,6 @@ impl Coordinator<'_> {
                 self.follow(group, targets, rules, current).limited(limits, current)
             }
             GroupWork::Remove(positions) => plan::remove(positions, current),
-            GroupWork::ReplaceMarks(_) => plan::replace_marks(current),
             GroupWork::Stop(StopWork { targets, rules, limits, stored }) => {
                 let mut plan = self.follow(group, targets, rules, current).limited(limits, current);
                 let ledger = self.context.locks.commit_ledger();

@@ -19,7 +19,6 @@ impl GroupJob {
         let partitions = match &self.work {
             GroupWork::Follow(targets, ..) => targets.keys().collect(),
             GroupWork::Remove(positions) => positions.keys().collect(),
-            GroupWork::ReplaceMarks(partitions) => partitions.iter().collect(),
             GroupWork::Stop(work) => {
                 let partitions: BTreeSet<_> = work.targets.keys().chain(work.stored.partitions()).collect();
                 partitions.into_iter().collect()
@@ -31,8 +30,6 @@ impl GroupJob {
 
 pub enum GroupWork {
     Follow(Targets, Rules, Limits),
-    /// Replace the legacy marks that these partitions still have.
-    ReplaceMarks(Vec<TopicPartition>),
     /// Remove these positions, unless they have changed.
     Remove(GroupOffsets),
     Stop(StopWork),

@@ -6,13 +6,12 @@
 //! - `back` copies clients' commits on a mirror to its source topic.
 //! - `opposite` finds positions on an opposite link's mirrors that do not reach the original.
 //! - `unsynced` finds offsets of the selected groups that no link syncs.
-//! - `maintenance` does the work between rounds, and `legacy_marks` replaces the commit metadata of earlier versions.
+//! - `maintenance` saves the ledger between rounds.
 //! - `stop_record` records the offsets of stopping topics.
 //! - `restored_offsets` puts back the offsets of a topic that a restore has deleted.
 
 mod back;
 mod cache;
-pub(super) mod legacy_marks;
 mod maintenance;
 pub(super) mod opposite;
 mod removal;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::back::BackSync;
 use super::cache::GroupCache;
-use super::maintenance::{self, Maintenance, SharedMarks};
+use super::maintenance::{self, Maintenance, RoundLock};
 use super::opposite::OppositeWatch;
 use super::round::{RoundOutcome, round};
 use super::stop_record::StopRecord;
@@ -49,18 +49,18 @@ const CLEAN_UP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the sync and its companions until the future is dropped.
 pub(crate) async fn run(context: LinkContext) {
-    let marks = SharedMarks::default();
-    let sync = OffsetSync { marks: marks.clone(), state: None };
+    let lock = RoundLock::default();
+    let sync = OffsetSync { lock: lock.clone(), state: None };
     tokio::join!(
         Box::pin(runner::run(context.clone(), sync)),
-        Box::pin(runner::run(context.clone(), Maintenance::new(marks))),
+        Box::pin(runner::run(context.clone(), Maintenance::new(lock))),
         Box::pin(runner::run(context.clone(), StopRecord)),
         Box::pin(runner::run(context, UnsyncedWatch::default())),
     );
 }
 
 struct OffsetSync {
-    marks: SharedMarks,
+    lock: RoundLock,
     /// `None` until the first round after the sync was turned on.
     state: Option<State>,
 }
@@ -120,8 +120,8 @@ impl LinkTask for OffsetSync {
     }
 
     async fn round(&mut self, link_context: &LinkContext, _: &Applied, _: &Arc<Link>) -> Vec<Problem> {
-        let mut marks = self.marks.clone().lock_owned().await;
-        // The lock may have waited for a whole sweep, so the round reads the catalog again.
+        let _in_round = self.lock.clone().lock_owned().await;
+        // The lock may have waited for a save, so the round reads the catalog again.
         let context = OffsetSyncContext::of_round(link_context);
         let Some(link) = context.applied.catalog.links.get(&context.link) else { return Vec::new() };
         let settings = OffsetSettings::of(&link.configs);
@@ -139,9 +139,7 @@ impl LinkTask for OffsetSync {
         state.took = begun.elapsed();
 
         let reading = state.cache.oldest_read(begun).map(|at| Reading::new(at, state.settings.interval));
-        let Findings { mut problems, states, risks, .. } = found;
-        marks.has_round_replaced = true;
-        problems::add_first_remarks(&mut problems, marks.remaining.values().cloned());
+        let Findings { problems, states, risks, .. } = found;
         context.locks.group_sync_error().send_replace(blocker);
         link_context.registry.set_group_states(&link.id, states);
         record_risks(link_context, risks).await;

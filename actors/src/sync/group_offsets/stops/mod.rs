@@ -42,7 +42,6 @@ use super::findings::Findings;
 use super::late_starts::LateStarts;
 use super::obsolete::ObsoleteOffsets;
 use super::requests::read;
-use super::rounds::legacy_marks::{self, SweepResult};
 use super::share_groups;
 use super::stray::StrayCommits;
 use crate::sync::problems;
@@ -103,11 +102,8 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
     let attempt = Attempt::after_fence(set);
     let may_retry = set.attempt < SOURCE_RETRIES_MAX;
     let mut found = Findings::default();
-    let (source, sweep) = tokio::join!(
-        last_read(&attempt, set, ends, &mut found).boxed(),
-        replace_marks(&attempt, set).boxed()
-    );
-    // A node of an earlier version fences without reading the source first, and the fleet may have been upgraded since.
+    let source = last_read(&attempt, set, ends, &mut found).boxed().await;
+    // One failed read is repeated, because the source may have commits from after the fence.
     if let Some(error) = &source.error
         && set.attempt == 0
     {
@@ -135,10 +131,7 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
     let ranges = final_ranges(set, ends);
     let (share_groups, repeats) =
         share_groups::stop::sync(&attempt.context, set, source.share_groups.as_ref(), &ranges).await;
-    // A node of an earlier release cannot decode this risk.
-    if attempt.context.applied.catalog.supports(catalog::Feature::Homes) {
-        found.risks.extend(set.mirrors.iter().filter_map(|mirror| repeats.risk(mirror)));
-    }
+    found.risks.extend(set.mirrors.iter().filter_map(|mirror| repeats.risk(mirror)));
     add_risks(&attempt, set, &source, &outcomes, &mut found).await;
 
     let mut results = ByTopic::new();
@@ -151,7 +144,6 @@ async fn write_after_fence(set: &StopSet<'_>, ends: &Ends) -> Result<ByTopic<Ste
             )
         }));
         outcome.remarks.extend(topic_errors.remove(topic).map(|error| error.detail));
-        outcome.remarks.extend(sweep.remarks(topic, set.context.locks.commit_ledger().is_swept(topic)));
         let mut result = outcome.after_fence(topic, may_retry);
         if let (Ok(step), Some(remark)) = (&mut result, &share_groups) {
             step.problems.push(Problem::of_topic(ProblemKind::ShareGroupsNotSynced, topic, remark));
@@ -215,14 +207,6 @@ async fn confirm_list(set: &StopSet<'_>) {
         // If this leaves the link without a recent reading, the stop records that as a risk.
         let _ = tokio::time::timeout(set.limit, List::Groups.confirm(set.context, &link, set.attempt)).await;
     }
-}
-
-/// Replaces the remaining marks, because no sweep follows the stop.
-async fn replace_marks(attempt: &Attempt<'_>, set: &StopSet<'_>) -> SweepResult {
-    if attempt.settings.is_none() || !is_promotion(set) {
-        return SweepResult::default();
-    }
-    legacy_marks::sweep(&attempt.context, attempt.destination(), set.mirrors).await
 }
 
 /// Returns the offsets of the mirrored records. A failed partition is left out, as in a round.
